@@ -41,6 +41,8 @@ pub(super) fn can_withdraw(version: &Version) -> bool {
 pub(super) fn check_step(world: &World, step: &Transition) -> Result<()> {
     unforced_reduction_withdraws_nothing_confirmed(world, step)?;
     hidden_content_is_kept(world, step)?;
+    bulk_restore_spares_newer_work(&world.journal, step)?;
+    only_the_signer_restores_unasked(world, step)?;
     device_signs_only_its_accounts_content(world, step)
 }
 
@@ -49,6 +51,7 @@ pub(super) fn check_end(world: &World) -> Result<()> {
     let journal = &world.journal;
     let mut snapshots = world.snapshots()?;
     every_write_is_shown_replaced_or_offered(journal, &snapshots)?;
+    withdrawn_work_is_offered_to_its_account(world, &snapshots)?;
     // A device that the hosts refuse, or that lacks the key, cannot show what stands.
     snapshots.retain(|device, _| world.is_active(*device));
     members_see_the_same(journal, &snapshots)?;
@@ -147,6 +150,87 @@ fn device_signs_only_its_accounts_content(world: &World, step: &Transition) -> R
     Ok(())
 }
 
+fn bulk_restore_spares_newer_work(journal: &Journal, step: &Transition) -> Result<()> {
+    if step.action != Action::RestoreAll {
+        return Ok(());
+    }
+    for record in &step.before.records {
+        let shown = Content::of(&record.body);
+        let restored = step.after.shown(&record.key);
+        let writes = journal.writes_of(&record.key, &shown);
+        let lost_to_shown = step.before.lost_edits.iter().any(|(edit, _)| {
+            let known = &journal.known_at_loss[&(step.device, edit.id)];
+            edit.key == record.key
+                && Content::of(&edit.body) == restored
+                && writes.iter().any(|write| known.contains(&write.id))
+        });
+        ensure!(
+            shown == restored || shown == Content::Missing || lost_to_shown,
+            "a bulk restore replaced the newer {shown:?} with {restored:?}"
+        );
+    }
+    Ok(())
+}
+
+/// A device may sign another device's content only if that content stands, or if the user selects it.
+fn only_the_signer_restores_unasked(world: &World, step: &Transition) -> Result<()> {
+    if matches!(step.action, Action::Restore(_)) {
+        return Ok(());
+    }
+    let notes = step.signed.values();
+    for version in notes.filter(|version| version.collection() == NOTES && !version.is_stub()) {
+        let content = world.open(step.device, version)?;
+        let mut writes = world.journal.writes_of(version.key(), &content);
+        writes.retain(|write| !write.is_restore || write.id != version.id());
+        if writes.iter().any(|write| write.device == step.device) {
+            continue;
+        }
+        // A rescued version has the time of its original.
+        let stored = &step.after.versions;
+        let is_copy = |other: &Version| {
+            let mut originals = writes.iter().filter_map(|write| stored.get(&write.id));
+            other.key() == version.key()
+                && !step.signed.contains_key(&other.id())
+                && originals.any(|original| original.created_at() == other.created_at())
+        };
+        let [first, second] = &step.hosted;
+        let has_stood = [stored, first, second].into_iter().any(|received| {
+            let replay = Replay::of(&world.space, &[&step.before.versions, received]);
+            stored
+                .values()
+                .any(|other| is_copy(other) && replay.stands(other.id()))
+        });
+        ensure!(
+            has_stood,
+            "{:?} signed {content:?}, a withdrawn write of another device",
+            step.device
+        );
+    }
+    Ok(())
+}
+
+fn withdrawn_work_is_offered_to_its_account(world: &World, snapshots: &Snapshots) -> Result<()> {
+    for (device, snapshot) in snapshots {
+        for write in &world.journal.writes {
+            // Only a record's latest version has a body, so a text that is not shown is withdrawn.
+            if write.device.user() == device.user()
+                && matches!(write.content, Content::Text(_))
+                && let Some(version) = snapshot.versions.get(&write.id)
+                && !version.retain()
+                && world.open(*device, version)? == write.content
+            {
+                ensure!(
+                    snapshot.shown(&write.key) == write.content
+                        || snapshot.offers(&write.key, &write.content),
+                    "{device:?} hides its account's withdrawn write {:?}",
+                    write.content
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 fn every_write_is_shown_replaced_or_offered(
     journal: &Journal,
     snapshots: &Snapshots,
@@ -159,6 +243,7 @@ fn every_write_is_shown_replaced_or_offered(
         ensure!(
             shown == write.content
                 || journal.is_replaced(write)
+                || journal.is_settled_by_restore(write)
                 || snapshot.offers(&write.key, &write.content),
             "{:?} neither shows nor offers its write {:?}, and shows {shown:?}",
             write.device,
@@ -258,13 +343,18 @@ fn only_necessary_edits_are_offered(world: &World, snapshots: &Snapshots) -> Res
             let writes = journal.writes_of(&edit.key, &content);
             let is_own_write = writes.iter().any(|write| write.device == *device);
             let is_own_account = edit.author == world.account(device.user());
+            let is_withdrawn_work = is_own_account && *cause == LossCause::Withdrawn;
             ensure!(
                 edit.collection != NOTES
-                    || (shown != content && (is_own_write || shown == Content::Missing)),
+                    || (shown != content
+                        && (is_own_write || is_withdrawn_work || shown == Content::Missing)),
                 "{device:?} offers {content:?} as {cause:?}, although it shows {shown:?}"
             );
             ensure!(
-                *cause != LossCause::Hidden || !is_own_account || is_revoked,
+                *cause != LossCause::Hidden
+                    || !is_own_account
+                    || is_revoked
+                    || !world.may_write(*device, device.user(), None),
                 "{device:?} did not repeat its account's hidden content {content:?}"
             );
         }

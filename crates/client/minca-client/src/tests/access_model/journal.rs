@@ -1,12 +1,12 @@
 //! [`Journal`], which lists what the users did, and derives what they may expect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::snapshot::Content;
 use super::steps::{Change, Device, Mode, RoleName, User};
 use crate::{ContentId, Did};
 
-/// A create, an edit or a delete by a user. Each text is unique.
+/// A create, an edit, a delete or a restore by a user. Only a restore repeats a text.
 pub(super) struct UserWrite {
     pub(super) id: ContentId,
     pub(super) device: Device,
@@ -19,6 +19,7 @@ pub(super) struct UserWrite {
     pub(super) known: BTreeSet<ContentId>,
     /// Whether the device has left the space since, which erases its copy.
     pub(super) has_left: bool,
+    pub(super) is_restore: bool,
 }
 
 /// A reduction that a user's call has written.
@@ -29,10 +30,10 @@ pub(super) struct UserReduction {
     /// The account that loses access, unless the change names a key or an invite.
     pub(super) user: Option<User>,
     pub(super) revoked_key: Option<Did>,
-    /// Whether the account was no longer a member afterwards, on the device that wrote the change.
-    pub(super) ends_membership: bool,
-    /// Whether the change skipped the sync, and took the only role that its device knew of. An assignment that arrives
-    /// during the upload is concurrent, so it does not make the account a member throughout.
+    /// Whether the account could no longer write afterwards, on the device that wrote the change.
+    pub(super) ends_write_access: bool,
+    /// Whether the change skipped the sync, and took the only writing role that its device knew of. An assignment that arrives
+    /// during the upload is concurrent, so it does not let the account write throughout.
     pub(super) takes_last_known_role: bool,
     /// The versions that a host had confirmed when the call began.
     pub(super) confirmed: BTreeSet<ContentId>,
@@ -49,7 +50,7 @@ impl UserReduction {
         }
         self.user == Some(write.device.user())
             && !write.known.contains(&self.id)
-            && (self.mode.options().withdraw_all_writes || (self.ends_membership && is_unseen))
+            && (self.mode.options().withdraw_all_writes || (self.ends_write_access && is_unseen))
     }
 }
 
@@ -59,10 +60,12 @@ pub(super) struct Journal {
     pub(super) reductions: Vec<UserReduction>,
     /// The record keys in the order of creation.
     pub(super) keys: Vec<String>,
+    /// The versions that a device had when it first offered a lost edit.
+    pub(super) known_at_loss: BTreeMap<(Device, ContentId), BTreeSet<ContentId>>,
 }
 
 impl Journal {
-    /// Returns the writes that gave a record this content. Only deletes can be several.
+    /// Returns the writes that gave a record this content. Only deletes and restores can be several.
     pub(super) fn writes_of(&self, key: &str, content: &Content) -> Vec<&UserWrite> {
         let writes = self.writes.iter();
         writes
@@ -77,6 +80,16 @@ impl Journal {
                 .writes
                 .iter()
                 .any(|later| later.replaced == write.content)
+    }
+
+    /// Returns whether a user has restored the content of `write`, or other content while `write` showed no text.
+    pub(super) fn is_settled_by_restore(&self, write: &UserWrite) -> bool {
+        self.writes.iter().any(|later| {
+            later.is_restore
+                && later.key == write.key
+                && later.known.contains(&write.id)
+                && (later.content == write.content || !matches!(later.replaced, Content::Text(_)))
+        })
     }
 
     /// Returns whether all other writes to the record led up to `write`.
@@ -108,12 +121,13 @@ impl Journal {
             let has_no_cutoff = reduction.mode.options().withdraw_all_writes;
             if reduction.revoked_key == Some(write.device_key)
                 || (is_target && reduction.takes_last_known_role)
-                || (is_target && (reduction.ends_membership || has_no_cutoff))
+                || (is_target && (reduction.ends_write_access || has_no_cutoff))
             {
                 return false;
             }
             if let Change::Unassign(_, role) = reduction.change
                 && is_target
+                && role != RoleName::Reader
             {
                 lost_roles.insert(role);
             }

@@ -12,7 +12,7 @@ pub(super) enum User {
     Guest,
 }
 
-/// The laptop and the phone are Alice's. Each other user has one device.
+/// The laptop and the phone are Alice's. Bob's tablet lacks the space until he recovers his account on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Device {
     Laptop,
@@ -20,32 +20,35 @@ pub(super) enum Device {
     BobPc,
     CarolPc,
     GuestPc,
+    BobTablet,
 }
 
 impl Device {
-    pub(super) const ALL: [Device; 5] = [
+    pub(super) const ALL: [Device; 6] = [
         Device::Laptop,
         Device::Phone,
         Device::BobPc,
         Device::CarolPc,
         Device::GuestPc,
+        Device::BobTablet,
     ];
 
     pub(super) fn user(self) -> User {
         match self {
             Device::Laptop | Device::Phone => User::Alice,
-            Device::BobPc => User::Bob,
+            Device::BobPc | Device::BobTablet => User::Bob,
             Device::CarolPc => User::Carol,
             Device::GuestPc => User::Guest,
         }
     }
 }
 
-/// Both roles may write every record. An admin may also remove members and take their roles.
+/// A reader may write nothing, and the others every record. An admin may also remove members and take their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RoleName {
     Editor,
     Admin,
+    Reader,
 }
 
 impl RoleName {
@@ -53,6 +56,7 @@ impl RoleName {
         match self {
             RoleName::Editor => "editor",
             RoleName::Admin => "admin",
+            RoleName::Reader => "reader",
         }
     }
 }
@@ -107,6 +111,12 @@ pub(super) enum Action {
     OpenLink,
     /// Joins with the latest link.
     Join,
+    /// Gives Bob's tablet the space's keys and an empty database, and syncs it.
+    Recover,
+    /// Restores a record's last lost edit.
+    Restore(usize),
+    /// Restores each record's last lost edit that has no risk.
+    RestoreAll,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,8 +138,8 @@ impl RandomSteps {
         let device = self.pick(&Device::ALL);
         let founder = self.pick(&[Device::Laptop, Device::Phone]);
         let user = self.pick(&[User::Bob, User::Bob, User::Carol, User::Guest]);
-        let role = self.pick(&[RoleName::Editor, RoleName::Admin]);
-        match self.below(100) {
+        let role = self.pick(&[RoleName::Editor, RoleName::Admin, RoleName::Reader]);
+        match self.below(110) {
             0..6 => Step::On(device, Action::Create),
             6..30 => Step::On(device, Action::Edit(self.below(4))),
             30..34 => Step::On(device, Action::Delete(self.below(5))),
@@ -141,6 +151,9 @@ impl RandomSteps {
             90..92 => Step::ExpireLinks,
             92..95 => Step::Outage(self.pick(&[Host::First, Host::Second])),
             95..99 => Step::EndOutage,
+            99..103 => Step::On(Device::BobTablet, Action::Recover),
+            103..106 => Step::On(device, Action::Restore(self.below(5))),
+            106..109 => Step::On(device, Action::RestoreAll),
             _ => Step::Lose(device),
         }
     }

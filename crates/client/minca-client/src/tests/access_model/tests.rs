@@ -3,11 +3,13 @@
 //! The clock of the runtime is paused, so that a timeout takes no time.
 
 use super::runner::{check_all_sequences, check_random_sequence, check_sequence};
-use super::steps::Action::{Assign, Create, Delete, Edit, Join, OpenLink, Reduce, Sync};
+use super::steps::Action::{
+    Assign, Create, Delete, Edit, Join, OpenLink, Recover, Reduce, Restore, RestoreAll, Sync,
+};
 use super::steps::Change::{CloseInvite, Leave, Remove, Revoke, StepDown, Unassign};
-use super::steps::Device::{BobPc, CarolPc, GuestPc, Laptop, Phone};
+use super::steps::Device::{BobPc, BobTablet, CarolPc, GuestPc, Laptop, Phone};
 use super::steps::Mode::{Forced, ForcedNoCutoff, NoCutoff, SkipSync, Unforced};
-use super::steps::RoleName::{Admin, Editor};
+use super::steps::RoleName::{Admin, Editor, Reader};
 use super::steps::Step::{self, EndOutage, ExpireLinks, Lose, On, Outage};
 use super::steps::User::Bob;
 use crate::memory_host::pair::Host::{First, Second};
@@ -70,6 +72,27 @@ const AFTER_UNSEEN_JOIN: &[Step] = &[
     EndOutage,
 ];
 
+/// Bob was a reader for a while, which has withdrawn a delete, an edit and a new record. He is an editor again.
+const DEMOTION: &[Step] = &[
+    On(BobPc, Delete(0)),
+    On(BobPc, Edit(1)),
+    On(BobPc, Create),
+    On(Laptop, Assign(Bob, Reader)),
+    On(Laptop, Reduce(Unassign(Bob, Editor), Unforced)),
+    On(BobPc, Sync),
+    On(Laptop, Assign(Bob, Editor)),
+    On(Laptop, Sync),
+];
+
+const AFTER_DEMOTION: &[Step] = &[
+    On(BobTablet, Recover),
+    On(BobTablet, Restore(3)),
+    On(BobTablet, RestoreAll),
+    On(BobPc, Sync),
+    On(BobPc, RestoreAll),
+    On(Laptop, Edit(0)),
+];
+
 fn max_length() -> usize {
     testkit::sample_or_all(2, 3)
 }
@@ -106,6 +129,41 @@ async fn hidden_content_outlives_the_device_that_made_the_change() {
 async fn an_expired_link_stays_open_during_an_outage() {
     let steps = [On(Phone, Sync)];
     check_sequence(UNSEEN_JOIN, &steps).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_a_demotion_stopped_stay_out_when_the_role_returns() {
+    check_sequence(DEMOTION, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bulk_restore_spares_an_edit_that_followed_the_conflict() {
+    let steps = [
+        On(BobPc, Edit(0)),
+        On(Laptop, Edit(0)),
+        On(Laptop, Edit(0)),
+        On(Laptop, Sync),
+        On(BobPc, Sync),
+        On(Laptop, Edit(0)),
+        On(Laptop, Sync),
+        On(BobPc, Sync),
+        On(BobPc, RestoreAll),
+    ];
+    check_sequence(&[], &steps).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recovered_device_only_offers_its_accounts_withdrawn_work() {
+    let steps = [
+        On(BobPc, Create),
+        On(BobPc, Sync),
+        Lose(BobPc),
+        On(Laptop, Reduce(Unassign(Bob, Editor), SkipSync)),
+        On(BobTablet, Recover),
+        On(BobTablet, RestoreAll),
+        On(BobTablet, Restore(0)),
+    ];
+    check_sequence(DISPLACING_EDITS, &steps).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,9 +206,15 @@ async fn all_short_sequences_after_an_unseen_join() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
+async fn all_short_sequences_after_a_demotion() {
+    check_all_sequences(DEMOTION, AFTER_DEMOTION, max_length()).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn long_random_sequences() {
     let count = testkit::sample_or_all(9, 100);
-    let starts = [UNSENT_WRITES, DISPLACING_EDITS, UNSEEN_JOIN];
+    let starts = [UNSENT_WRITES, DISPLACING_EDITS, UNSEEN_JOIN, DEMOTION];
     for (seed, start) in (1..=count).zip(starts.iter().cycle()) {
         check_random_sequence(start, seed, 50).await;
     }

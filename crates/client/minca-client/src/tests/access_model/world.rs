@@ -42,11 +42,12 @@ enum Outcome {
     Refused,
     Done,
     Wrote(Box<Version>),
+    Restored,
     Reduced(Vec<Version>),
 }
 
 impl World {
-    /// Founds the space, and gives it to all devices except the guest's. No device has synced.
+    /// Founds the space, and gives it to all devices except the guest's and the tablet. No device has synced.
     pub(super) fn new() -> Result<World> {
         let laptop = Client::in_memory()?;
         let phone = Client::in_memory_for(laptop.account().clone())?;
@@ -54,12 +55,15 @@ impl World {
         for device in [Device::BobPc, Device::CarolPc, Device::GuestPc] {
             clients.insert(device, Client::in_memory()?);
         }
+        let tablet = Client::in_memory_for(clients[&Device::BobPc].account().clone())?;
+        clients.insert(Device::BobTablet, tablet);
         let account = |device| clients[&device].account().did();
         let admin = ["/record", "/member/remove", "/role/unassign", "/key/change"];
         let constitution = ConstitutionDraft::new("Model", Visibility::Private)
             .founder(account(Device::Laptop))
             .role(Role::new("editor", [Grant::new("/record")]))
             .role(Role::new("admin", admin.map(Grant::new)))
+            .role(Role::new("reader", []))
             .assign(account(Device::Laptop), "editor")
             .assign(account(Device::BobPc), "editor")
             .assign(account(Device::CarolPc), "editor")
@@ -69,7 +73,7 @@ impl World {
         let hosts = HostPair::new(space.constitution());
         let mut handles = BTreeMap::new();
         for (device, client) in &clients {
-            if *device != Device::GuestPc {
+            if !matches!(device, Device::GuestPc | Device::BobTablet) {
                 let entry = SpaceEntry::new(space.clone(), hosts.nodes());
                 client.manual().add_space(entry)?;
                 handles.insert(*device, client.space(space.id())?);
@@ -161,6 +165,16 @@ impl World {
             .find(|member| member.account == self.account(user))
     }
 
+    /// Returns whether a device believes that a user may write, even without the role `except`.
+    pub(super) fn may_write(&self, device: Device, user: User, except: Option<RoleName>) -> bool {
+        self.member(device, user).is_some_and(|member| {
+            let has_role = |role: RoleName| {
+                Some(role) != except && member.roles.iter().any(|name| name == role.as_str())
+            };
+            member.is_founder || has_role(RoleName::Editor) || has_role(RoleName::Admin)
+        })
+    }
+
     fn snapshot(&self, device: Device) -> Result<Snapshot> {
         let space = self.handles.get(&device);
         space.map_or_else(|| Ok(Snapshot::default()), Snapshot::of)
@@ -168,7 +182,8 @@ impl World {
 
     async fn act(&mut self, device: Device, action: Action) -> Result<bool> {
         if self.lost.contains(&device)
-            || (action != Action::Join && !self.handles.contains_key(&device))
+            || (!matches!(action, Action::Join | Action::Recover)
+                && !self.handles.contains_key(&device))
         {
             return Ok(false);
         }
@@ -179,9 +194,9 @@ impl World {
             _ => None,
         };
         let takes_last_known_role = match action {
-            Action::Reduce(Change::Unassign(user, role), Mode::SkipSync) => self
-                .member(device, user)
-                .is_none_or(|member| !member.is_founder && member.roles == [role.as_str()]),
+            Action::Reduce(Change::Unassign(user, role), Mode::SkipSync) => {
+                !self.may_write(device, user, Some(role))
+            }
             _ => false,
         };
         let outcome = match Box::pin(self.call(device, action)).await {
@@ -203,7 +218,15 @@ impl World {
         let mut signed = self.newly_signed(device, &before, &after)?;
         match (outcome, action) {
             (Outcome::Refused, _) => return Ok(false),
-            (Outcome::Wrote(version), _) => self.record_write(device, &version, &before),
+            (Outcome::Wrote(version), _) => self.record_write(device, &version, &before, false),
+            (Outcome::Restored, _) => {
+                for version in signed
+                    .values()
+                    .filter(|version| version.collection() == NOTES)
+                {
+                    self.record_write(device, version, &before, true);
+                }
+            }
             (Outcome::Reduced(written), Action::Reduce(change, mode)) => {
                 let user = match change {
                     Change::Remove(user) | Change::Unassign(user, _) => Some(user),
@@ -230,8 +253,8 @@ impl World {
                         mode,
                         user,
                         revoked_key,
-                        ends_membership: user
-                            .is_some_and(|user| self.member(device, user).is_none()),
+                        ends_write_access: user
+                            .is_some_and(|user| !self.may_write(device, user, None)),
                         takes_last_known_role,
                         confirmed,
                         known,
@@ -240,6 +263,10 @@ impl World {
                 signed.extend(by_id(written.into_iter().map(Arc::new)));
             }
             _ => {}
+        }
+        for (edit, _) in &after.lost_edits {
+            let known = self.journal.known_at_loss.entry((device, edit.id));
+            known.or_insert_with(|| after.versions.keys().copied().collect());
         }
         let transition = Transition {
             device,
@@ -285,6 +312,32 @@ impl World {
                     self.admitted.insert(device);
                 }
                 Ok(Outcome::Done)
+            }
+            Action::Recover => {
+                let original = self.clients[&Device::BobPc].space(self.space.id())?;
+                if self.handles.contains_key(&device) {
+                    return Ok(Outcome::Refused);
+                }
+                let entry = SpaceEntry::new(original.description()?, self.hosts.nodes());
+                self.clients[&device].manual().add_space(entry)?;
+                self.update_handle(device);
+                Box::pin(self.call(device, Action::Sync)).await
+            }
+            Action::Restore(_) | Action::RestoreAll => {
+                let mut keys = BTreeSet::new();
+                for edit in space().lost_edits()?.into_iter().rev() {
+                    let is_selected = match action {
+                        Action::Restore(index) => edit.key() == key(index),
+                        _ => edit.risk().is_none() && edit.record().collection == NOTES,
+                    };
+                    if is_selected && keys.insert(edit.key().to_owned()) {
+                        match edit.restore() {
+                            Err(error) if !is_expected(action, &error) => return Err(error),
+                            _ => {}
+                        }
+                    }
+                }
+                Ok(Outcome::Restored)
             }
             Action::OpenLink => {
                 let role = Some(RoleName::Editor.as_str());
@@ -379,7 +432,13 @@ impl World {
         Ok(Content::of(&space.open(version)))
     }
 
-    fn record_write(&mut self, device: Device, version: &Version, before: &Snapshot) {
+    fn record_write(
+        &mut self,
+        device: Device,
+        version: &Version,
+        before: &Snapshot,
+        is_restore: bool,
+    ) {
         let key = version.key().to_owned();
         if version.seq() == 0 {
             self.journal.keys.push(key.clone());
@@ -393,6 +452,7 @@ impl World {
             key,
             known: before.versions.keys().copied().collect(),
             has_left: false,
+            is_restore,
         });
     }
 
