@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
+use minca_access::{BOXES, MEMBER_KEYS};
 
 use super::journal::Journal;
 use super::snapshot::{Content, NOTES, Replay, Snapshot, Versions};
-use super::steps::{Action, Device};
+use super::steps::{Action, Device, Mode};
 use super::world::World;
 use crate::memory_host::pair::Host;
 use crate::{LossCause, Record, Version};
@@ -75,6 +76,12 @@ fn unforced_reduction_withdraws_nothing_confirmed(world: &World, step: &Transiti
         &[first, second, stored, &step.after.versions, &step.signed],
     );
     for (id, version) in first.iter().chain(second) {
+        // A change without a cutoff needs force only if it withdraws content or an access change.
+        let has_no_content = [BOXES, MEMBER_KEYS].contains(&version.collection())
+            || step.after.versions.get(id).unwrap_or(version).is_stub();
+        if has_no_content && matches!(step.action, Action::Reduce(_, Mode::NoCutoff)) {
+            continue;
+        }
         ensure!(
             !before.stands(*id) || after.stands(*id),
             "an unforced reduction withdrew a confirmed version in {}",
