@@ -143,6 +143,9 @@ fn assign(client: &Client, args: &AssignArgs, out: Output<'_>) -> Result<()> {
     change.write(access::assign(&account.to_string(), &args.role), out)
 }
 
+const FORMER_WRITER: &str = "An account that could once write can still erase records and files whose history is not kept. \
+    In a private space, removing the account stops that.";
+
 async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
     let account = parse_account(client.folder(), &args.account)?;
     let reduce = &args.options.reduce;
@@ -159,6 +162,7 @@ async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Resu
     if account != client.account().did() {
         let risk = "The account can take a role again";
         change.warn(warnings::for_invites(&change.state()?, &reduced, risk));
+        change.warn([FORMER_WRITER.to_owned()]);
     }
     reduce.report(&change, &reduced, out)
 }
