@@ -48,7 +48,7 @@ pub fn sync_file_system(directory: impl AsFd) -> io::Result<()> {
 
 /// Makes many files and directories of one file system durable, with few waits for the drive.
 ///
-/// Pass each of them to [`add`](Self::add), and then call [`finish`](Self::finish). A large batch costs one
+/// Pass each of them to [`add_file`](Self::add_file), and then call [`finish`](Self::finish). A large batch costs one
 /// `syncfs` on Linux. Elsewhere it costs a plain `fsync` for each file, and one full sync.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncBatch {
@@ -68,13 +68,13 @@ impl SyncBatch {
         }
     }
 
-    /// Whether [`add`](Self::add) has an effect. If not, a caller need not open the files.
+    /// Whether [`add_file`](Self::add_file) has an effect. If not, a caller need not open the files.
     pub fn needs_each_file(self) -> bool {
         !(self.syncs_file_system && cfg!(target_os = "linux"))
     }
 
     /// Adds a file or directory after its last change. It is durable once the batch has finished.
-    pub fn add(self, file: impl AsFd) -> io::Result<()> {
+    pub fn add_file(self, file: impl AsFd) -> io::Result<()> {
         if !self.syncs_file_system {
             sync_file(file)?;
         } else if self.needs_each_file() {

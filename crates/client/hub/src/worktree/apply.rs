@@ -251,7 +251,7 @@ impl Applier<'_, '_> {
         if let Some(original) = self.originals.get(&entry.node) {
             inherit_permissions(&file, original, Some(entry.executable))?;
         }
-        self.batch.add(&file)?;
+        self.batch.add_file(&file)?;
         entry.stat = Stat::of(&file.metadata()?);
         Ok(())
     }

@@ -233,10 +233,10 @@ impl Cursor {
         }
         for path in paths {
             if let Ok(file) = self.open(path) {
-                batch.add(file)?;
+                batch.add_file(file)?;
             }
             if let Ok((directory, _)) = self.parent(path) {
-                batch.add(directory)?;
+                batch.add_file(directory)?;
             }
         }
         Ok(())
