@@ -11,5 +11,6 @@ mod offline;
 mod random_devices;
 mod shallow;
 mod slow_links;
+mod streaming;
 mod version_limits;
 mod watch;

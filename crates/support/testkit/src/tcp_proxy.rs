@@ -272,6 +272,11 @@ impl TcpProxy {
             .send_modify(|control| control.fault = fault);
     }
 
+    /// The number of connections accepted so far.
+    pub fn connections(&self) -> u64 {
+        self.shared.control.borrow().next_id
+    }
+
     /// The traffic forwarded so far.
     pub fn traffic(&self) -> Traffic {
         self.shared.counters().traffic

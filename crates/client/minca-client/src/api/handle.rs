@@ -20,10 +20,8 @@ use crate::local::{SharedReplica, mirror_registry, nodes_to_dial};
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::reports::{ClientError, Notice, Result, SyncOutcome};
 use crate::space::Space;
-use crate::space_sync::{Reduced, explain_failure, maintain, needs_download};
+use crate::space_sync::{FileRequest, Reduced, explain_failure, needs_download};
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length, seal_into};
-use crate::sync::{SyncStatus, TransferError};
-use crate::transfer::{PassAge, Visit, close_with};
 
 /// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
 ///
@@ -247,15 +245,39 @@ impl SpaceHandle {
     /// [`ClientError::FileUnavailable`], [`ClientError::FileLost`], [`ClientError::NoHost`],
     /// [`ClientError::Transfer`] if no record references the file or it cannot be stored, or a local failure.
     pub async fn download_file(&self, file: FileRef) -> Result<()> {
+        self.download(file, None, |_| {}).await
+    }
+
+    async fn download(
+        &self,
+        file: FileRef,
+        content: Option<&Range<u64>>,
+        mut on_progress: impl FnMut(usize),
+    ) -> Result<()> {
         if !self
             .replica()?
             .write(|replica| needs_download(replica, file))?
         {
             return Ok(());
         }
-        let result = match self.parts.background.download(self.id, file).await {
+        if let Some(content) = content
+            && self.missing_chunks(file, content)? == 0
+        {
+            return Ok(());
+        }
+        let chunks = content.map(|content| chunks_for_range(file.size, content));
+        let request = FileRequest::Download(file, chunks.clone());
+        let pending = self.parts.background.transfer(self.id, request);
+        let result = match pending.wait(&mut on_progress).await {
             Some(result) => result,
-            None => Box::pin(self.parts.single.download_file(self.id, file, None, |_| {})).await,
+            None => {
+                Box::pin(
+                    self.parts
+                        .single
+                        .download_file(self.id, file, chunks, on_progress),
+                )
+                .await
+            }
         };
         result.or_else(|error| Err(self.inspect(|replica| explain_failure(replica, file, error))?))
     }
@@ -274,8 +296,8 @@ impl SpaceHandle {
         })
     }
 
-    /// Like [`download_file`](SpaceHandle::download_file) for a byte range, and asks each host once. `on_progress`
-    /// receives the number of chunks that the current connection has delivered.
+    /// Like [`download_file`](SpaceHandle::download_file) for a byte range. `on_progress` receives the number of
+    /// chunks that have arrived. A background sync serves shorter ranges first, over its own connection.
     ///
     /// # Errors
     /// The errors of `download_file`.
@@ -285,13 +307,13 @@ impl SpaceHandle {
         content: &Range<u64>,
         on_progress: impl FnMut(usize),
     ) -> Result<()> {
-        let chunks = Some(chunks_for_range(file.size, content));
-        let single = &self.parts.single;
-        Box::pin(single.download_file(self.id, file, chunks, on_progress)).await
+        self.download(file, Some(content), on_progress).await
     }
 
     /// Exchanges records with one of the space's [hosts](SpaceHandle::hosts), and waits until it has `file`. Unlike a
     /// sync, this does not wait for other files. `on_progress` receives the number of chunks that the host has fetched.
+    ///
+    /// A background sync uses its own connection, and keeps trying until its [timeout](crate::Client::set_timeout).
     ///
     /// # Errors
     /// A sync error, [`ClientError::Transfer`] if the file's record is deleted or withdrawn, or a local failure.
@@ -301,27 +323,19 @@ impl SpaceHandle {
         host: &str,
         mut on_progress: impl FnMut(usize),
     ) -> Result<()> {
-        let spaces = &self.parts.spaces;
-        let transfers = &self.parts.transfers;
-        let mut replica = spaces.claim(&spaces.user_space(self.id)?).await?;
-        let mut visit = Visit::new(transfers, &replica, host, PassAge::Established);
-        visit.until(SyncStatus::has_all_versions).await?;
-        // An access change may have withdrawn the record, and the host then never fetches its file.
-        let maintained = replica.write(|replica| maintain(spaces, replica));
-        spaces.notify_all(maintained.err().map(Notice::Failed));
-        if !replica.read(|replica| replica.files().complete_files().contains(&file))? {
-            return visit.close(Err(TransferError::Unreferenced.into())).await;
+        let request = FileRequest::Upload(file, host.to_owned());
+        let pending = self.parts.background.transfer(self.id, request);
+        match pending.wait(&mut on_progress).await {
+            Some(result) => result,
+            None => {
+                Box::pin(
+                    self.parts
+                        .single
+                        .upload_file(self.id, file, host, on_progress),
+                )
+                .await
+            }
         }
-        // This sends the writes of the maintenance.
-        visit.until(SyncStatus::has_all_versions).await?;
-        let mut connection = visit.into_connection().await?;
-        let node = connection.node();
-        let report = |replica: &Replica| on_progress(replica.sync().chunks_served(&node, &file.id));
-        let files = [file];
-        let served =
-            connection.serve_until_stored(&mut replica, &files, transfers.timeout(), report);
-        let served = served.await;
-        close_with(connection, &mut replica, served).await
     }
 
     /// Returns a file's whole content in memory, and downloads the file first if necessary.

@@ -86,13 +86,6 @@ impl Connection {
         self.fetch_results.remove(file)
     }
 
-    /// Stops a fetch, and discards its result.
-    pub(crate) fn cancel_fetch(&mut self, replica: &mut Replica, file: &FileId) {
-        self.fetch_results.remove(file);
-        let effects = replica.sync_mut().cancel_fetch(self.node, file);
-        self.apply_effects(effects);
-    }
-
     /// Serves files until the host has stored them, polling the host periodically, and records its
     /// confirmations. `on_progress` is called after every message.
     ///

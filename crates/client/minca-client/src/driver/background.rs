@@ -7,10 +7,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use minca_record::content_id::ContentId;
-use minca_record::files::FileRef;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use super::board::{Board, Command, Selection, SyncState};
@@ -18,6 +16,7 @@ use super::rounds::Driver;
 use crate::account::AccountSync;
 use crate::local::Spaces;
 use crate::reports::{ClientError, Result};
+use crate::space_sync::{FileRequest, PendingTransfer, Reply};
 use crate::transfer::Transfers;
 
 /// A task's driver, or `None` once it has stopped.
@@ -136,11 +135,11 @@ impl Background {
         }
     }
 
-    /// Downloads a file. Returns `None` if the task does not sync the space, or stops doing so.
-    pub(crate) async fn download(&self, space: ContentId, file: FileRef) -> Option<Result<()>> {
-        let (reply, result) = oneshot::channel();
-        self.board.send(Command::Download(space, file, reply));
-        result.await.ok()
+    /// Starts a transfer. It ends without a result if the task does not sync the space, or stops doing so.
+    pub(crate) fn transfer(&self, space: ContentId, request: FileRequest) -> PendingTransfer {
+        let (reply, pending) = Reply::channel();
+        self.board.send(Command::Transfer(space, request, reply));
+        pending
     }
 }
 

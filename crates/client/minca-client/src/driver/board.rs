@@ -5,11 +5,10 @@ use std::task::Waker;
 
 use futures::task::AtomicWaker;
 use minca_record::content_id::ContentId;
-use minca_record::files::FileRef;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 
-use crate::reports::Result;
+use crate::space_sync::{FileRequest, Reply};
 
 /// The state of a space's background connection, from [`SpaceHandle::sync_state`](crate::SpaceHandle::sync_state).
 /// Writes are kept on the device in every state except `Failed`.
@@ -72,8 +71,8 @@ pub(super) enum Command {
     /// Read the folder's list of spaces.
     Refresh,
     Reconnect,
-    /// Download a file. The sender is dropped if the task does not sync the space.
-    Download(ContentId, FileRef, oneshot::Sender<Result<()>>),
+    /// Transfer a file. The reply is dropped if the task does not sync the space.
+    Transfer(ContentId, FileRequest, Reply),
 }
 
 /// The commands to the task, and its last statuses.
@@ -121,7 +120,7 @@ impl Board {
                     *status = SyncState::Connecting.into();
                 }
             }
-            Command::Download(..) => {}
+            Command::Transfer(..) => {}
         }
         state.commands.push(command);
         self.task.wake();

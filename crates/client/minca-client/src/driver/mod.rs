@@ -6,7 +6,6 @@
 mod account;
 mod background;
 mod board;
-mod downloads;
 mod mirrors;
 mod once;
 mod rounds;

@@ -97,19 +97,19 @@ impl Driver {
 
     /// Does one round of the work that is due, and arranges the next poll.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, commands: Vec<Command>) {
-        let mut downloads = Vec::new();
+        let mut requests = Vec::new();
         for command in commands {
             match command {
                 Command::Refresh => self.is_refresh_due = true,
                 Command::Reconnect => self.reconnect(),
-                Command::Download(space, file, reply) => downloads.push((space, file, reply)),
+                Command::Transfer(space, request, reply) => requests.push((space, request, reply)),
             }
         }
         let mut wake_at = self.poll_round(context, Instant::now());
         // The round may have opened their spaces.
-        for (space, file, reply) in downloads {
+        for (space, request, reply) in requests {
             if let Some(SpaceState::Open(open)) = self.states.get_mut(&space) {
-                open.download(file, reply, self.transfers.timeout());
+                open.request(request, self.transfers.timeout(), reply);
                 wake_at = Some(Instant::now());
             }
         }

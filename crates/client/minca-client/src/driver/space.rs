@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
-use minca_record::files::FileRef;
-use tokio::sync::{OwnedMutexGuard, oneshot};
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use super::account::{AccountSchedule, OpenSpace};
 use super::board::{Status, SyncState};
-use super::downloads::Downloads;
 use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::local::{SharedReplica, Spaces, nodes_to_dial};
 use crate::replica::Replica;
 use crate::reports::{Event, Notice, Result};
-use crate::space_sync::{DeliveryStatus, FileScope, GapMonitor, MirrorCheck, SpaceSync};
+use crate::space_sync::{
+    DeliveryStatus, FileRequest, FileScope, GapMonitor, MirrorCheck, Reply, SpaceSync,
+};
 use crate::storage::StorageError;
 use crate::transfer::{Disconnection, HOSTING_TIMEOUT, Session, SessionEvent, Transfers};
 
@@ -76,7 +76,6 @@ pub(super) struct SyncedSpace {
     permit: Option<OwnedMutexGuard<()>>,
     replica: Arc<SharedReplica>,
     sync: SpaceSync,
-    downloads: Option<Downloads>,
     gaps: GapMonitor,
     hosts: Vec<String>,
     /// The folder's entry, until its hosts are taken over.
@@ -110,7 +109,6 @@ impl SyncedSpace {
             polled_revision: replica.revision(),
             replica: Arc::new(replica),
             sync: SpaceSync::new(Arc::clone(spaces), FileScope::Unconfirmed)?,
-            downloads: None,
             gaps: GapMonitor::default(),
             hosts,
             new_entry: None,
@@ -187,16 +185,13 @@ impl SyncedSpace {
         self.new_entry = Some(entry.clone());
     }
 
-    /// Adds a download, which fails after `timeout` without progress.
-    pub(super) fn download(
-        &mut self,
-        file: FileRef,
-        reply: oneshot::Sender<Result<()>>,
-        timeout: Duration,
-    ) {
-        self.downloads
-            .get_or_insert_with(|| Downloads::new(timeout))
-            .push(file, reply);
+    /// Adds a transfer, which fails after `timeout` without progress. Drops an upload to a host that the session lacks.
+    pub(super) fn request(&mut self, request: FileRequest, timeout: Duration, reply: Reply) {
+        match &request {
+            FileRequest::Upload(_, url)
+                if !self.hosts.iter().any(|host| is_same_node(host, url)) => {}
+            _ => self.sync.request(request, timeout, reply),
+        }
     }
 
     pub(super) fn expect_admission(&mut self) {
@@ -257,9 +252,7 @@ impl SyncedSpace {
             self.permit = Some(permit);
             // The call may have restored access, for example by joining again.
             self.session.retry_now();
-            self.downloads
-                .iter_mut()
-                .for_each(Downloads::restart_timeout);
+            self.sync.restart_timeouts();
         }
         // Only the results of a step whose queries have all succeeded are reported.
         let shared = Arc::clone(&self.replica);
@@ -283,7 +276,7 @@ impl SyncedSpace {
         self.delivered = None;
     }
 
-    /// Returns the state of the delivery, and whether one of the app's downloads has ended.
+    /// Returns the state of the delivery, and whether one of the app's downloads has completed a file.
     fn step(
         &mut self,
         context: &mut Context<'_>,
@@ -304,12 +297,6 @@ impl SyncedSpace {
         if std::mem::take(&mut self.is_folder_due) {
             self.sync.sync_folder(replica)?;
         }
-        let mut has_downloaded = false;
-        if let Some(downloads) = &mut self.downloads {
-            has_downloaded = downloads.poll(context, &mut self.session, replica, turn.now);
-            turn.wake_by(downloads.next_poll(turn.now));
-        }
-        self.downloads.take_if(|downloads| downloads.is_empty());
         let progress = self.sync.step(&mut self.session, replica, turn.now)?;
         turn.wake_by(progress.wake_at);
         self.report_folder(turn.spaces);
@@ -324,7 +311,7 @@ impl SyncedSpace {
             self.gaps
                 .check(turn.spaces, replica, &self.session, turn.now);
         }
-        Ok((progress.delivery, has_downloaded))
+        Ok((progress.delivery, progress.has_downloaded))
     }
 
     fn report_and_poll(
@@ -337,8 +324,8 @@ impl SyncedSpace {
         if self.check_responsive(turn)
             && delivery.is_some_and(|delivery| self.report_delivery(delivery, replica, turn))
         {
-            // A visit would interrupt the downloads, which choose the host while they last.
-            if self.downloads.is_none() && !self.sync.needs_host(turn.now) {
+            // A visit would interrupt the transfers, which choose the host while they last.
+            if !self.sync.needs_host(turn.now) {
                 turn.wake_by(self.session.visit_other_hosts(replica));
             }
             // A brief visit is not reported, but a move that lasts is.

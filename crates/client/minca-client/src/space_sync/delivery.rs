@@ -30,6 +30,8 @@ pub(crate) enum FileScope {
     All,
     /// Like `All`, except for these and for those that this device lacks.
     Except(HashSet<FileId>),
+    /// Only those that [`Delivery::await_file`] adds.
+    Requested,
 }
 
 /// The result of [`Delivery::check`].
@@ -126,6 +128,17 @@ impl Delivery {
         })
     }
 
+    /// Asks the host about a file that this device has, even if the host has confirmed it before.
+    pub(super) fn await_file(&mut self, file: FileRef, now: Instant) {
+        self.files.by_size.insert((file.size, file.id), true);
+        self.files.probe_delay = MIN_PROBE_DELAY;
+        self.files.probe_at = now + MIN_PROBE_DELAY;
+    }
+
+    pub(super) fn awaits(&self, file: FileRef) -> bool {
+        self.files.by_size.contains_key(&(file.size, file.id))
+    }
+
     /// Takes the number of files that neither side has, once no answer is outstanding.
     pub(super) fn take_lost_files(&mut self) -> usize {
         if self.files.asked.is_empty() {
@@ -206,7 +219,7 @@ impl AwaitedFiles {
             (FileScope::Unconfirmed, _) => {
                 files.awaited_among(store.confirmations().files_not_at(&node), &node)
             }
-            (_, Some(_)) => Vec::new(),
+            (FileScope::Requested, _) | (_, Some(_)) => Vec::new(),
             (FileScope::All, None) => files.standing_references(store.file_references().all()),
             (FileScope::Except(_), None) => files.complete_files(),
         };

@@ -1,4 +1,4 @@
-//! Downloads the files that the app has not asked for: all of them for a mirror, and otherwise those that
+//! Schedules downloads that the app has not asked for: all files for a mirror, and otherwise those that
 //! one of several hosts lacks. [`Delivery`](super::delivery::Delivery) then serves them to the other hosts.
 
 use std::cmp::Reverse;
@@ -9,8 +9,11 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef};
 use tokio::time::Instant;
 
+use super::downloads::{Downloader, Requester};
+use super::requests::{PendingTransfer, Reply};
 use crate::connection::Connection;
 use crate::replica::Replica;
+use crate::reports::ClientError;
 use crate::sync::TransferError;
 use crate::transfer::Session;
 
@@ -57,7 +60,7 @@ struct Round {
     node: Did,
     started_at: Instant,
     queued: Vec<FileId>,
-    fetching: Vec<FileRef>,
+    fetching: Vec<(FileRef, PendingTransfer)>,
     probing: Vec<FileRef>,
     /// When the next round is due.
     next_at: Option<Instant>,
@@ -114,9 +117,10 @@ impl Replication {
     }
 
     /// Ends and starts requests. Returns whether a file has arrived, or else why it could not be stored. The
-    /// session must be polled afterwards.
+    /// downloader and the session must be polled afterwards.
     pub(super) fn poll(
         &mut self,
+        downloader: &mut Downloader,
         session: &mut Session,
         replica: &mut Replica,
         now: Instant,
@@ -133,7 +137,7 @@ impl Replication {
         self.has_ended_round &= round.is_some();
         let mut answers = Answers::default();
         if let Some(round) = &mut round {
-            let collected = self.collect(round, connection, replica, now);
+            let collected = self.collect(round, replica, now);
             answers =
                 collected.inspect_err(|_| self.paused_until = Some(now + STORAGE_RETRY_DELAY))?;
         }
@@ -147,7 +151,7 @@ impl Replication {
             }
         }
         if let Some(round) = &mut round {
-            self.request(round, connection, replica);
+            self.request(round, downloader, connection, replica);
             self.has_ended_round |= !round.is_active();
         }
         self.round = round;
@@ -226,7 +230,13 @@ impl Replication {
     }
 
     /// Requests the next batch, unless one is in flight.
-    fn request(&mut self, round: &mut Round, connection: &mut Connection, replica: &mut Replica) {
+    fn request(
+        &mut self,
+        round: &mut Round,
+        downloader: &mut Downloader,
+        connection: &mut Connection,
+        replica: &mut Replica,
+    ) {
         if !round.fetching.is_empty() || !round.probing.is_empty() {
             return;
         }
@@ -237,10 +247,9 @@ impl Replication {
             if replica.files().standing_among(vec![id], false).is_empty() {
                 self.absent.remove(&id);
             } else if self.needs_download(absent) {
-                if !replica.sync().is_fetching(&round.node, &id) {
-                    connection.queue_fetch(replica, absent.file, None);
-                }
-                round.fetching.push(absent.file);
+                let (reply, pending) = Reply::channel();
+                downloader.push(absent.file, None, Requester::Replication, reply);
+                round.fetching.push((absent.file, pending));
             } else {
                 connection.queue_probe(replica, absent.file);
                 round.probing.push(absent.file);
@@ -252,20 +261,22 @@ impl Replication {
     fn collect(
         &mut self,
         round: &mut Round,
-        connection: &mut Connection,
         replica: &mut Replica,
         now: Instant,
     ) -> Result<Answers, TransferError> {
         let node = round.node;
         let mut answers = Answers::default();
-        let is_fetching = |file: &FileRef| replica.sync().is_fetching(&node, &file.id);
+        let is_fetching = round
+            .fetching
+            .iter()
+            .any(|(_, pending)| !pending.has_ended());
         let is_probing = !round.probing.is_empty() && replica.sync().is_probing(&node);
-        if is_probing || round.fetching.iter().any(is_fetching) {
+        if is_probing || is_fetching {
             return Ok(answers);
         }
-        let fetched = std::mem::take(&mut round.fetching);
+        finish_batch(replica, &mut round.fetching)?;
+        let fetched: Vec<_> = round.fetching.drain(..).map(|(file, _)| file).collect();
         let probed = std::mem::take(&mut round.probing);
-        finish_batch(connection, replica, &fetched)?;
         let sync = replica.sync();
         for file in fetched.iter().chain(&probed) {
             let Some(absent) = self.absent.get_mut(&file.id) else {
@@ -293,13 +304,13 @@ impl Replication {
 /// Takes the results of fetches that have ended. Fails if a file could not be stored, and deletes that file's
 /// partial download, so that a full disk has room for the database again.
 fn finish_batch(
-    connection: &mut Connection,
     replica: &mut Replica,
-    batch: &[FileRef],
+    batch: &mut [(FileRef, PendingTransfer)],
 ) -> Result<(), TransferError> {
     let mut result = Ok(());
-    for file in batch {
-        if let Some(Err(error @ TransferError::Storage(_))) = connection.take_fetch_result(&file.id)
+    for (file, pending) in batch {
+        if let Some(Err(ClientError::Transfer(error @ TransferError::Storage(_)))) =
+            pending.take_result()
         {
             let files = replica.sync_mut().files_mut();
             // The cached chunks of a damaged file may be their only intact copies.

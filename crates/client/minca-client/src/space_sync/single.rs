@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::delivery::FileScope;
-use super::fetch::{FetchState, advance_fetch, needs_download};
+use super::downloads::{Downloader, Requester, needs_download};
 use super::gaps::report_gaps;
 use super::mirror_check::MirrorCheck;
+use super::requests::{FileRequest, PendingTransfer, Reply};
 use super::steps::SpaceSync;
 use crate::folder::entry::is_same_node;
 use crate::local::{Claim, Spaces, check_address_in, nodes_to_dial};
@@ -131,20 +132,21 @@ impl SingleSync {
         }
         let mut failures = Vec::new();
         for url in self.nodes(&replica, &[])? {
-            let mut visit = Visit::new(&self.transfers, &replica, &url, PassAge::Established);
-            let fetched = visit.run(|session, replica| {
-                let Some(connection) = session.connection() else {
-                    return Ok(Step::Wait(None));
-                };
-                on_progress(replica.sync().chunks_fetched(&connection.node(), &file.id));
-                match advance_fetch(connection, replica, file, chunks.clone()) {
-                    FetchState::Ended(result) => Ok(Step::Done(result?)),
+            let (reply, pending) = Reply::channel();
+            let mut downloader = Downloader::new();
+            downloader.push(file, chunks.clone(), Requester::Visit, reply);
+            let fetched = self.transfer(
+                &replica,
+                &url,
+                pending,
+                &mut on_progress,
+                |session, replica| {
+                    downloader.poll(session, replica, Instant::now());
                     // The sync state machine ends a stalled fetch itself.
-                    _ => Ok(Step::Wait(None)),
-                }
-            });
-            let fetched = fetched.await;
-            match visit.close(fetched).await {
+                    session.send_changes(replica).map(|()| None)
+                },
+            );
+            match fetched.await {
                 Ok(()) => return replica.write(Replica::sync_mirrors).map(drop),
                 Err(ClientError::Transfer(error)) if error.is_local() => return Err(error.into()),
                 Err(error @ ClientError::Database(_)) => return Err(error),
@@ -155,6 +157,52 @@ impl SingleSync {
             return Err(ClientError::NoHost);
         }
         Err(ClientError::FileUnavailable(failures))
+    }
+
+    /// Syncs a space's records with one host, until that host has `file`.
+    pub(crate) async fn upload_file(
+        &self,
+        space: ContentId,
+        file: FileRef,
+        url: &str,
+        on_progress: impl FnMut(usize),
+    ) -> Result<()> {
+        let replica = self.spaces.claim(&self.spaces.user_space(space)?).await?;
+        let (reply, pending) = Reply::channel();
+        let mut sync = SpaceSync::new(Arc::clone(&self.spaces), FileScope::Requested)?;
+        sync.request(
+            FileRequest::Upload(file, url.to_owned()),
+            self.transfers.timeout(),
+            reply,
+        );
+        self.transfer(&replica, url, pending, on_progress, |session, replica| {
+            Ok(sync.step(session, replica, Instant::now())?.wake_at)
+        })
+        .await
+    }
+
+    /// Visits a host until `pending` has a result. `step` advances the transfer, and returns when it is due again.
+    async fn transfer(
+        &self,
+        replica: &Claim,
+        url: &str,
+        mut pending: PendingTransfer,
+        mut on_progress: impl FnMut(usize),
+        mut step: impl FnMut(&mut Session, &mut Replica) -> Result<Option<Instant>>,
+    ) -> Result<()> {
+        let mut visit = Visit::new(&self.transfers, replica, url, PassAge::Established);
+        let result = visit.run(|session, replica| {
+            // An attempt to connect has its own timeout, and its error names the cause.
+            if session.connection().is_none() {
+                return Ok(Step::Wait(None));
+            }
+            let wake_at = step(session, replica)?;
+            on_progress(pending.chunks());
+            let result = pending.take_result().transpose()?;
+            Ok(result.map_or(Step::Wait(wake_at), Step::Done))
+        });
+        let result = result.await;
+        visit.close(result).await
     }
 
     fn start(&self) -> Result<SpaceSync> {

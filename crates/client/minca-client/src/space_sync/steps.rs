@@ -2,14 +2,18 @@
 //! counts as synced.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use minca_record::derive::SpaceKey;
 use tokio::time::Instant;
 
 use super::delivery::{Delivery, DeliveryStatus, FileScope};
+use super::downloads::{Downloader, Requester};
 use super::maintenance::{maintain, maintain_records};
 use super::mirror_check::MirrorCheck;
 use super::replication::Replication;
+use super::requests::{FileRequest, Reply};
+use super::uploads::Uploads;
 use crate::local::Spaces;
 use crate::replica::Replica;
 use crate::reports::{Notice, Result};
@@ -23,6 +27,8 @@ pub(crate) struct SpaceSync {
     has_mirror: bool,
     /// The delivery over the connection with this number.
     delivery: Option<(u64, Delivery)>,
+    uploads: Uploads,
+    downloader: Downloader,
     replication: Replication,
     /// The store's revision after the last maintenance. `None` if maintenance is due regardless.
     maintained_revision: Option<u64>,
@@ -44,18 +50,29 @@ pub(crate) struct Progress {
     pub(crate) delivery: Option<DeliveryStatus>,
     /// The number of versions that maintenance has written, if it ran.
     pub(crate) written: Option<usize>,
+    /// Whether one of the app's downloads has completed a file.
+    pub(crate) has_downloaded: bool,
     /// When the next step is due, if the session has no event earlier.
     pub(crate) wake_at: Option<Instant>,
+}
+
+impl Progress {
+    fn wake_by(&mut self, time: Option<Instant>) {
+        self.wake_at = self.wake_at.into_iter().chain(time).min();
+    }
 }
 
 impl SpaceSync {
     pub(crate) fn new(spaces: Arc<Spaces>, scope: FileScope) -> Result<SpaceSync> {
         let has_mirror = spaces.folder().has_account_mirror()?;
+        let replication = Replication::new(has_mirror && !matches!(scope, FileScope::Requested));
         Ok(SpaceSync {
             scope,
             has_mirror,
             delivery: None,
-            replication: Replication::new(has_mirror),
+            uploads: Uploads::default(),
+            downloader: Downloader::new(),
+            replication,
             maintained_revision: None,
             recorded_access: None,
             folder_result: None,
@@ -82,13 +99,21 @@ impl SpaceSync {
             self.request_maintenance();
             progress.wake_at = Some(now);
         }
-        match self.replication.poll(session, replica, now) {
+        progress.has_downloaded = self.downloader.poll(session, replica, now);
+        let downloads = self.downloader.len();
+        match self
+            .replication
+            .poll(&mut self.downloader, session, replica, now)
+        {
             // This empties the cache, whose disk may be small.
             Ok(true) => self.sync_folder(replica)?,
             Ok(false) => {}
             Err(error) => self.spaces.notify(Notice::Failed(error.into())),
         }
-        progress.wake_at = progress.wake_at.or(self.replication.next_poll(now));
+        // The next step starts the downloads that replication has added.
+        progress.wake_by((self.downloader.len() > downloads).then_some(now));
+        progress.wake_by(self.downloader.next_poll(now));
+        progress.wake_by(self.replication.next_poll(now));
         session.send_changes(replica)?;
 
         let number = session.connection_count();
@@ -99,17 +124,34 @@ impl SpaceSync {
                 .delivery
                 .get_or_insert_with(|| (number, Delivery::new(connection.node(), now)));
             progress.delivery = Some(delivery.check(&self.scope, connection, replica, now)?);
-            progress.wake_at = progress
-                .wake_at
-                .into_iter()
-                .chain(delivery.next_check(now))
-                .min();
             if let count @ 1.. = delivery.take_lost_files() {
                 self.spaces
                     .notify(Notice::FilesMissing(replica.space().id(), count));
             }
         }
+        let mut delivery = self.delivery.as_mut().map(|(_, delivery)| delivery);
+        let must_stay = self.downloader.is_reserved();
+        let uploads = &mut self.uploads;
+        progress.wake_by(uploads.poll(session, delivery.as_deref_mut(), replica, must_stay, now));
+        progress.wake_by(delivery.and_then(|delivery| delivery.next_check(now)));
         Ok(progress)
+    }
+
+    /// Adds a transfer for the app, which fails after `timeout` without progress.
+    pub(crate) fn request(&mut self, request: FileRequest, timeout: Duration, reply: Reply) {
+        match request {
+            FileRequest::Download(file, chunks) => {
+                self.downloader
+                    .push(file, chunks, Requester::App(timeout), reply)
+            }
+            FileRequest::Upload(file, host) => self.uploads.push(file, host, timeout, reply),
+        }
+    }
+
+    /// Restarts the timeouts of the app's transfers, after a time without steps.
+    pub(crate) fn restart_timeouts(&mut self) {
+        self.downloader.restart_timeout();
+        self.uploads.restart_timeout();
     }
 
     /// Makes maintenance due. Some of it depends on the time, and on the space's entry.
@@ -130,9 +172,12 @@ impl SpaceSync {
         self.replication.is_in_first_round()
     }
 
-    /// Returns whether the session should stay with its host, because files are being downloaded.
+    /// Returns whether the session should stay with its host, because files are being transferred.
     pub(crate) fn needs_host(&self, now: Instant) -> bool {
-        self.replication.needs_host(now)
+        self.downloader.has_app_requests()
+            || self.downloader.is_reserved()
+            || !self.uploads.is_empty()
+            || self.replication.needs_host(now)
     }
 
     /// Returns whether absent files are likely to arrive soon.

@@ -291,7 +291,7 @@ impl SyncMachine {
     }
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole
-    /// version must reference the file.
+    /// version must reference the file. A running fetch of the file continues with these chunks instead of its own.
     pub fn fetch_file(
         &mut self,
         from: Did,
@@ -299,12 +299,6 @@ impl SyncMachine {
         chunks: Option<Range<u32>>,
     ) -> Vec<Effect> {
         self.with_peer(from, |peer, cx| peer.downloads.start(reference, chunks, cx));
-        self.outbox.take()
-    }
-
-    /// Stops fetching a file, without an event. The chunks that have arrived are kept.
-    pub(crate) fn cancel_fetch(&mut self, from: Did, file: &FileId) -> Vec<Effect> {
-        self.with_peer(from, |peer, cx| peer.downloads.cancel(file, cx));
         self.outbox.take()
     }
 

@@ -351,6 +351,23 @@ impl Session {
         }
     }
 
+    /// Starts a move to the host with this node URL. If that host is backing off, returns when to call this again.
+    pub(crate) fn move_to(&mut self, url: &str, replica: &mut Replica) -> Option<Instant> {
+        let index = self
+            .hosts
+            .iter()
+            .position(|host| is_same_node(&host.url, url))?;
+        let host = &self.hosts[index];
+        if host.retry_at > Instant::now() {
+            return Some(host.retry_at);
+        }
+        if let State::Connected(link) = &mut self.state {
+            link.successor
+                .get_or_insert_with(|| (index, dial(&host.url, replica)));
+        }
+        None
+    }
+
     /// Cancels a move that has not completed, so that the session stays with the connected host.
     pub(crate) fn cancel_move(&mut self) {
         if let State::Connected(link) = &mut self.state {

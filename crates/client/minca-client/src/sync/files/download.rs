@@ -28,7 +28,7 @@ const SLOWED_RETRY_MS: u64 = 5_000;
 /// The downloads from one peer.
 #[derive(Debug, Default)]
 pub(in crate::sync) struct Downloads {
-    /// Smallest first, so that a large file does not keep the request slots from a small one.
+    /// Shortest first, so that a long download does not keep the request slots from a short one.
     active: Vec<Download>,
     /// When the peer last made enough progress to reset the stall timer.
     last_progress_at: u64,
@@ -72,8 +72,12 @@ struct Download {
     reference: FileRef,
     /// `None` until the chunk list arrives. For a single-chunk file, it is computed from the chunk.
     list: Option<ChunkList>,
+    /// The chunks that the caller wants.
+    range: Range<u32>,
     /// Chunks still to be requested, unless they are already stored.
     chunks: BTreeSet<u32>,
+    /// Chunks that were requested, and have neither arrived nor been reported as missing.
+    in_transit: BTreeSet<u32>,
     in_flight: Vec<FileFetch>,
     chunks_received: usize,
     /// When to ask again, if the last reply was empty because the host is limiting its rate.
@@ -107,41 +111,35 @@ impl Downloads {
         self.find_request(id, file).is_some()
     }
 
-    /// Starts fetching a file's missing chunks, limited to `chunks` if given. Does nothing if the
-    /// file is already being fetched.
+    /// Starts fetching a file's missing chunks, limited to `chunks` if given. If the file is already being fetched,
+    /// these chunks replace those that are still to be requested.
     pub(in crate::sync) fn start(
         &mut self,
         reference: FileRef,
         chunks: Option<Range<u32>>,
         cx: &mut Context,
     ) {
-        if self.position(&reference.id).is_some() {
-            return;
-        }
         if self.in_flight() == 0 {
             self.reset_stall_timer(cx.now);
         }
-        let list = match cx.files.chunk_list(&reference.id) {
-            Err(error) => return report(reference.id, Err(error.into()), cx),
-            // A file id determines the size, so no peer can serve this file with a different size.
-            Ok(Some(list)) if list.size() != reference.size => {
-                return report(reference.id, Err(TransferError::Missing), cx);
+        let running = self
+            .position(&reference.id)
+            .map(|index| self.active.remove(index));
+        let running = running.filter(|running| running.reference == reference);
+        match running.map_or_else(|| Download::new(reference, cx.files), Ok) {
+            Ok(mut download) => {
+                let count = chunk_count(reference.size).and_then(|count| u32::try_from(count).ok());
+                download.range = chunks.unwrap_or(0..count.unwrap_or_default());
+                let is_new = |index: &u32| !download.in_transit.contains(index);
+                download.chunks = download.range.clone().filter(is_new).collect();
+                let length = |download: &Download| (download.range.len(), download.reference.size);
+                let position = self
+                    .active
+                    .partition_point(|other| length(other) <= length(&download));
+                self.active.insert(position, download);
             }
-            Ok(list) => list,
-        };
-        let count = chunk_count(reference.size).and_then(|count| u32::try_from(count).ok());
-        let is_smaller = |other: &Download| other.reference.size <= reference.size;
-        let position = self.active.partition_point(is_smaller);
-        let download = Download {
-            reference,
-            list,
-            chunks: chunks.unwrap_or(0..count.unwrap_or_default()).collect(),
-            in_flight: Vec::new(),
-            chunks_received: 0,
-            retry_at: None,
-            is_slowed: false,
-        };
-        self.active.insert(position, download);
+            Err(error) => report(reference.id, Err(error), cx),
+        }
         self.advance(cx);
     }
 
@@ -182,7 +180,10 @@ impl Downloads {
         // progress.
         for part in outcome.missing {
             if let Part::Chunk(index) = part {
-                download.chunks.insert(index);
+                download.in_transit.remove(&index);
+                if download.range.contains(&index) {
+                    download.chunks.insert(index);
+                }
             }
         }
         download.is_slowed |= message.is_slowed;
@@ -224,14 +225,6 @@ impl Downloads {
         if let Some(index) = self.position(file) {
             self.active.remove(index);
             report(*file, result, cx);
-        }
-    }
-
-    /// Drops the download of `file`, if there is one, and gives its request slots to the others.
-    pub(in crate::sync) fn cancel(&mut self, file: &FileId, cx: &mut Context) {
-        if let Some(index) = self.position(file) {
-            self.active.remove(index);
-            self.advance(cx);
         }
     }
 
@@ -310,6 +303,29 @@ fn report(file: FileId, result: Result<(), TransferError>, cx: &mut Context) {
 }
 
 impl Download {
+    /// Creates a download that wants no chunks yet.
+    fn new(reference: FileRef, files: &dyn FileStore) -> Result<Download, TransferError> {
+        let list = files.chunk_list(&reference.id)?;
+        // A file id determines the size, so no peer can serve this file with a different size.
+        if list
+            .as_ref()
+            .is_some_and(|list| list.size() != reference.size)
+        {
+            return Err(TransferError::Missing);
+        }
+        Ok(Download {
+            reference,
+            list,
+            range: 0..0,
+            chunks: BTreeSet::new(),
+            in_transit: BTreeSet::new(),
+            in_flight: Vec::new(),
+            chunks_received: 0,
+            retry_at: None,
+            is_slowed: false,
+        })
+    }
+
     /// Returns the next request, for at most `max_chunks` chunks, if one can be sent now.
     fn next_request(
         &mut self,
@@ -331,6 +347,7 @@ impl Download {
             {
                 last += 1;
             }
+            self.in_transit.extend(first..=last);
             return Ok(Some(PartSelection::Chunks(first..=last)));
         }
         Ok(None)
@@ -357,6 +374,7 @@ impl Download {
             Part::List => Ok(()),
             Part::Chunk(index) => {
                 files.put_chunk(&self.reference.id, index, bytes)?;
+                self.in_transit.remove(&index);
                 self.chunks_received += 1;
                 Ok(())
             }
