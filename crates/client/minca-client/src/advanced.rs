@@ -12,29 +12,31 @@
 //! [maintains](Manual::maintain) the space after each sync, and [replaces](Manual::replace_reused_key) a retired
 //! device key.
 
+pub use crate::account::nodes_to_dial;
+pub use crate::api::membership::resolve_invite;
 pub use crate::api::{Admission, ExclusiveFiles, Manual, Succession, Successor, is_guest_at};
-pub use crate::local::nodes_to_dial;
-pub use crate::membership::resolve_invite;
 pub use crate::reports::parse_node_url;
-pub use crate::transfer::{Disconnection, Session, SessionEvent};
+pub use crate::sync::sessions::{Disconnection, Session, SessionEvent};
 
 /// Device keys, and sources of random bytes.
 pub mod identity {
-    pub use crate::identity::Device;
+    pub use crate::model::identity::Device;
 
     /// Sources of random bytes.
     pub mod randomness {
-        pub use crate::identity::randomness::{RandomnessError, SeededRandomness, random_bytes};
+        pub use crate::model::identity::randomness::{
+            RandomnessError, SeededRandomness, random_bytes,
+        };
     }
 }
 
 /// A space's errors, and the signing of versions.
 pub mod space {
-    pub use crate::space::SpaceError;
+    pub use crate::model::space::SpaceError;
 
     /// Versions that are not yet signed.
     pub mod draft {
-        pub use crate::space::draft::{Draft, Position, new_record_key};
+        pub use crate::model::space::draft::{Draft, Position, new_record_key};
     }
 }
 
@@ -60,11 +62,13 @@ pub mod storage {
 
 /// The sans-I/O sync state machine.
 pub mod sync {
-    pub use crate::sync::{Effect, Event, ServeMode, SyncMachine, SyncStatus, TransferError};
+    pub use crate::replica::protocol::{
+        Effect, Event, ServeMode, SyncMachine, SyncStatus, TransferError,
+    };
 
     /// The validation of incoming versions.
     pub mod gatekeeper {
-        pub use crate::sync::gatekeeper::{Gatekeeper, Refusal, author_account};
+        pub use crate::replica::protocol::gatekeeper::{Gatekeeper, Refusal, author_account};
     }
 }
 
@@ -101,20 +105,20 @@ pub mod folder {
 
 /// The WebSocket between a replica and a host.
 pub mod connection {
-    pub use crate::connection::reconnect::{DisconnectReason, ReconnectBackoff};
-    pub use crate::connection::{
+    pub use crate::network::connection::reconnect::{DisconnectReason, ReconnectBackoff};
+    pub use crate::network::connection::{
         BorrowedReplica, ConnectError, Connection, ConnectionError, ConnectionEvent, DialError,
         DialParams, FetchError, Observer, Options, ReplicaAccess,
     };
 
     /// A relay's mailbox.
     pub mod mailbox {
-        pub use crate::connection::mailbox::{fetch, store};
+        pub use crate::network::connection::mailbox::{fetch, store};
     }
 
     /// A connection without a replica, for load generation.
     pub mod push_only {
-        pub use crate::connection::push_only::{
+        pub use crate::network::connection::push_only::{
             Feedback, Pusher, ResponseReader, batch, live_push, open, want,
         };
     }
@@ -122,15 +126,17 @@ pub mod connection {
 
 /// The hosting API, and the account's registry and carry spaces.
 pub mod hosts {
-    pub use crate::hosts::api::{
+    pub use crate::network::hosting::api::{
         CallError, HostClient, MAX_RESPONSE_BYTES, SubscriptionClient, VerifiedStatus,
     };
-    pub use crate::hosts::passes::{close_carry_space, update_passes};
-    pub use crate::hosts::registry::{RegisteredHost, list_hosts, save_host};
-    pub use crate::hosts::trial::Trial;
+    pub use crate::network::hosting::passes::{close_carry_space, update_passes};
+    pub use crate::network::hosting::registry::{RegisteredHost, list_hosts, save_host};
+    pub use crate::network::hosting::trial::Trial;
 
     /// The spaces that an account derives from its seed.
     pub mod account_spaces {
-        pub use crate::hosts::account_spaces::{carry_space, create_invite, derive, registry};
+        pub use crate::network::hosting::account_spaces::{
+            carry_space, create_invite, derive, registry,
+        };
     }
 }

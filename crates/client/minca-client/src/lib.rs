@@ -44,46 +44,26 @@
     clippy::missing_errors_doc
 )]
 
-// The implementation. Each module depends only on those above it:
+// The implementation. Each group depends only on those above it, and `tests/lint/imports` checks this list:
 //
-//   identity    Accounts, devices and random bytes
-//   space       A space's constitution and keys, body encryption and version signing
-//   storage     Versions, files and the sealed registry on disk
-//   sync        The sync state machine and its gatekeeper
-//   replica     Reading and writing records, access changes and key management
-//   folder      The data folder with an account and its spaces, and the device's state
-//   memory_host The simulated host of in-memory clients
-//   connection  The WebSocket connection between a replica and a host
-//   hosts       Subscriptions to hosts
-//   typed       Conversions between serde types and bodies
-//   reports     Errors, notices and events
-//   local       The account's spaces on this device, its registry and its hosts' addresses
-//   transfer    The sessions between one replica and its hosts
-//   space_sync  The sync of one space
-//   account     The sync of the account: passes, links and departures
-//   driver      Runs those syncs, once or in the background
-//   membership  Inviting, joining, taking access away and leaving
-//   components  Wires the parts of one client together
-//   api         The public types
+//   model    Identities, a space's constitution and keys, and typed bodies
+//   storage  The database and the file cache
+//   replica  One space on this device: records, access changes, keys, mirrors and the protocol's state machine
+//   folder   The layout of the data folder and of the state directory
+//   network  The WebSocket connection and the hosting API of one host
+//   reports  Errors, notices and events
+//   account  The account's open spaces, its registry and its hosts' addresses
+//   sync     What to exchange with which host, and when
+//   api      The public types, and the procedures behind them
 mod account;
 mod api;
-mod components;
-mod connection;
-mod driver;
 mod folder;
-mod hosts;
-mod identity;
-mod local;
-mod membership;
-mod memory_host;
+mod model;
+mod network;
 mod replica;
 mod reports;
-mod space;
-mod space_sync;
 mod storage;
 mod sync;
-mod transfer;
-mod typed;
 
 #[cfg(test)]
 mod tests;
@@ -92,24 +72,24 @@ pub mod advanced;
 
 #[doc(inline)]
 pub use {
+    api::membership::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME},
     api::{Change, Changes, Collection, Cursor, Item, Link, LostEdit, Page, Query},
     api::{Client, ConstitutionDraft, HostInfo, Hosts, Members, SpaceHandle},
     clock::UnixTime,
-    driver::SyncState,
     folder::{AccountSummary, DataFolder, MemberFolder},
-    identity::Account,
-    identity::randomness::{Randomness, SystemRandomness},
-    membership::{Closing, CreatedInvite, DEFAULT_LINK_LIFETIME},
     minca_record::{content_id::ContentId, did::Did, json, version::Version},
+    model::identity::Account,
+    model::identity::randomness::{Randomness, SystemRandomness},
+    model::space::{OpenedBody, Space, Visibility},
+    model::typed::{from_body, to_body},
     replica::{Action, Grant, Member, OpenInvite, Role},
     replica::{
         Edit, LossCause, MaintenanceEvent, Order, Profile, Record, RestoreRisk, Write, access,
     },
     reports::{ChangedKeys, Event, Events, Notice, NoticeKind},
     reports::{ClientError, ErrorKind, Obstacle, SyncOutcome, SyncStats, Unfit, UnfitReason},
-    space::{OpenedBody, Space, Visibility},
-    space_sync::{ReduceOptions, Reduced},
-    typed::{from_body, to_body},
+    sync::driver::SyncState,
+    sync::space::{ReduceOptions, Reduced},
 };
 
 /// The causes of a [`ClientError`], and the errors of the other types.
@@ -119,18 +99,18 @@ pub mod error {
 
     #[doc(inline)]
     pub use crate::{
-        connection::mailbox::MailboxError,
-        connection::{ConnectError, ConnectionError, DialError},
         folder::FolderError,
-        hosts::api::CallError,
-        identity::RecoveryCodeError,
-        identity::randomness::RandomnessError,
+        model::identity::RecoveryCodeError,
+        model::identity::randomness::RandomnessError,
+        model::space::SpaceError,
+        model::typed::EncodeError,
+        network::connection::mailbox::MailboxError,
+        network::connection::{ConnectError, ConnectionError, DialError},
+        network::hosting::api::CallError,
+        replica::protocol::{SyncStatus, TransferError},
         replica::{BodyError, SchemaViolation, WriteError},
-        space::SpaceError,
         storage::StorageError,
         storage::local_store::DatabaseError,
-        sync::{SyncStatus, TransferError},
-        typed::EncodeError,
     };
 }
 
@@ -198,7 +178,7 @@ pub mod subscription {
     #[doc(inline)]
     pub use {
         crate::api::{Addresses, Unsubscribe, Unsubscribed},
-        crate::hosts::registry::RegisteredHost,
+        crate::network::hosting::registry::RegisteredHost,
         crate::reports::{HostNotice, Subscriber, Warning},
         minca_hosting::status::Status,
     };

@@ -1,9 +1,14 @@
-//! Syncs the account itself: its registry, its passes and links at each host, and its departures from spaces.
+//! The account's spaces on this device: their entries, their replicas, the registry and the hosts' addresses.
 
-mod departures;
-mod links;
-mod sync;
+mod addresses;
+mod open_spaces;
+mod registry;
+mod spaces;
 
-pub(crate) use departures::{Departures, departure_obstacles, require_confirmation, resign};
-pub(crate) use links::{Links, close_invite, relays};
-pub(crate) use sync::AccountSync;
+pub use addresses::nodes_to_dial;
+pub(crate) use addresses::{
+    AddressBook, check_address_in, origin_of, origin_of_either, parse_origin,
+};
+pub(crate) use open_spaces::{Claim, SharedReplica};
+pub(crate) use registry::{mirror_registry, record_membership};
+pub(crate) use spaces::Spaces;

@@ -10,15 +10,15 @@ use tokio::sync::watch::Receiver;
 
 use super::founding::ConstitutionDraft;
 use super::handle::SpaceHandle;
-use crate::components::Components;
-use crate::driver::Selection;
+use crate::account::mirror_registry;
+use crate::api::components::Components;
 use crate::folder::entry::SpaceEntry;
 use crate::folder::{DataFolder, FolderError, MemberFolder};
-use crate::identity::Account;
-use crate::identity::randomness::SystemRandomness;
-use crate::local::mirror_registry;
+use crate::model::identity::Account;
+use crate::model::identity::randomness::SystemRandomness;
+use crate::model::space::{Space, Visibility};
 use crate::reports::{Events, Notice, Result, SyncOutcome};
-use crate::space::{Space, Visibility};
+use crate::sync::driver::Selection;
 
 const ACCOUNT_NAME: &str = "Me";
 

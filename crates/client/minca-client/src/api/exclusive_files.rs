@@ -6,11 +6,11 @@ use minca_record::files::{FileId, FileRef};
 
 use super::subscription::Hosts;
 use super::unsubscribe::Addresses;
+use crate::account::{Claim, nodes_to_dial};
 use crate::folder::entry::{SpaceEntry, is_same_node};
-use crate::local::{Claim, nodes_to_dial};
 use crate::replica::Replica;
 use crate::reports::Result;
-use crate::transfer::{PassAge, Visit, close_with};
+use crate::sync::sessions::{PassAge, Visit, close_with};
 
 /// The files of one space that only one host has.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
+use crate::model::space::{Space, Visibility};
 use crate::replica::Role;
-use crate::space::{Space, Visibility};
 
 /// The input to [`Client::found_with`](crate::Client::found_with). It can express every constitution (03 §1.1).
 ///

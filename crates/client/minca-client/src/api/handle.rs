@@ -12,16 +12,16 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 use parking_lot::Mutex;
 
-use crate::components::Components;
-use crate::driver::SyncState;
+use crate::account::{SharedReplica, mirror_registry, nodes_to_dial};
+use crate::api::components::Components;
 use crate::folder::FolderError;
-use crate::identity::randomness::SystemRandomness;
-use crate::local::{SharedReplica, mirror_registry, nodes_to_dial};
+use crate::model::identity::randomness::SystemRandomness;
+use crate::model::space::Space;
 use crate::replica::{Action, Edit, MaintenanceEvent, Record, Replica, Write, WriteError, access};
 use crate::reports::{ClientError, Notice, Result, SyncOutcome};
-use crate::space::Space;
-use crate::space_sync::{FileRequest, Reduced, explain_failure, needs_download};
 use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_length, seal_into};
+use crate::sync::driver::SyncState;
+use crate::sync::space::{FileRequest, Reduced, explain_failure, needs_download};
 
 /// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
 ///

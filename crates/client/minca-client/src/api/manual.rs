@@ -9,13 +9,13 @@ use minca_record::version::Version;
 
 use super::client::Client;
 use super::succession::Succession;
-use crate::components::Components;
-use crate::connection::{Connection, ConnectionError};
+use crate::api::components::Components;
 use crate::folder::entry::SpaceEntry;
+use crate::network::connection::{Connection, ConnectionError};
 use crate::replica::Replica;
 use crate::reports::{Result, SyncOutcome};
-use crate::space_sync::maintain;
-use crate::transfer::{Session, SessionEvent};
+use crate::sync::sessions::{Session, SessionEvent};
+use crate::sync::space::maintain;
 
 /// The single steps of a client, from [`Client::manual`](crate::Client::manual).
 #[derive(Clone, Copy, Debug)]

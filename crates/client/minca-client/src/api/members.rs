@@ -7,12 +7,12 @@ use minca_record::did::Did;
 use minca_record::version::Version;
 
 use super::handle::SpaceHandle;
-use crate::components::Components;
-use crate::membership::{Closing, CreatedInvite, identify_invite};
+use crate::api::components::Components;
+use crate::api::membership::{Closing, CreatedInvite, identify_invite};
 use crate::replica::reduction::Reduction;
 use crate::replica::{Member, OpenInvite, Profile, Role, access};
 use crate::reports::Result;
-use crate::space_sync::{ReduceOptions, Reduced, Reducer};
+use crate::sync::space::{ReduceOptions, Reduced, Reducer};
 
 /// The members of one space, from [`SpaceHandle::members`]. A change that takes access away is uploaded at
 /// once, as [`ReduceOptions`] describes. Any other change reaches the others with the next sync.

@@ -1,12 +1,14 @@
-//! The public types. Each passes its calls to the [components](crate::components) below it.
+//! The public types, and the procedures that need several of a client's [components].
 
 mod client;
 mod collection;
+mod components;
 mod exclusive_files;
 mod founding;
 mod handle;
 mod manual;
 mod members;
+pub(crate) mod membership;
 mod restore;
 mod subscription;
 mod succession;

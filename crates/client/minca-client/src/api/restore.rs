@@ -7,16 +7,16 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 
 use super::client::Client;
+use crate::account::Spaces;
 use crate::folder::FolderError;
 use crate::folder::entry::SpaceEntry;
-use crate::hosts::registry::has_carrier;
-use crate::hosts::{account_spaces, memberships, retirements};
-use crate::identity::Account;
-use crate::local::Spaces;
+use crate::model::identity::Account;
+use crate::model::space::Space;
+use crate::network::hosting::registry::has_carrier;
+use crate::network::hosting::{account_spaces, memberships, retirements};
 use crate::replica::Replica;
 use crate::replica::mirrors::{Cards, Import, Problems, RestoreProblem};
 use crate::reports::{ClientError, Result};
-use crate::space::Space;
 use crate::storage::directory::Directory;
 
 /// A directory with data of one account: a mirror, a copy of a host's bucket, or a hub drive.

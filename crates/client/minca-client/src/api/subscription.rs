@@ -14,23 +14,23 @@ use minca_record::url::NodeUrl;
 use zeroize::Zeroizing;
 
 use super::client::Client;
-use crate::components::Components;
-use crate::connection::{Connection, Options};
+use crate::account::{origin_of, origin_of_either, parse_origin};
+use crate::api::components::Components;
 use crate::folder::FolderError;
 use crate::folder::entry::pinned_url;
-use crate::hosts::api::{CallError, HostClient};
-use crate::hosts::registry::{
+use crate::model::identity::Account;
+use crate::model::identity::randomness::{SystemRandomness, random_bytes};
+use crate::model::space::SpaceError;
+use crate::network::connection::{Connection, Options};
+use crate::network::hosting::api::{CallError, HostClient};
+use crate::network::hosting::registry::{
     RegisteredHost, carry_generation, find_host, former_seed, list_hosts, remove_carrier,
     save_carrier, save_host,
 };
-use crate::hosts::{account_spaces, memberships};
-use crate::identity::Account;
-use crate::identity::randomness::{SystemRandomness, random_bytes};
-use crate::local::{origin_of, origin_of_either, parse_origin};
+use crate::network::hosting::{account_spaces, memberships};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result, SyncOutcome, parse_node_url};
-use crate::space::SpaceError;
-use crate::transfer::{PassAge, offline_error};
+use crate::sync::sessions::{PassAge, offline_error};
 
 /// Maximum number of closed carry spaces that one call skips before it fails.
 const MAX_CLOSED_GENERATIONS: u64 = 8;

@@ -5,15 +5,15 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
 
-use crate::components::Components;
+use crate::account::{nodes_to_dial, record_membership};
+use crate::api::components::Components;
 use crate::folder::entry::SpaceEntry;
-use crate::hosts::{links, retirements};
-use crate::local::{nodes_to_dial, record_membership};
+use crate::model::space::Space;
+use crate::network::hosting::{links, retirements};
 use crate::replica::succession::{is_by_founder, successor_key, successor_of};
 use crate::replica::{Replica, mirrors};
 use crate::reports::{ClientError, Result};
-use crate::space::Space;
-use crate::transfer::{fetch_access_history, offline_error};
+use crate::sync::sessions::{fetch_access_history, offline_error};
 
 /// The search for a successor ends after this many spaces in a row of which no host or mirror knows. A host
 /// may have forgotten a space that it deleted, so one such space does not prove that the chain ends there.

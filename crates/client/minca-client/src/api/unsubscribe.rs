@@ -9,12 +9,12 @@ use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
 
 use super::subscription::Hosts;
+use crate::account::{mirror_registry, origin_of, origin_of_either};
 use crate::folder::entry::{SpaceEntry, has_same_pin};
-use crate::hosts::api::HostClient;
-use crate::hosts::passes::close_carry_space;
-use crate::hosts::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
-use crate::hosts::{account_spaces, memberships};
-use crate::local::{mirror_registry, origin_of, origin_of_either};
+use crate::network::hosting::api::HostClient;
+use crate::network::hosting::passes::close_carry_space;
+use crate::network::hosting::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
+use crate::network::hosting::{account_spaces, memberships};
 use crate::reports::{ClientError, Notice, Result};
 
 /// Requests are dated in seconds, and a host ignores a request that is identical to an earlier one.

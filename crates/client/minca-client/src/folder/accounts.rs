@@ -9,7 +9,7 @@ use minca_record::did::Did;
 use minca_record::hex;
 use minca_record::json::{Object, Value};
 
-use crate::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
+use crate::model::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::registry::parse_object;

@@ -10,7 +10,7 @@ use super::mirror_list::{self, ListedMirror};
 use super::state::DeviceState;
 use super::vault::Vault;
 use super::{FolderError, MemberFolder};
-use crate::identity::Account;
+use crate::model::identity::Account;
 use crate::storage::directory::Directory;
 use crate::storage::{StorageError, Warnings};
 use durable_fs::create_folder_if_missing;

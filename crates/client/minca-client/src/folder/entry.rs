@@ -4,7 +4,7 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
 
-use crate::space::{Space, SpaceError};
+use crate::model::space::{Space, SpaceError};
 
 pub(super) const NODES: &str = "nodes";
 pub(super) const INVITED_NODES: &str = "inviteNodes";
@@ -216,13 +216,13 @@ pub(crate) fn string_list(list: Option<&Value>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::randomness::SeededRandomness;
-    use crate::space::Visibility;
+    use crate::model::identity::randomness::SeededRandomness;
+    use crate::model::space::Visibility;
     use clock::UnixTime;
 
     #[test]
     fn invite_data_is_not_exported() {
-        let founder = crate::identity::Account::from_seed([5; 16])
+        let founder = crate::model::identity::Account::from_seed([5; 16])
             .did()
             .to_string();
         let now = UnixTime::from_milliseconds(0);
@@ -242,8 +242,8 @@ mod tests {
 
     #[test]
     fn nodes_match_by_address_or_pin() {
-        let did = crate::identity::Account::from_seed([6; 16]).did();
-        let other = crate::identity::Account::from_seed([7; 16]).did();
+        let did = crate::model::identity::Account::from_seed([6; 16]).did();
+        let other = crate::model::identity::Account::from_seed([7; 16]).did();
         let a = |pin| format!("wss://a.example/peer#{pin}");
         let b = |pin| format!("wss://b.example/peer#{pin}");
         assert!(is_same_node(&a(did), &b(did)));

@@ -39,11 +39,11 @@ pub use data_folder::DataFolder;
 pub use mirror_list::{ListedMirror, check_mirror_is_local};
 pub use monitor::FolderMonitor;
 
-use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
-use crate::identity::{Account, Device};
+use crate::model::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
+use crate::model::identity::{Account, Device};
+use crate::model::space::Space;
 use crate::replica::Replica;
 use crate::replica::mirrors::{self, MirrorConfig};
-use crate::space::Space;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::FileMirror;
 use crate::storage::local_store::LocalStore;

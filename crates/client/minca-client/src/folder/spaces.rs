@@ -14,7 +14,7 @@ use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 
 use super::entry::{INVITED_NODES, NODES, PURPOSE, Purpose, SpaceEntry, string_list};
-use crate::space::Space;
+use crate::model::space::Space;
 use crate::storage::StorageError;
 use crate::storage::registry::{KEYS, Registry, parse_object};
 

@@ -30,7 +30,7 @@ use minca_record::signing::SigningKey;
 
 use super::vault::WrapKey;
 use super::{FolderError, mirror_list};
-use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 use crate::storage::database::{Database, DatabaseFiles};
 use crate::storage::directory::Directory;
 use crate::storage::files::DiskFileStore;

@@ -14,8 +14,8 @@ use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 use super::accounts::{AccountSummary, MAX_FILE_BYTES, VAULT};
-use crate::identity::Account;
-use crate::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
+use crate::model::identity::Account;
+use crate::model::identity::randomness::{RandomnessError, SystemRandomness, random_bytes};
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::registry::parse_object;

@@ -13,8 +13,8 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 
 use super::{Role, Write, WriteError};
-use crate::identity::randomness::{Randomness, random_bytes};
-use crate::space::{Space, SpaceError};
+use crate::model::identity::randomness::{Randomness, random_bytes};
+use crate::model::space::{Space, SpaceError};
 
 /// Assigns a role to an account.
 pub fn assign(account: &str, role: &str) -> Write {

@@ -4,7 +4,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 
 use super::Replica;
-use crate::sync::gatekeeper::parse_did;
+use crate::replica::protocol::gatekeeper::parse_did;
 
 /// The number of keepers that a write should reach if the space does not set `copies`.
 const DEFAULT_COPIES: u8 = 2;

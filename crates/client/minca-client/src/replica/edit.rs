@@ -7,7 +7,7 @@ use minca_record::rules::has_rules;
 use minca_record::version::Version;
 
 use super::{Replica, Write, WriteError, rules};
-use crate::space::OpenedBody;
+use crate::model::space::OpenedBody;
 use crate::storage::files::{SealedFile, files_entry};
 
 /// A change to a record. The parts that it does not name stay as they are: the body, links, files,

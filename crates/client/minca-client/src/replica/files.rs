@@ -8,12 +8,12 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef, file_refs};
 
 use super::Replica;
-use crate::space::OpenedBody;
+use crate::model::space::OpenedBody;
+use crate::replica::protocol::{Effect, Event, TransferError};
 use crate::storage::files::{
     FileError, OpenError, SealedFile, chunks_for_range, open_range, seal_into,
 };
 use crate::storage::local_store::DatabaseError;
-use crate::sync::{Effect, Event, TransferError};
 
 impl Replica {
     /// Borrows the replica as [`Files`].

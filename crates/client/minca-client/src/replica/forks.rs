@@ -8,8 +8,8 @@ use minca_record::json::{Text, Value};
 use minca_record::version::Version;
 
 use super::{Replica, Write, access};
+use crate::replica::protocol::gatekeeper::parse_did;
 use crate::storage::local_store::without_body;
-use crate::sync::gatekeeper::parse_did;
 
 /// A fork or break in a writer's line.
 pub(super) struct DetectedFork {

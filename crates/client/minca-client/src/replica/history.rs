@@ -11,10 +11,10 @@ use minca_record::version::Version;
 use super::edit::elements;
 use super::forks::OwnForks;
 use super::{Record, Replica, Write, WriteError};
-use crate::space::{OpenedBody, Space};
+use crate::model::space::{OpenedBody, Space};
+use crate::replica::protocol::gatekeeper::author_account;
+use crate::replica::protocol::lost_edits::{RecordVersions, is_same_write, is_withdrawn_work};
 use crate::storage::local_store::DatabaseError;
-use crate::sync::gatekeeper::author_account;
-use crate::sync::lost_edits::{RecordVersions, is_same_write, is_withdrawn_work};
 
 /// Why readers do not see a [lost edit](crate::LostEdit).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

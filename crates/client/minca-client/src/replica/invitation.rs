@@ -7,7 +7,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::Object;
 
 use super::Replica;
-use crate::identity::randomness::{RandomnessError, random_bytes};
+use crate::model::identity::randomness::{RandomnessError, random_bytes};
 
 impl Replica {
     /// Signs an invitation to `space`, which need not be this replica's. It is view-only without a

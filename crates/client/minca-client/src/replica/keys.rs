@@ -17,9 +17,9 @@ use minca_record::json::Text;
 use minca_record::version::{VerifiedVersion, Version};
 
 use super::{Replica, WriteError, access};
-use crate::identity::randomness::random_bytes;
-use crate::space::SpaceError;
-use crate::sync::gatekeeper::{author_account, parse_did, replay_history};
+use crate::model::identity::randomness::random_bytes;
+use crate::model::space::SpaceError;
+use crate::replica::protocol::gatekeeper::{author_account, parse_did, replay_history};
 
 /// The read keys that the history lists for each key id that this device lacks.
 type MissingKeys<'a> = HashMap<&'a str, Vec<&'a Text>>;

@@ -16,6 +16,7 @@ pub(crate) mod mirrors;
 mod permissions;
 mod prepare;
 mod profiles;
+pub(crate) mod protocol;
 mod records;
 pub(crate) mod reduction;
 mod refusals;
@@ -61,12 +62,12 @@ use minca_record::json::Value;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
 
-use crate::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
-use crate::identity::{Account, Device};
-use crate::space::Space;
+use crate::model::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
+use crate::model::identity::{Account, Device};
+use crate::model::space::Space;
+use crate::replica::protocol::gatekeeper::{Gatekeeper, is_access_change};
+use crate::replica::protocol::{Effect, Event, SyncMachine};
 use crate::storage::local_store::{DatabaseError, LocalStore};
-use crate::sync::gatekeeper::{Gatekeeper, is_access_change};
-use crate::sync::{Effect, Event, SyncMachine};
 
 /// One device's copy of a space.
 pub struct Replica {

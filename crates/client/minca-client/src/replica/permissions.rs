@@ -7,8 +7,8 @@ use minca_record::did::Did;
 use minca_record::json::Object;
 
 use super::{Replica, Role, WriteError, access, rules};
-use crate::identity::randomness::random_bytes;
-use crate::space::SpaceError;
+use crate::model::identity::randomness::random_bytes;
+use crate::model::space::SpaceError;
 
 /// Something that an account may or may not do. See [`SpaceHandle::may`](crate::SpaceHandle::may).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

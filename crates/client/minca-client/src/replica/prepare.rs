@@ -13,9 +13,9 @@ use minca_record::rules::has_rules;
 use minca_record::version::{MAX_SEEN, VerifiedVersion, Version, check_owner};
 
 use super::{Replica, Write, WriteError, rules, validation};
-use crate::identity::randomness::random_bytes;
-use crate::space::draft::{Draft, Position, new_record_key};
-use crate::sync::gatekeeper;
+use crate::model::identity::randomness::random_bytes;
+use crate::model::space::draft::{Draft, Position, new_record_key};
+use crate::replica::protocol::gatekeeper;
 
 /// Collections whose versions a writer retains by convention, although hosts do not require it (02
 /// §4.5).

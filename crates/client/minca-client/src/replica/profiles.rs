@@ -12,7 +12,7 @@ use minca_record::json::{Object, Value};
 use minca_record::version::Version;
 
 use super::{Replica, Write, WriteError};
-use crate::sync::gatekeeper::author_account;
+use crate::replica::protocol::gatekeeper::author_account;
 
 const PROFILES: &str = "sys.profile";
 

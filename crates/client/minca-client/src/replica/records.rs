@@ -13,12 +13,12 @@ use minca_sync::message::is_system;
 
 use super::edit::elements;
 use super::{Replica, validation};
-use crate::space::OpenedBody;
+use crate::model::space::OpenedBody;
+use crate::replica::protocol::gatekeeper::author_account;
+use crate::replica::protocol::lost_edits::written_at;
 use crate::storage::files::SealedFile;
 use crate::storage::local_store::record_index::RecordSummary;
 pub use crate::storage::local_store::record_index::{Order, RecordRange};
-use crate::sync::gatekeeper::author_account;
-use crate::sync::lost_edits::written_at;
 
 /// A record with its decrypted body.
 #[derive(Clone, Debug, PartialEq)]

@@ -11,8 +11,8 @@ use minca_record::json::{Object, Text};
 use minca_record::version::{VerifiedVersion, Version};
 
 use super::{Replica, Write, WriteError, access, cutoff};
-use crate::sync::gatekeeper::{Gatekeeper, is_access_change};
-use crate::sync::lost_edits::is_restorable;
+use crate::replica::protocol::gatekeeper::{Gatekeeper, is_access_change};
+use crate::replica::protocol::lost_edits::is_restorable;
 
 /// The collections to which a reduction and its key change write, in the order of writing.
 const COLLECTIONS: [&str; 7] = [

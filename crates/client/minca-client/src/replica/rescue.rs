@@ -17,11 +17,11 @@ use minca_record::version::Version;
 use super::forks::OwnForks;
 use super::history::{LossCause, RestoreRisk, repetition, signing_key};
 use super::{Maintenance, MaintenanceEvent, Replica, WriteError};
-use crate::storage::local_store::DatabaseError;
-use crate::sync::gatekeeper::author_account;
-use crate::sync::lost_edits::{
+use crate::replica::protocol::gatekeeper::author_account;
+use crate::replica::protocol::lost_edits::{
     RecordVersions, erase_obsolete, is_restorable, is_same_write, outranks, written_at,
 };
+use crate::storage::local_store::DatabaseError;
 
 const NEW_RECORDS_TASK: &str = "rescue of new records";
 

@@ -9,7 +9,7 @@ use minca_record::version::{VerifiedVersion, Version};
 
 use super::roles::grants_of;
 use super::{Replica, Role};
-use crate::sync::gatekeeper::parse_did;
+use crate::replica::protocol::gatekeeper::parse_did;
 
 /// A founder, or an account that has a role.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use minca_record::requirement::ACCESS_CHANGE;
 use minca_record::version::Version;
 
 use super::Replica;
-use crate::sync::gatekeeper::{author_account, parse_did};
+use crate::replica::protocol::gatekeeper::{author_account, parse_did};
 
 /// The access collections whose changes add or remove readers.
 const MEMBERSHIP_COLLECTIONS: [&str; 3] = ["sys.assign", "sys.remove", "sys.stepdown"];

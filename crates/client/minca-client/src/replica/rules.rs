@@ -9,7 +9,7 @@ use minca_record::one_per::derived_key;
 use minca_record::topics::{TagKey, tags};
 
 use super::{Replica, Write, WriteError};
-use crate::space::{Space, SpaceError};
+use crate::model::space::{Space, SpaceError};
 
 /// Returns the definition that applies to this device's next write in `collection`.
 pub(super) fn current_definition(replica: &Replica, collection: &str) -> DefinitionStatus {

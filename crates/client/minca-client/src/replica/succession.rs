@@ -21,9 +21,9 @@ use minca_record::version::Version;
 
 use super::reduction::{Keep, Reduction};
 use super::{Replica, Role, Write, WriteError, access};
-use crate::identity::randomness::random_bytes;
-use crate::space::{Space, SpaceError};
-use crate::sync::gatekeeper::{author_account, parse_did};
+use crate::model::identity::randomness::random_bytes;
+use crate::model::space::{Space, SpaceError};
+use crate::replica::protocol::gatekeeper::{author_account, parse_did};
 
 const WELCOMES: &str = "holdfast.welcome";
 
@@ -308,9 +308,9 @@ mod tests {
     use minca_record::json::Object;
 
     use super::*;
-    use crate::identity::Account;
-    use crate::identity::randomness::SystemRandomness;
-    use crate::space::Visibility;
+    use crate::model::identity::Account;
+    use crate::model::identity::randomness::SystemRandomness;
+    use crate::model::space::Visibility;
 
     #[test]
     fn a_founders_edit_does_not_make_another_members_record_a_welcome() {

@@ -16,7 +16,7 @@ use thiserror::Error;
 
 use super::schema::{self, pointer_to};
 use super::{Replica, Write, WriteError};
-use crate::space::{Space, SpaceError};
+use crate::model::space::{Space, SpaceError};
 
 /// The version itself is one level. Encrypted bodies have the same limit as public ones.
 const MAX_BODY_DEPTH: usize = MAX_DEPTH - 1;

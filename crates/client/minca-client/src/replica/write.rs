@@ -12,11 +12,11 @@ use minca_record::version::{ShapeError, Version};
 use thiserror::Error;
 
 use super::{BodyError, Edit, Replica, SchemaViolation};
-use crate::identity::randomness::RandomnessError;
-use crate::space::{OpenedBody, SpaceError};
+use crate::model::identity::randomness::RandomnessError;
+use crate::model::space::{OpenedBody, SpaceError};
+use crate::replica::protocol::gatekeeper::is_access_change;
+use crate::replica::protocol::lost_edits;
 use crate::storage::local_store::DatabaseError;
-use crate::sync::gatekeeper::is_access_change;
-use crate::sync::lost_edits;
 
 /// An error writing a version.
 #[derive(Debug, Error)]

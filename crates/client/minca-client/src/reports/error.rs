@@ -15,19 +15,19 @@ use units::plural;
 use super::host_notice::describe;
 use super::sync_outcome::{SyncOutcome, describe_failed_sync};
 use super::unfit::Unfit;
-use crate::connection::mailbox::MailboxError;
-use crate::connection::reconnect::DisconnectReason;
-use crate::connection::{ConnectError, ConnectionError};
 use crate::folder::FolderError;
-use crate::hosts::api::CallError;
-use crate::identity::randomness::RandomnessError;
+use crate::model::identity::randomness::RandomnessError;
+use crate::model::space::SpaceError;
+use crate::model::typed::EncodeError;
+use crate::network::connection::mailbox::MailboxError;
+use crate::network::connection::reconnect::DisconnectReason;
+use crate::network::connection::{ConnectError, ConnectionError};
+use crate::network::hosting::api::CallError;
+use crate::replica::protocol::{SyncStatus, TransferError};
 use crate::replica::{WriteError, list_keys};
-use crate::space::SpaceError;
 use crate::storage::StorageError;
 use crate::storage::files::{FileError, OpenError};
 use crate::storage::local_store::DatabaseError;
-use crate::sync::{SyncStatus, TransferError};
-use crate::typed::EncodeError;
 
 pub(crate) type Result<T, E = ClientError> = std::result::Result<T, E>;
 

@@ -3,14 +3,14 @@
 use super::error::ClientError;
 use super::notice::Notice;
 use super::sync_outcome::failures;
-use crate::connection::ConnectionError;
-use crate::connection::reconnect::DisconnectReason;
 use crate::folder::FolderError;
-use crate::hosts::api::CallError;
+use crate::model::space::SpaceError;
+use crate::network::connection::ConnectionError;
+use crate::network::connection::reconnect::DisconnectReason;
+use crate::network::hosting::api::CallError;
+use crate::replica::protocol::TransferError;
 use crate::replica::{MaintenanceEvent, WriteError};
-use crate::space::SpaceError;
 use crate::storage::files::{FileError, OpenError};
-use crate::sync::TransferError;
 
 /// What an app should do about a [`ClientError`]. The error's text has the details for the user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -17,7 +17,7 @@ use minca_record::hex;
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 
 use super::StorageError;
-use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 
 const TEMP_SUFFIX: &str = ".tmp";
 

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use thiserror::Error;
 
 use super::local_store::DatabaseError;
-use crate::identity::randomness::RandomnessError;
+use crate::model::identity::randomness::RandomnessError;
 
 /// Further warnings are dropped, because a hostile folder can cause any number of them.
 const MAX_WARNINGS: usize = 100;

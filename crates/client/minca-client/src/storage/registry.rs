@@ -19,9 +19,9 @@ use zeroize::Zeroizing;
 use super::StorageError;
 use super::directory::Directory;
 use super::entries::Entries;
-use crate::identity::Account;
-use crate::identity::randomness::{SystemRandomness, random_bytes};
-use crate::space::Space;
+use crate::model::identity::Account;
+use crate::model::identity::randomness::{SystemRandomness, random_bytes};
+use crate::model::space::Space;
 
 /// The prefix of the entry with a space's keys.
 pub(crate) const KEYS: &str = "spacekey:";

@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::StorageError;
 use super::registry::parse_object;
-use crate::identity::randomness::{SystemRandomness, random_bytes};
+use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 use durable_fs::{create_folder_if_missing, ignore_not_found, write_atomic};
 
 /// The persistent writer state of one space.

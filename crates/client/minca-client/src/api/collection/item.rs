@@ -7,11 +7,11 @@ use minca_record::json::{Object, Value};
 use minca_record::links;
 use serde::de::DeserializeOwned;
 
+use crate::model::space::OpenedBody;
+use crate::model::typed::from_body;
 use crate::replica::Record;
 use crate::reports::{Unfit, UnfitReason};
-use crate::space::OpenedBody;
 use crate::storage::files::SealedFile;
-use crate::typed::from_body;
 
 /// A version of a record, with its body as a `T`.
 #[derive(Clone, Debug, PartialEq)]

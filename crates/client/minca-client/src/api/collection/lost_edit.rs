@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 
 use super::item::Item;
 use crate::api::handle::SpaceHandle;
+use crate::model::space::OpenedBody;
 use crate::replica::{LossCause, Record, RestoreRisk, signing_key};
 use crate::reports::{Result, Unfit};
-use crate::space::OpenedBody;
 
 /// An edit or a delete that readers do not see, from [`Collection::lost_edits`](super::Collection::lost_edits).
 /// Its [cause](LostEdit::cause) tells whether an app may resolve it without the user.

@@ -20,10 +20,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::handle::SpaceHandle;
+use crate::model::typed::{EncodeError, from_body, merge_edit, to_body};
 use crate::replica::{Edit, Record, Replica, Write, WriteError, derived_key};
 use crate::reports::{Result, Unfit};
 use crate::storage::files::SealedFile;
-use crate::typed::{EncodeError, from_body, merge_edit, to_body};
 pub use changes::{Change, Changes};
 pub use item::{Item, Link};
 pub use lost_edit::LostEdit;

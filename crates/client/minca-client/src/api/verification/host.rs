@@ -12,13 +12,13 @@ use thiserror::Error;
 
 use super::sample::{Sample, chunk_bytes, list_bytes};
 use super::{Loss, Progress, Report};
-use crate::components::Components;
-use crate::connection::Connection;
-use crate::connection::audit::{Audit, Inconclusive};
-use crate::local::Claim;
+use crate::account::Claim;
+use crate::api::components::Components;
+use crate::network::connection::Connection;
+use crate::network::connection::audit::{Audit, Inconclusive};
 use crate::replica::mirrors::is_valid_copy;
 use crate::reports::{ClientError, Result};
-use crate::transfer::{PassAge, Transfers, Visit, close_with};
+use crate::sync::sessions::{PassAge, Transfers, Visit, close_with};
 
 /// The number of chunk lists that are requested at once. A host allows a device 128 open requests.
 const LISTS_IN_FLIGHT: usize = 32;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::sample::{Sample, chunk_bytes};
 use super::{Loss, Progress, Report};
-use crate::local::SharedReplica;
+use crate::account::SharedReplica;
 use crate::replica::Replica;
 use crate::replica::mirrors::{
     MirrorFailure, blob_store, is_available, is_valid_copy, read_versions,

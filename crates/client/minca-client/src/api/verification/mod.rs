@@ -14,12 +14,12 @@ use minca_record::files::FileRef;
 pub use report::{Loss, Place, Report};
 
 use super::client::Client;
-use crate::components::Components;
+use crate::account::{SharedReplica, nodes_to_dial};
+use crate::api::components::Components;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
-use crate::local::{SharedReplica, nodes_to_dial};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result};
-use crate::transfer::PassAge;
+use crate::sync::sessions::PassAge;
 use host::HostCheck;
 use sample::Sample;
 

@@ -7,8 +7,8 @@
 use minca_record::content_id::ContentId;
 use zeroize::Zeroizing;
 
-use crate::identity::Account;
-use crate::space::Space;
+use crate::model::identity::Account;
+use crate::model::space::Space;
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::registry::{LocalKey, parse_object};

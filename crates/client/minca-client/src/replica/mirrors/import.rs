@@ -11,8 +11,8 @@ use units::plural;
 
 use super::segments::{self, has_known_format};
 use super::shortfall;
+use crate::model::space::OpenedBody;
 use crate::replica::Replica;
-use crate::space::OpenedBody;
 use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 use crate::storage::files::{FileMirror, FileStore, chunk_indexes};

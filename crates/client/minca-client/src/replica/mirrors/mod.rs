@@ -19,7 +19,7 @@ use minca_record::{hex, version};
 
 use super::Replica;
 use super::succession::is_by_founder;
-use crate::space::Space;
+use crate::model::space::Space;
 use crate::storage::directory::{Access, Directory};
 use crate::storage::files::{DiskFileStore, FileMirror, FileStore, MirroredFileStore};
 use crate::storage::local_store::LocalStore;

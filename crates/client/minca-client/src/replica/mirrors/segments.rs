@@ -13,12 +13,12 @@ use minca_record::segment::{SegmentName, SegmentWriter, segment_versions};
 use minca_record::version::{Version, check_body};
 
 use crate::replica::Replica;
+use crate::replica::protocol::{Effect, Event};
 use crate::storage::directory::{Directory, Stamp};
 use crate::storage::local_store::mirror_index::{MirrorIndex, Segment, SegmentKey, Status};
 use crate::storage::local_store::{Checked, LocalStore};
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
-use crate::sync::{Effect, Event};
 
 /// Larger segments are skipped.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;

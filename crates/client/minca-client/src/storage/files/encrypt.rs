@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use minca_record::files::{FileKey, FileRef, RECORD_CONTENT_SIZE, seal_record};
 
 use super::{FileAdder, FileError, SealedFile};
-use crate::identity::randomness::{Randomness, random_bytes};
+use crate::model::identity::randomness::{Randomness, random_bytes};
 
 /// Encrypts `content` with a new key and passes it to `add`.
 pub(crate) fn seal_into(

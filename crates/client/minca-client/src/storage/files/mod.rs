@@ -27,7 +27,7 @@ pub(crate) use memory::MemoryFileStore;
 pub(crate) use mirrored::FileMirror;
 pub use sealed_file::{SealedFile, files_entry};
 
-use crate::identity::randomness::RandomnessError;
+use crate::model::identity::randomness::RandomnessError;
 
 /// An error adding a file.
 #[derive(Debug, Error)]

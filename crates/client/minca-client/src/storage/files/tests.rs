@@ -6,7 +6,7 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, RECORD_CONTENT_SIZE, open_file,
 use proptest::prelude::*;
 
 use super::*;
-use crate::identity::randomness::SeededRandomness;
+use crate::model::identity::randomness::SeededRandomness;
 
 /// Returns test data in which every chunk is different.
 fn bytes(length: usize) -> Vec<u8> {

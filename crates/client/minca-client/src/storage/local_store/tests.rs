@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use super::*;
-use crate::identity::Account;
-use crate::space::draft::{Draft, Position};
+use crate::model::identity::Account;
+use crate::model::space::draft::{Draft, Position};
 use crate::storage::database::DatabaseFiles;
 use clock::UnixTime;
 use minca_record::files::FileRef;

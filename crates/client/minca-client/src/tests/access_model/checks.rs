@@ -9,7 +9,7 @@ use super::journal::Journal;
 use super::snapshot::{Content, NOTES, Replay, Snapshot, Versions};
 use super::steps::{Action, Device, Mode};
 use super::world::World;
-use crate::memory_host::pair::Host;
+use crate::network::memory_host::pair::Host;
 use crate::{LossCause, Record, Version};
 
 /// One action on one device.

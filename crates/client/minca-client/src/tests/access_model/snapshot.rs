@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::Result;
 use minca_access::history::Verdict;
 
+use crate::replica::protocol::gatekeeper::Gatekeeper;
 use crate::storage::local_store::LocalStore;
-use crate::sync::gatekeeper::Gatekeeper;
 use crate::{ContentId, LossCause, OpenedBody, Record, Space, SpaceHandle, Version};
 
 pub(super) const NOTES: &str = "app.note";

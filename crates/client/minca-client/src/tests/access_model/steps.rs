@@ -1,7 +1,7 @@
 //! The accounts, devices and steps of the model, and a generator of random steps.
 
 use crate::ReduceOptions;
-use crate::memory_host::pair::Host;
+use crate::network::memory_host::pair::Host;
 
 /// Alice is the founder and an editor. Bob is an editor. Carol is an editor and an admin. The guest starts outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

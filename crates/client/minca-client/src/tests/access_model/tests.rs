@@ -12,7 +12,7 @@ use super::steps::Mode::{Forced, ForcedNoCutoff, NoCutoff, SkipSync, Unforced};
 use super::steps::RoleName::{Admin, Editor, Reader};
 use super::steps::Step::{self, EndOutage, ExpireLinks, Lose, On, Outage};
 use super::steps::User::Bob;
-use crate::memory_host::pair::Host::{First, Second};
+use crate::network::memory_host::pair::Host::{First, Second};
 
 /// The laptop lacks confirmed writes of the phone and of Bob. Both also have unsent writes. Bob has a new second role.
 const UNSENT_WRITES: &[Step] = &[

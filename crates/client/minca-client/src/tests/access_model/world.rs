@@ -11,10 +11,10 @@ use super::snapshot::{Content, NOTES, Snapshot, Versions, by_id};
 use super::steps::{Action, Change, Device, Mode, RoleName, Step, User};
 use crate::error::{FolderError, WriteError};
 use crate::folder::entry::SpaceEntry;
-use crate::hosts::links;
 use crate::json::{Object, Value};
-use crate::memory_host::pair::{Host, HostPair};
-use crate::transfer::PassAge;
+use crate::network::hosting::links;
+use crate::network::memory_host::pair::{Host, HostPair};
+use crate::sync::sessions::PassAge;
 use crate::{
     Client, ClientError, ConstitutionDraft, DEFAULT_LINK_LIFETIME, Did, Grant, Member, Role, Space,
     SpaceHandle, SyncOutcome, UnixTime, Version, Visibility,

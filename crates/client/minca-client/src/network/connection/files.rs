@@ -1,0 +1,208 @@
+//! File transfers over a [`Connection`]: downloading from the host and uploading to it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use backon::{BackoffBuilder, ExponentialBuilder};
+use minca_record::files::{FileId, FileRef};
+use thiserror::Error;
+use tokio::time::Instant;
+
+use super::{Connection, ConnectionError, ReplicaAccess};
+use crate::replica::Replica;
+use crate::replica::protocol::TransferError;
+
+/// Intervals at which the host is asked whether it has stored a file.
+const POLL_INTERVALS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(2))
+    .without_max_times();
+
+/// The number of files asked about at once, which keeps polling below a host's rate limit.
+const PROBE_WINDOW: usize = 32;
+
+/// An error fetching a file from the host.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum FetchError {
+    /// The connection failed or timed out.
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
+    /// The transfer failed. The connection remains usable.
+    #[error("cannot fetch the file from the host: {0}")]
+    Transfer(#[from] TransferError),
+}
+
+impl Connection {
+    /// Fetches the missing chunks of a file from the host, limited to `chunks` if given.
+    /// `on_progress` is called after every message. `timeout` does not apply while the host
+    /// answers that it limits the rate.
+    ///
+    /// # Errors
+    /// [`FetchError`]. After [`ConnectionError::TimedOut`], the fetch continues whenever the
+    /// connection is driven.
+    pub async fn fetch_file(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        reference: FileRef,
+        chunks: Option<Range<u32>>,
+        timeout: Duration,
+        mut on_progress: impl FnMut(&Replica),
+    ) -> Result<(), FetchError> {
+        let node = self.node;
+        self.queue_fetch(&mut replica.replica(), reference, chunks);
+        let mut is_finished = |replica: &Replica| {
+            on_progress(replica);
+            !replica.sync().is_fetching(&node, &reference.id)
+        };
+        loop {
+            match self.drive(replica, timeout, &mut is_finished).await {
+                Err(ConnectionError::TimedOut { .. })
+                    if replica
+                        .replica()
+                        .sync()
+                        .is_fetch_slowed(&node, &reference.id) => {}
+                result => break result?,
+            }
+        }
+        let result = self.take_fetch_result(&reference.id).unwrap_or(Ok(()));
+        Ok(result?)
+    }
+
+    /// Starts a fetch, which proceeds while the connection is driven.
+    pub(crate) fn queue_fetch(
+        &mut self,
+        replica: &mut Replica,
+        reference: FileRef,
+        chunks: Option<Range<u32>>,
+    ) {
+        self.fetch_results.remove(&reference.id);
+        let effects = replica.files_mut().fetch_file(self.node, reference, chunks);
+        self.apply_effects(effects);
+    }
+
+    /// Takes the result of a fetch that has ended.
+    pub(crate) fn take_fetch_result(&mut self, file: &FileId) -> Option<Result<(), TransferError>> {
+        self.fetch_results.remove(file)
+    }
+
+    /// Serves files until the host has stored them, polling the host periodically, and records its
+    /// confirmations. `on_progress` is called after every message.
+    ///
+    /// # Errors
+    /// The errors of [`drive`](Connection::drive). Returns [`ConnectionError::TimedOut`] if the
+    /// host requests no new chunk for `timeout`.
+    pub async fn serve_until_stored(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        files: &[FileRef],
+        timeout: Duration,
+        mut on_progress: impl FnMut(&Replica),
+    ) -> Result<(), ConnectionError> {
+        let node = self.node;
+        let served = |replica: &Replica| -> usize {
+            files
+                .iter()
+                .map(|file| replica.sync().chunks_served(&node, &file.id))
+                .sum()
+        };
+        let is_stored =
+            |replica: &Replica, file: &FileRef| replica.sync().peer_has_file(&node, &file.id);
+        // The host never fetches the file of a record that was deleted meanwhile.
+        let is_settled = |replica: &Replica, file: &FileRef| {
+            is_stored(replica, file) || !replica.store().references_file(&file.id)
+        };
+        let mut intervals = POLL_INTERVALS.build();
+        // The largest files are the likeliest not to fit.
+        let mut by_size = files.to_vec();
+        by_size.sort_by_key(|file| file.size);
+        for window in by_size.chunks(PROBE_WINDOW) {
+            let mut idle = Duration::ZERO;
+            loop {
+                for file in window {
+                    if !is_stored(&replica.replica(), file) {
+                        let effects = replica.replica().sync_mut().probe_file(node, *file);
+                        self.apply_effects(effects);
+                    }
+                }
+                let served_before = served(&replica.replica());
+                let interval = intervals.next().unwrap_or(timeout);
+                let is_done = |replica: &Replica| {
+                    on_progress(replica);
+                    window.iter().all(|file| is_settled(replica, file))
+                };
+                let result = self.drive(replica, interval, is_done).await;
+                // One file that the host refuses must not leave the others unconfirmed.
+                let stored: Vec<_> = window
+                    .iter()
+                    .copied()
+                    .filter(|file| is_stored(&replica.replica(), file))
+                    .collect();
+                replica.replica().files_mut().confirm_files(&stored, node)?;
+                match result {
+                    Err(ConnectionError::TimedOut { .. })
+                        if served(&replica.replica()) > served_before =>
+                    {
+                        idle = Duration::ZERO;
+                    }
+                    Err(ConnectionError::TimedOut { status, .. }) => {
+                        idle += interval;
+                        if idle >= timeout {
+                            return Err(ConnectionError::TimedOut {
+                                elapsed: idle,
+                                status,
+                            });
+                        }
+                    }
+                    result => break result?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns those of `files` that the host reports as missing. A file that the host has already
+    /// confirmed on this connection is not asked about again.
+    ///
+    /// # Errors
+    /// [`ConnectionError`] if the connection fails, or the host gives no conclusive answer about a
+    /// file within `timeout`.
+    pub async fn missing_files(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        files: &[FileRef],
+        timeout: Duration,
+    ) -> Result<Vec<FileRef>, ConnectionError> {
+        let node = self.node;
+        let mut unknown = files.to_vec();
+        unknown.retain(|file| !replica.replica().sync().peer_has_file(&node, &file.id));
+        let mut missing = Vec::new();
+        for window in unknown.chunks(PROBE_WINDOW) {
+            let started = Instant::now();
+            for file in window {
+                let effects = replica.replica().sync_mut().probe_file(node, *file);
+                self.apply_effects(effects);
+            }
+            let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
+            self.drive(replica, timeout, is_answered).await?;
+            for file in window {
+                if replica.replica().sync().peer_lacks_file(&node, &file.id) {
+                    missing.push(*file);
+                } else if !replica.replica().sync().peer_has_file(&node, &file.id) {
+                    return Err(ConnectionError::TimedOut {
+                        elapsed: started.elapsed(),
+                        status: replica.replica().sync().status(&node),
+                    });
+                }
+            }
+        }
+        let mut stored = files.to_vec();
+        let mut replica = replica.replica();
+        let sync = replica.sync();
+        stored.retain(|file| {
+            sync.peer_has_file(&node, &file.id) && sync.files().is_complete(&file.id)
+        });
+        replica.files_mut().confirm_files(&stored, node)?;
+        Ok(missing)
+    }
+}
