@@ -11,7 +11,7 @@ use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Wa
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
-use crate::network::connection::alarm::Alarm;
+use crate::model::alarm::Alarm;
 
 /// The delay between a change and the sync, in which further changes are collected.
 const BATCH_DELAY: Duration = Duration::from_millis(250);

@@ -1,5 +1,6 @@
-//! The values that the library works with: identities, a space's constitution and keys, and typed bodies.
+//! The basic types: identities, a space's constitution and keys, typed bodies and a timer.
 
+pub(crate) mod alarm;
 pub(crate) mod identity;
 pub(crate) mod space;
 pub(crate) mod typed;

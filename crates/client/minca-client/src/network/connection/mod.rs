@@ -1,7 +1,6 @@
 //! The WebSocket client: connects a [`Replica`] to a host and drives its sync (04 §5.2, §8).
 
 mod access;
-pub(crate) mod alarm;
 pub(crate) mod audit;
 mod dial;
 mod error;
@@ -42,10 +41,10 @@ pub use dial::DialParams;
 pub use error::{ConnectError, ConnectionError, DialError};
 pub use files::FetchError;
 
+use crate::model::alarm::Alarm;
 use crate::model::identity::randomness::random_bytes;
 use crate::replica::Replica;
 use crate::replica::protocol::{Effect, Event, SyncStatus, TransferError};
-use alarm::Alarm;
 use dial::Socket;
 use error::message_or_error;
 use polling::{Ping, Wait};

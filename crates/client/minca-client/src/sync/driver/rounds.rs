@@ -15,7 +15,7 @@ use super::space::{SyncedSpace, Turn};
 use crate::account::Spaces;
 use crate::folder::FolderMonitor;
 use crate::folder::entry::Purpose;
-use crate::network::connection::alarm::Alarm;
+use crate::model::alarm::Alarm;
 use crate::reports::{ClientError, Event, Notice, Result};
 use crate::sync::account::AccountSync;
 use crate::sync::sessions::{PassAge, Transfers};

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::warnings::offline_error;
 use crate::folder::entry::is_same_node;
-use crate::network::connection::alarm::Alarm;
+use crate::model::alarm::Alarm;
 use crate::network::connection::reconnect::{
     DisconnectReason, ReconnectBackoff, requires_smaller_messages,
 };

@@ -10,7 +10,7 @@ use super::session::{Disconnection, HOSTING_TIMEOUT, Session, SessionEvent};
 use super::transfers::Transfers;
 use super::warnings::offline_error;
 use crate::account::Claim;
-use crate::network::connection::alarm::Alarm;
+use crate::model::alarm::Alarm;
 use crate::network::connection::{Connection, ConnectionError};
 use crate::replica::Replica;
 use crate::replica::protocol::SyncStatus;
