@@ -257,7 +257,7 @@ impl SyncedSpace {
         // Only the results of a step whose queries have all succeeded are reported.
         let shared = Arc::clone(&self.replica);
         let Some((delivery, has_downloaded)) =
-            shared.try_write(|replica| self.step(context, turn, replica))?
+            shared.try_write(|replica| self.step(turn, replica))?
         else {
             return Ok(false);
         };
@@ -279,7 +279,6 @@ impl SyncedSpace {
     /// Returns the state of the delivery, and whether one of the app's downloads has completed a file.
     fn step(
         &mut self,
-        context: &mut Context<'_>,
         turn: &mut Turn<'_>,
         replica: &mut Replica,
     ) -> Result<(Option<DeliveryStatus>, bool)> {
