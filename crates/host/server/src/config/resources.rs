@@ -46,11 +46,19 @@ pub enum LimitReport {
     Insufficient(String),
 }
 
+/// The descriptors that macOS grants to any process (`OPEN_MAX`). It accepts a higher limit, but may not honour it.
+const MACOS_DESCRIPTORS: u64 = 10_240;
+
+/// What an operator raises to give the host more descriptors.
+const DESCRIPTOR_SETTING: &str = if cfg!(target_os = "macos") {
+    "`ulimit -n` and `sysctl kern.maxfilesperproc`"
+} else {
+    "the hard limit (`ulimit -Hn`, `LimitNOFILE`)"
+};
+
 /// The descriptor limit leaves nothing for clients.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "the limit of {0} open file descriptors is too low to serve: raise the hard limit (`ulimit -Hn`, `LimitNOFILE`)"
-)]
+#[error("the limit of {0} open file descriptors is too low to serve: raise {DESCRIPTOR_SETTING}")]
 pub struct DescriptorLimitError(u64);
 
 /// Raises the soft descriptor limit to the hard one. If that is refused, [`Resources::detect`]
@@ -58,7 +66,9 @@ pub struct DescriptorLimitError(u64);
 pub fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     // macOS has no hard limit, but refuses an unlimited soft one.
-    limit.current = limit.maximum.or(limit.current.map(|soft| soft.max(10_240)));
+    limit.current = limit
+        .maximum
+        .or(limit.current.map(|soft| soft.max(MACOS_DESCRIPTORS)));
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
@@ -305,15 +315,16 @@ impl LoadedConfig {
             let needed =
                 u64::from(wanted_sockets) + u64::from(wanted_http) + reserve - for_bucket + 1_024;
             text += &format!(
-                ", lowered from {wanted_sockets} and {wanted_http}: for those, raise the hard limit to {needed} \
-                 (`ulimit -Hn`, `LimitNOFILE`)"
+                ", lowered from {wanted_sockets} and {wanted_http}: for those, raise {DESCRIPTOR_SETTING} to {needed}"
             );
         }
         let overrides_operator =
             (!default_sockets && sockets < wanted_sockets) || (!default_http && http < wanted_http);
         // A large machine is not expected to use all of its memory for sockets.
         let expected = wanted_sockets.min(Config::default().limits.sockets);
-        Ok(if overrides_operator || sockets < expected / 2 {
+        let is_usual_on_macos = cfg!(target_os = "macos") && limit >= MACOS_DESCRIPTORS;
+        let is_low = sockets < expected / 2 && !is_usual_on_macos;
+        Ok(if overrides_operator || is_low {
             LimitReport::Insufficient(text)
         } else {
             LimitReport::Sufficient(text)
@@ -457,6 +468,13 @@ mod tests {
         let (config, problems) = fit(&flags, 512, 1 << 20, 2);
         assert_eq!(config.space_memory, 700_000_000);
         assert!(problems.contains("lower `space-memory`") && problems.contains("at most 2"));
+    }
+
+    #[test]
+    fn the_usual_limit_of_macos_causes_no_warning_there() {
+        let problems = |flags: &[&str]| fit(flags, 65_536, MACOS_DESCRIPTORS, 2).1;
+        assert_eq!(problems(&[]).is_empty(), cfg!(target_os = "macos"));
+        assert!(problems(&["--limits-sockets=20000"]).contains(DESCRIPTOR_SETTING));
     }
 
     #[test]
