@@ -17,7 +17,7 @@ async fn watch_receives_records_across_a_host_restart() {
     let [data, owner, guest, log] =
         ["data", "owner", "guest", "log"].map(|name| temporary.path().join(name));
     let port = reserve_port();
-    let listen = format!("--listen={}", port.local_addr().unwrap());
+    let listen = format!("--listen={}", port.address());
     let start_host = || RunningHost::start(&data, &[FREE_HOSTING, &[&listen]].concat());
     let host = start_host();
     member(&owner, &["init"]).await;

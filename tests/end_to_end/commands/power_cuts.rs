@@ -93,7 +93,7 @@ fn a_host_on_sqlite_keeps_what_it_has_confirmed() {
     for cut in CUTS {
         let site = Site::new();
         let port = testkit::port::reserve_port();
-        let address = port.local_addr().unwrap();
+        let address = port.address();
         let listen = format!("--listen={address}");
         let host = site.serve("disk/host", &[&listen]);
         site.run(&create_account("alice"));

@@ -21,7 +21,7 @@ struct Fixture {
     kit: Kit,
     operator: Operator,
     folder: TempDir,
-    _port: tokio::net::TcpSocket,
+    _port: testkit::port::ReservedPort,
 }
 
 /// A user with one space, which has a note and a file.
@@ -35,7 +35,7 @@ struct User {
 impl Fixture {
     async fn start(flags: &[&str]) -> Fixture {
         let port = testkit::port::reserve_port();
-        let listen = format!("--listen={}", port.local_addr().unwrap());
+        let listen = format!("--listen={}", port.address());
         let kit =
             Kit::start_with(&[&[&*listen, "--hosting-review-interval=1s"], flags].concat()).await;
         Fixture {

@@ -14,11 +14,10 @@ use minca_record::file_name::encode_uri_component;
 use reqwest::{Client, ClientBuilder, Response};
 use tempfile::TempDir;
 use testkit::eventually;
-use testkit::port::reserve_port;
+use testkit::port::{ReservedPort, reserve_port};
 use testkit::raw_client::{PING, PONG, RawFrame, parse_frame};
 use testkit::tls_proxy::{SelfSigned, self_signed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpSocket;
 
 use crate::support::{
     BINARY, LOG, RunningHost, expect_failure, expect_success, holdfast, http_get,
@@ -121,7 +120,7 @@ struct Deployment {
     /// header of a browser uses it.
     public_authority: String,
     folder: TempDir,
-    _reserved_port: TcpSocket,
+    _reserved_port: ReservedPort,
 }
 
 impl Deployment {
@@ -133,7 +132,7 @@ impl Deployment {
         std::fs::write(path("fullchain.pem"), certificate.certificate.pem()).unwrap();
         std::fs::write(path("privkey.pem"), &certificate.key_pem).unwrap();
         let reserved_port = reserve_port();
-        let port = reserved_port.local_addr().unwrap().port();
+        let port = reserved_port.address().port();
         let origin = format!("https://localhost:{port}");
         let public_authority = format!("host.example:{port}");
 

@@ -245,7 +245,7 @@ async fn doctor_and_a_metric_report_when_the_certificate_expires() {
 async fn an_unreachable_authority_is_reported_and_the_host_is_private_by_default() {
     let folder = tempfile::tempdir().unwrap();
     let closed = testkit::port::reserve_port();
-    let url = format!("--tls-acme-url=https://{}", closed.local_addr().unwrap());
+    let url = format!("--tls-acme-url=https://{}", closed.address());
     let flags = ["--tls-domain=Host.example", &url];
     let host = RunningHost::start(folder.path(), &flags);
     let log = || std::fs::read_to_string(folder.path().join(LOG)).unwrap();

@@ -74,7 +74,7 @@ struct Fixture {
     space: String,
     recovery_code: String,
     _device: TempDir,
-    _port: tokio::net::TcpSocket,
+    _port: testkit::port::ReservedPort,
 }
 
 impl Fixture {
@@ -82,7 +82,7 @@ impl Fixture {
     async fn populate(storage: &Storage) -> Fixture {
         let port = testkit::port::reserve_port();
         let common_flags = vec![
-            format!("--listen={}", port.local_addr().unwrap()),
+            format!("--listen={}", port.address()),
             "--billing-price-per-gb=1".to_owned(),
             "--lease-ttl=5s".to_owned(),
         ];

@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 use testkit::eventually_eq;
-use testkit::port::reserve_port;
-use tokio::net::TcpSocket;
+use testkit::port::{ReservedPort, reserve_port};
 
 use crate::support::{
     BINARY, LOG, Process, RunningHost, folder_flags, holdfast, member, output_text, scrape_metrics,
@@ -27,7 +26,7 @@ pub(super) fn days_from_now(days: i64) -> i64 {
 /// A paid host's folder, its address and the file that sets its clock.
 pub(super) struct Machine {
     folder: tempfile::TempDir,
-    port: TcpSocket,
+    port: ReservedPort,
     flags: &'static [&'static str],
 }
 
@@ -48,7 +47,7 @@ impl Machine {
     }
 
     pub(super) fn url(&self) -> String {
-        format!("http://{}", self.port.local_addr().unwrap())
+        format!("http://{}", self.port.address())
     }
 
     pub(super) fn set_clock(&self, days: i64) {
@@ -73,7 +72,7 @@ impl Machine {
     pub(super) fn serve(&self, days: i64) -> RunningHost {
         self.set_clock(days);
         let command = self.with_clock(holdfast(&self.path("data"), "serve"));
-        let listen = format!("--listen={}", self.port.local_addr().unwrap());
+        let listen = format!("--listen={}", self.port.address());
         let flags = [
             "--hosting-enabled=true",
             "--hosting-review-interval=1s",

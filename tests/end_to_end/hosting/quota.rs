@@ -198,7 +198,7 @@ async fn a_member_who_has_filled_the_ceiling_and_keeps_writing_can_be_removed() 
 async fn a_slowed_account_still_downloads_and_everyone_can_see_why() {
     // The account remembers the host's address across the restart.
     let port = testkit::port::reserve_port();
-    let listen = format!("--listen={}", port.local_addr().unwrap());
+    let listen = format!("--listen={}", port.address());
     let mut kit = Kit::start_with(&[FREE_HOSTING, &[&listen]].concat()).await;
     let temporary = tempfile::tempdir().unwrap();
     let [device, second] = ["device", "second"].map(|name| temporary.path().join(name));

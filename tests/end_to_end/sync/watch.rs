@@ -160,7 +160,7 @@ async fn writes_arrive_while_nobody_reads_events_and_no_change_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_during_a_restart_of_the_host_arrives_afterwards() {
     let port = reserve_port();
-    let listen = format!("--listen={}", port.local_addr().unwrap());
+    let listen = format!("--listen={}", port.address());
     let mut kit = Kit::start_with(&[FREE_HOSTING, &[&listen]].concat()).await;
     let pair = Box::pin(Pair::new(&[kit.http_url()])).await;
     let space = pair.space;

@@ -81,7 +81,7 @@ impl EvmNode {
     pub async fn start(clock: fn() -> u64) -> EvmNode {
         crate::services::require("node");
         let reservation = reserve_port();
-        let address = reservation.local_addr().unwrap();
+        let address = reservation.address();
         let process = Command::new(anvil())
             .args(["--port", &address.port().to_string()])
             .args(["--timestamp", &(clock() - 3_600).to_string()])

@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
-use tokio::net::TcpSocket;
-
-use crate::port::reserve_port;
+use crate::port::{ReservedPort, reserve_port};
 use crate::services;
 
 /// The key id and the secret with full access.
@@ -21,7 +19,7 @@ kill -KILL $! && wait
 /// A running server without buckets.
 pub struct Minio {
     supervisor: Child,
-    port: TcpSocket,
+    port: ReservedPort,
     folder: tempfile::TempDir,
 }
 
@@ -38,7 +36,7 @@ impl Minio {
         let supervisor = Command::new("sh")
             .args(["-c", SUPERVISOR_SCRIPT])
             .arg(folder.path())
-            .arg(port.local_addr().unwrap().to_string())
+            .arg(port.address().to_string())
             .env("MINIO_ROOT_USER", OWNER.0)
             .env("MINIO_ROOT_PASSWORD", OWNER.1)
             .env("MINIO_BROWSER", "off")
@@ -58,7 +56,7 @@ impl Minio {
     }
 
     pub fn endpoint(&self) -> String {
-        format!("http://{}", self.port.local_addr().unwrap())
+        format!("http://{}", self.port.address())
     }
 
     /// Adds a key that has only the access policy `policy`, which is JSON.
@@ -74,7 +72,7 @@ impl Minio {
     /// Runs a shell script, in which `mc` knows this server as `server`.
     fn client(&self, script: &str) -> Output {
         let folder: &Path = self.folder.path();
-        let address = self.port.local_addr().unwrap();
+        let address = self.port.address();
         let url = format!("http://{}:{}@{address}", OWNER.0, OWNER.1);
         Command::new("sh")
             .args(["-c", script])

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::port::reserve_port;
+use crate::port::{ReservedPort, reserve_port};
 use crate::{poll, raw_client, services, tls_proxy};
 
 /// Startup is retried, because another process may take a port after it was found free.
@@ -34,7 +34,7 @@ pub struct SmtpServer {
     api: SocketAddr,
     folder: TempDir,
     /// Keeps other tests from taking the two ports.
-    _ports: [tokio::net::TcpSocket; 2],
+    _ports: [ReservedPort; 2],
 }
 
 /// A mail that the server accepted.
@@ -85,8 +85,8 @@ impl SmtpServer {
     fn spawn(security: Security) -> SmtpServer {
         let folder = TempDir::with_prefix("holdfast-mailpit-").unwrap();
         let ports = [reserve_port(), reserve_port()];
-        let smtp_port = ports[0].local_addr().unwrap().port();
-        let api = ports[1].local_addr().unwrap();
+        let smtp_port = ports[0].address().port();
+        let api = ports[1].address();
         let log = File::create(folder.path().join("log")).unwrap();
         // With `setpriv`, a killed test leaves no server.
         let mut command = Command::new("setpriv");

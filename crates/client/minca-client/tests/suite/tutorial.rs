@@ -109,7 +109,7 @@ async fn two_accounts_share_a_list_that_the_host_cannot_read() {
     let bob_folder = root.path().join("bob");
     let bob_passphrase = Some("correct horse");
     let port = reserve_port();
-    let listen = format!("--listen={}", port.local_addr().unwrap());
+    let listen = format!("--listen={}", port.address());
     let host = RunningHost::start(&data, &[&listen]);
     let url = format!("http://{}", host.address);
 

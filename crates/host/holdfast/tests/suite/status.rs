@@ -146,7 +146,7 @@ async fn systemd_is_told_why_a_start_failed() {
 #[tokio::test]
 async fn a_wait_for_the_database_is_reported_and_does_not_extend_the_start() {
     let closed = reserve_port();
-    let address = closed.local_addr().unwrap();
+    let address = closed.address();
     let supervisor = Supervisor::new();
     let _process = supervisor.serve(&[&format!("--store-url=postgres://user@{address}/db")]);
     let waiting = "STATUS=Not ready: waiting for the database: ";
@@ -158,7 +158,7 @@ async fn a_wait_for_the_database_is_reported_and_does_not_extend_the_start() {
 #[tokio::test]
 async fn a_host_without_a_certificate_starts_but_is_not_ready() {
     let closed = reserve_port();
-    let authority = format!("--tls-acme-url=https://{}", closed.local_addr().unwrap());
+    let authority = format!("--tls-acme-url=https://{}", closed.address());
     let supervisor = Supervisor::new();
     let _process = supervisor.serve(&["--tls-domain=host.example", &authority]);
     supervisor.until("READY=1").await;
@@ -255,7 +255,7 @@ async fn the_public_address_must_lead_to_this_host() {
         (RunningHost::start(&data, &flags), data)
     };
     let reserved = reserve_port();
-    let address = reserved.local_addr().unwrap();
+    let address = reserved.address();
     let (_host, data) = start("right", &address.to_string(), address);
     let ready = async || run("health", &data, &[]).await.1;
     eventually!(ready().await.starts_with("Ready: "));
@@ -280,7 +280,7 @@ async fn the_public_address_must_lead_to_this_host() {
         ("user-agent", "Ready: "),
     ] {
         let reserved = reserve_port();
-        let address = reserved.local_addr().unwrap();
+        let address = reserved.address();
         let proxy = proxy_without(dropped, address).await;
         let (_host, data) = start(dropped, &address.to_string(), proxy);
         eventually!(run("health", &data, &[]).await.1.contains(expected));

@@ -7,9 +7,10 @@ use std::process::Child;
 use minca_record::derive::identity_key;
 use minca_record::url::NodeUrl;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 
 use super::HOST_SEED;
+use crate::port::ReservedPort;
 use crate::tcp_proxy::TcpProxy;
 
 /// The value of `--role`.
@@ -47,7 +48,7 @@ pub struct Node {
     pub(super) role: Role,
     pub(super) log: PathBuf,
     /// The public, metrics, admin and link ports.
-    pub(super) ports: [TcpSocket; 4],
+    pub(super) ports: [ReservedPort; 4],
     /// Indexed by [`Route`]; `None` in a direct cluster.
     pub(super) proxies: Option<[TcpProxy; 3]>,
     pub(super) process: Option<Child>,
@@ -78,20 +79,20 @@ impl Node {
 
     /// The address for devices and the hosting API.
     pub fn address(&self) -> SocketAddr {
-        self.ports[0].local_addr().unwrap()
+        self.ports[0].address()
     }
 
     pub fn metrics_address(&self) -> SocketAddr {
-        self.ports[1].local_addr().unwrap()
+        self.ports[1].address()
     }
 
     pub fn admin_address(&self) -> SocketAddr {
-        self.ports[2].local_addr().unwrap()
+        self.ports[2].address()
     }
 
     /// The worker's own link port, bypassing the proxy.
     pub fn link_address(&self) -> SocketAddr {
-        self.ports[3].local_addr().unwrap()
+        self.ports[3].address()
     }
 
     pub fn proxy(&self, route: Route) -> &TcpProxy {

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 
 use super::{LOGIN, OS_USER, chown_to_postgres, find_bin_dir, is_root, newest_debian_bin_dir};
-use crate::port::reserve_port;
+use crate::port::{ReservedPort, reserve_port};
 
 /// The number of members.
 pub const MEMBERS: usize = 3;
@@ -32,22 +32,18 @@ rm -rf "$0"/member-? "$0"/etcd
 /// The running system. Its logs are kept if the test fails.
 pub struct Patroni {
     bin_dir: PathBuf,
-    port: TcpSocket,
+    port: ReservedPort,
     members: Vec<Member>,
     services: Vec<Child>,
-    _etcd_ports: [TcpSocket; 2],
+    _etcd_ports: [ReservedPort; 2],
     cleanup: Child,
     folder: TempDir,
 }
 
 struct Member {
-    postgres: TcpSocket,
-    api: TcpSocket,
+    postgres: ReservedPort,
+    api: ReservedPort,
     process: Option<Child>,
-}
-
-fn address(port: &TcpSocket) -> SocketAddr {
-    port.local_addr().unwrap()
 }
 
 impl Patroni {
@@ -57,7 +53,7 @@ impl Patroni {
         let folder = TempDir::with_prefix("holdfast-patroni-").unwrap();
         chown_to_postgres(folder.path());
         let etcd_ports = [reserve_port(), reserve_port()];
-        let [etcd, peer] = etcd_ports.each_ref().map(address);
+        let [etcd, peer] = etcd_ports.each_ref().map(ReservedPort::address);
         let member = |_| Member {
             postgres: reserve_port(),
             api: reserve_port(),
@@ -101,8 +97,8 @@ impl Patroni {
             self.address()
         );
         for (index, member) in self.members.iter().enumerate() {
-            let postgres = address(&member.postgres);
-            let api = address(&member.api).port();
+            let postgres = member.postgres.address();
+            let api = member.api.address().port();
             config += &format!(" server member-{index} {postgres} check port {api}\n");
         }
         config
@@ -110,8 +106,8 @@ impl Patroni {
 
     fn member_config(&self, index: usize, etcd: SocketAddr) -> Value {
         let member = &self.members[index];
-        let postgres = address(&member.postgres);
-        let api = address(&member.api);
+        let postgres = member.postgres.address();
+        let api = member.api.address();
         json!({
             "scope": "test",
             "name": format!("member-{index}"),
@@ -180,7 +176,7 @@ impl Patroni {
 
     /// HAProxy's address.
     pub fn address(&self) -> SocketAddr {
-        address(&self.port)
+        self.port.address()
     }
 
     /// The connection URL of the primary, through HAProxy.
@@ -194,7 +190,7 @@ impl Patroni {
     /// Runs `sql` on a member, or through HAProxy. Returns its output, or `None` if it failed.
     pub fn query(&self, member: Option<usize>, sql: &str) -> Option<String> {
         let server = member.map_or(self.address(), |index| {
-            address(&self.members[index].postgres)
+            self.members[index].postgres.address()
         });
         let url = format!("postgres://{LOGIN}@{server}/postgres?sslmode=disable&connect_timeout=5");
         let mut psql = Command::new(self.bin_dir.join("psql"));
@@ -291,7 +287,7 @@ impl Patroni {
     /// Whether a member's API answers 200.
     async fn request(&self, index: usize, line: &str, body: &str) -> bool {
         let response = async {
-            let mut stream = TcpStream::connect(address(&self.members[index].api)).await?;
+            let mut stream = TcpStream::connect(self.members[index].api.address()).await?;
             let request = format!(
                 "{line} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
                 body.len()

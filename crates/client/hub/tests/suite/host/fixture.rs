@@ -19,22 +19,21 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use testkit::host_process::{self, Process, RunningHost};
 use testkit::poll::TIMEOUT;
-use testkit::port::reserve_port;
-use tokio::net::TcpSocket;
+use testkit::port::{ReservedPort, reserve_port};
 
 /// A host with default settings, which keeps its address across restarts. Its temporary folder
 /// also holds the devices.
 pub struct Host {
     process: Option<RunningHost>,
     flags: Vec<String>,
-    port: TcpSocket,
+    port: ReservedPort,
     folder: TempDir,
 }
 
 impl Host {
     pub fn start(flags: &[&str]) -> Host {
         let port = reserve_port();
-        let listen = format!("--listen={}", port.local_addr().unwrap());
+        let listen = format!("--listen={}", port.address());
         let flags = flags.iter().map(|flag| flag.to_string());
         let mut host = Host {
             process: None,
@@ -62,7 +61,7 @@ impl Host {
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.port.local_addr().unwrap()
+        self.port.address()
     }
 
     pub fn url(&self) -> String {
