@@ -1,5 +1,6 @@
 //! Dates in place of versions.
 
+use chrono::{DateTime, FixedOffset, Utc};
 use testkit::eventually;
 
 use super::fixture::{Directory, assert_contains, column};
@@ -8,13 +9,14 @@ use super::fixture::{Directory, assert_contains, column};
 async fn a_time_names_the_version_of_that_moment_in_the_local_zone() {
     let directory = Directory::with_files(&["a"]);
     let time = column(&directory.json(&["log"])["entries"], "time").remove(0);
-    let seconds = directory.shell(&format!("date -d {time} +%s"));
-    eventually!(directory.shell("date +%s") != seconds);
+    let recorded = DateTime::parse_from_rfc3339(&time).unwrap();
+    eventually!(Utc::now().timestamp() > recorded.timestamp());
     directory.shell("echo new > a && hub record");
 
     assert_eq!(directory.run(&["cat", "a", "--at", &time]), "a");
     let read = |zone: &str, format: &str| {
-        let local = format!("$(TZ=EAST-9 date -d {time} '+{format}')");
+        let east = FixedOffset::east_opt(9 * 3_600).unwrap();
+        let local = recorded.with_timezone(&east).format(format);
         directory.shell(&format!("TZ={zone} hub cat a --at \"{local}\""))
     };
     assert_eq!(read("EAST-9", "%F %T"), "a");

@@ -1,6 +1,7 @@
 //! Working directories in a temporary home directory.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::rc::Rc;
@@ -18,7 +19,9 @@ pub struct Directory {
 impl Directory {
     /// An empty directory in a new home directory.
     pub fn new() -> Directory {
-        Directory::create(Rc::new(tempfile::tempdir().unwrap()), "first")
+        // hub prints resolved paths, and the temporary directory of macOS is below a symlink.
+        let parent = std::env::temp_dir().canonicalize().unwrap();
+        Directory::create(Rc::new(tempfile::tempdir_in(parent).unwrap()), "first")
     }
 
     /// An empty directory in the same home directory.
@@ -55,6 +58,10 @@ impl Directory {
         let binaries = Path::new(HUB).parent().unwrap().display();
         command.env_clear().current_dir(&self.root);
         command.env("HOME", self.home.path());
+        if cfg!(target_os = "macos") {
+            // The tests name the state directory by its default path on Linux.
+            command.env("XDG_STATE_HOME", self.home.path().join(".local/state"));
+        }
         command.env("PATH", format!("{binaries}:/usr/bin:/bin"));
         command
     }
@@ -113,6 +120,30 @@ impl Directory {
 
     pub fn read(&self, path: &str) -> Option<String> {
         fs::read_to_string(self.root.join(path)).ok()
+    }
+
+    /// Replaces the first line that equals `old`. Like an editor, it saves by renaming a new file.
+    #[track_caller]
+    pub fn replace_line(&self, path: &str, old: &str, new: &str) {
+        let content = self.read(path).unwrap();
+        let mut lines: Vec<_> = content.split('\n').collect();
+        let position = lines.iter().position(|line| *line == old).unwrap();
+        lines[position] = new;
+        let saved = self.home.path().join("saved");
+        fs::write(&saved, lines.join("\n")).unwrap();
+        fs::set_permissions(&saved, self.metadata(path).permissions()).unwrap();
+        fs::rename(saved, self.root.join(path)).unwrap();
+    }
+
+    #[track_caller]
+    pub fn metadata(&self, path: &str) -> fs::Metadata {
+        self.root.join(path).metadata().unwrap()
+    }
+
+    /// The permission bits of a file or directory.
+    #[track_caller]
+    pub fn mode(&self, path: &str) -> u32 {
+        self.metadata(path).mode() & 0o7777
     }
 
     /// The files on disk as sorted lines of `path=content`.

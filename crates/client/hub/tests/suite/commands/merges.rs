@@ -17,10 +17,11 @@ fn edits_of_different_lines_merge_equally_on_both_devices() {
     let (a, b) = Directory::pair(&[]);
     a.shell("seq 50 > doc");
     sync(&[&a, &b]);
-    a.shell("sed -i 1s/.*/first/ doc && hub record");
-    b.shell("sed -i 50s/.*/last/ doc");
+    a.replace_line("doc", "1", "first");
+    a.record();
+    b.replace_line("doc", "50", "last");
     assert_contains(&b.run(&["sync"]), "merged 1 file");
-    a.shell("sed -i 2s/.*/second/ doc");
+    a.replace_line("doc", "2", "second");
     sync(&[&a, &b]);
     let expected = a.shell("echo first; echo second; seq 3 49; echo last");
     for directory in [&a, &b] {

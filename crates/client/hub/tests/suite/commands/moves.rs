@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 
 use super::fixture::{Directory, assert_contains};
 
@@ -10,9 +11,9 @@ fn a_move_keeps_ignored_files_permissions_times_and_open_files() {
     let (a, b) = Directory::pair(&["app/key", "app/log", "app/.hubignore"]);
     a.shell("echo .env > .hubignore && hub sync");
     b.shell("hub sync && mkdir app/.git && echo ref > app/.git/HEAD && echo secret > app/.env");
-    let before = b.shell(
-        "chmod 700 app && chmod 600 app/key && stat -c '%a %i' app && stat -c '%a %y' app/key",
-    );
+    b.shell("chmod 700 app && chmod 600 app/key");
+    let inode = b.metadata("app").ino();
+    let modified = b.metadata("app/key").modified().unwrap();
     let mut log = File::options()
         .append(true)
         .open(b.root.join("app/log"))
@@ -20,10 +21,9 @@ fn a_move_keeps_ignored_files_permissions_times_and_open_files() {
     a.shell("mv app shop && hub sync");
     b.sync();
     log.write_all(b" continued").unwrap();
-    assert_eq!(
-        b.shell("stat -c '%a %i' shop && stat -c '%a %y' shop/key"),
-        before
-    );
+    assert_eq!([b.mode("shop"), b.mode("shop/key")], [0o700, 0o600]);
+    assert_eq!(b.metadata("shop").ino(), inode);
+    assert_eq!(b.metadata("shop/key").modified().unwrap(), modified);
     assert_eq!(
         b.shell("ls && cat shop/.git/HEAD shop/.env"),
         "shop\nref\nsecret\n"
@@ -51,16 +51,20 @@ fn the_executable_bit_is_synced_for_those_who_may_read_the_file() {
     b.shell("chmod 600 private");
     let modes_after = |change: &str| {
         a.shell(&format!("{change} && hub sync"));
-        b.shell("umask 022 && hub sync > /dev/null && stat -c %a private run")
+        b.shell("umask 022 && hub sync");
+        [b.mode("private"), b.mode("run")]
     };
     assert_eq!(
         modes_after("echo true > run && chmod +x run private"),
-        "700\n755\n"
+        [0o700, 0o755]
     );
-    assert_eq!(modes_after("echo edit | tee -a run private"), "700\n755\n");
+    assert_eq!(
+        modes_after("echo edit | tee -a run private"),
+        [0o700, 0o755]
+    );
     assert_eq!(
         modes_after("echo edit >> private && chmod -x run private"),
-        "600\n644\n"
+        [0o600, 0o644]
     );
     assert_eq!(b.json(&["sync"])["recorded"], 0);
 }

@@ -22,8 +22,10 @@ fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
     let (a, b) = Directory::pair(&[]);
     a.shell("echo '*~*' > .hubignore && seq 5 > list.sh && chmod +x list.sh");
     converge(&[&a, &b]);
-    a.shell("sed -i s/1/one/ list.sh && echo tea >> list.sh && hub record");
-    b.shell("sed -i s/3/three/ list.sh && echo bread >> list.sh");
+    a.replace_line("list.sh", "1", "one");
+    a.shell("echo tea >> list.sh && hub record");
+    b.replace_line("list.sh", "3", "three");
+    b.shell("echo bread >> list.sh");
     assert_contains(&b.run(&["sync"]), "The other side is in list~");
     converge(&[&a, &b]);
     assert_eq!(a.read("list.sh").unwrap(), "one\n2\nthree\n4\n5\nbread\n");
@@ -45,8 +47,11 @@ fn a_sibling_has_the_permissions_of_its_file_on_each_device() {
     a.shell("chmod 600 key && echo a > key && hub record");
     b.shell("chmod 640 key && echo b > key");
     converge(&[&b, &a]);
-    assert_eq!(a.shell("stat -c %a *"), "600\n600\n");
-    assert_eq!(b.shell("stat -c %a *"), "640\n640\n");
+    for (directory, mode) in [(&a, 0o600), (&b, 0o640)] {
+        let names = directory.shell("ls");
+        let modes: Vec<_> = names.lines().map(|name| directory.mode(name)).collect();
+        assert_eq!(modes, [mode; 2]);
+    }
 }
 
 #[test]

@@ -1,38 +1,53 @@
 //! The modification times of the files that commands write.
 
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
+
+use chrono::DateTime;
 
 use super::fixture::{Directory, column, text};
 
 /// 1 June 2015, in Unix seconds.
 const OLD: i64 = 1_433_116_800;
+/// 1 January 2200, in Unix seconds.
+const FUTURE: i64 = 7_258_118_400;
 
 fn seconds(directory: &Directory, path: &str) -> i64 {
-    directory.root.join(path).metadata().unwrap().mtime()
+    directory.metadata(path).mtime()
+}
+
+fn set_time(directory: &Directory, path: &str, seconds: i64, nanoseconds: u32) {
+    let time = DateTime::from_timestamp(seconds, nanoseconds).unwrap();
+    let file = File::open(directory.root.join(path)).unwrap();
+    file.set_modified(time.into()).unwrap();
 }
 
 #[test]
 fn clone_and_sync_give_new_files_their_recorded_times() {
     let (first, second) = Directory::pair(&[]);
-    first.shell(
-        "echo same | tee photo copy ancient future > renamed
-         touch -d @1433116800.123456789 photo
-         touch -d @1000 copy
-         touch -d @2000 empty
-         touch -d @3000 renamed
-         touch -d @-86400 ancient
-         touch -d 2200-01-01 future
-         hub record
-         mv renamed moved",
-    );
+    first.shell("echo same | tee photo copy ancient future > renamed; touch empty");
+    set_time(&first, "photo", OLD, 123_456_789);
+    for (path, time) in [
+        ("copy", 1_000),
+        ("empty", 2_000),
+        ("renamed", 3_000),
+        ("ancient", -86_400),
+        ("future", FUTURE),
+    ] {
+        set_time(&first, path, time, 0);
+    }
+    first.shell("hub record && mv renamed moved");
     let version = first.sync();
     second.sync();
     let third = first.sibling("third");
     third.json(&["clone", &text(&first.status()["space"])]);
 
-    let list = "stat -c '%n %y' photo copy empty moved ancient";
+    let times = |directory: &Directory| {
+        ["photo", "copy", "empty", "moved", "ancient"]
+            .map(|path| directory.metadata(path).modified().unwrap())
+    };
     for directory in [&second, &third] {
-        assert_eq!(directory.shell(list), first.shell(list));
+        assert_eq!(times(directory), times(&first));
         let future = seconds(directory, "future");
         assert!(OLD < future && future < seconds(&first, "future"));
         assert!(column(&directory.status()["changes"], "path").is_empty());
@@ -44,9 +59,10 @@ fn clone_and_sync_give_new_files_their_recorded_times() {
 fn overwritten_restored_and_checked_out_files_get_the_current_time() {
     let (first, second) = Directory::pair(&["edited"]);
     let before = first.sync();
-    first.shell(&format!(
-        "echo new | tee edited deleted missing > newer; touch -d @{OLD} *"
-    ));
+    for path in ["edited", "deleted", "missing", "newer"] {
+        first.write(path, "new\n");
+        set_time(&first, path, OLD, 0);
+    }
     first.sync();
     second.sync();
     assert!(seconds(&second, "edited") > OLD);
@@ -66,15 +82,16 @@ fn overwritten_restored_and_checked_out_files_get_the_current_time() {
 #[test]
 fn sync_corrects_the_time_of_a_file_that_arrived_before_its_time() {
     let (first, second) = Directory::pair(&[]);
-    first.shell(&format!("echo 1 > photo; touch -d @{OLD} photo"));
+    first.write("photo", "1\n");
+    set_time(&first, "photo", OLD, 0);
     let version = first.sync();
     second.sync();
     // Give the file an estimated time, which it would have if its batch had arrived alone.
-    second.shell("touch -d @1700000000.000001 photo");
+    set_time(&second, "photo", 1_700_000_000, 1_000);
     assert_eq!(second.sync(), version);
     assert_eq!(seconds(&second, "photo"), OLD);
 
-    second.shell("touch -d @1700000000 photo");
+    set_time(&second, "photo", 1_700_000_000, 0);
     assert_eq!(second.sync(), version);
     assert_eq!(seconds(&second, "photo"), 1_700_000_000);
 }

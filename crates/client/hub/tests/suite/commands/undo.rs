@@ -51,10 +51,12 @@ fn a_private_file_that_returns_is_still_private() {
         "rm -r keys && hub restore keys",
         "rm -r keys && hub record && hub restore keys",
     ] {
-        let modes = a.shell(&format!(
-            "umask 022; ({line}) > /dev/null; stat -c %a keys keys/id"
-        ));
-        assert_eq!(modes, "700\n600\n", "{line}");
+        a.shell(&format!("umask 022; {line}"));
+        assert_eq!(
+            [a.mode("keys"), a.mode("keys/id")],
+            [0o700, 0o600],
+            "{line}"
+        );
     }
 }
 
@@ -189,9 +191,8 @@ fn an_untracked_path_stays_on_every_device_and_no_longer_syncs() {
 #[test]
 fn diff_compares_the_files_or_two_versions() {
     let a = Directory::with_files(&["gone", "moved"]);
-    a.shell(
-        "seq 3 > text && hub commit -m one && rm gone && mv moved there && sed -i s/2/two/ text",
-    );
+    a.shell("seq 3 > text && hub commit -m one && rm gone && mv moved there");
+    a.replace_line("text", "2", "two");
     a.write("binary", "\0");
     let text = "--- a/text\n+++ b/text\n@@ -1,3 +1,3 @@\n 1\n-2\n+two\n 3\n";
     let unrecorded = a.run(&["diff"]);

@@ -128,7 +128,8 @@ async fn a_deferred_edit_is_merged_with_a_remote_edit_and_recorded_on_request_an
     let (first, second) = Directory::pair(&[]);
     let watcher = watch_note(&first, &second).await;
     append_to_note(&first, &watcher, "local").await;
-    second.shell("sed -i 1s/1/remote/ note && hub sync");
+    second.replace_line("note", "1", "remote");
+    second.sync();
     eventually!(first.read("note").unwrap().starts_with("remote\n"));
     assert!(first.read("note").unwrap().ends_with("local\n"));
 

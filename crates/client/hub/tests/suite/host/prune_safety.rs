@@ -42,7 +42,7 @@ fn a_move_lists_and_keeps_the_files_that_it_deletes_or_replaces() {
     assert_contains(&bob.shell("hub prune --yes 2>&1"), "Kept 2 files");
     assert_eq!(bob.shell("ls"), "kept\nnotes\nunsynced\n");
     assert_eq!(
-        bob.shell("cd .hub/set-aside/prune-* && grep -r . | sort"),
+        bob.shell("cd .hub/set-aside/prune-* && grep -r . * | sort"),
         "notes:notes\nthesis/c1:one\n"
     );
     assert_contains(&bob.shell("hub status"), "set-aside");
@@ -68,7 +68,7 @@ fn a_move_keeps_the_members_own_files_whose_deletion_has_already_arrived() {
     alice.run(&["prune", "--yes"]);
     assert_contains(&bob.shell("hub prune --yes 2>&1"), "  thesis/c1");
     assert_eq!(
-        bob.shell("cd .hub/set-aside/prune-* && grep -r ."),
+        bob.shell("cd .hub/set-aside/prune-* && grep -r . *"),
         "thesis/c1:one\n"
     );
 }
