@@ -17,6 +17,7 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 pub mod accounts;
 pub mod cgroup;
@@ -53,6 +54,11 @@ pub fn is_exhaustive() -> bool {
 /// Returns `all` in an [exhaustive](is_exhaustive) run, and otherwise `sample`.
 pub fn sample_or_all<T>(sample: T, all: T) -> T {
     if is_exhaustive() { all } else { sample }
+}
+
+/// Creates a named pipe. `rustix` has no call for that on macOS.
+pub fn make_fifo(path: &Path) {
+    assert!(Command::new("mkfifo").arg(path).status().unwrap().success());
 }
 
 /// All files below `folder`, sorted. Empty if the folder does not exist.

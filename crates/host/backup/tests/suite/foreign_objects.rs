@@ -197,9 +197,11 @@ async fn a_link_in_place_of_any_folder_or_file_is_reported_and_not_followed() {
 async fn a_folder_or_file_with_a_name_that_no_key_has_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let (bucket, root, entry) = with_ledger_entry(folder.path()).await;
-    let suffixes: [(&[u8], &str); 4] = [
+    let suffixes: [(&[u8], &str); _] = [
         (b".tmp", ".tmp"),
         (b"\r", r"\r"),
+        // APFS refuses a name that is not UTF-8.
+        #[cfg(target_os = "linux")]
         (b"\xff", r"\xff"),
         (b"\\", r"\"),
     ];

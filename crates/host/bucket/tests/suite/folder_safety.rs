@@ -241,15 +241,7 @@ async fn symlinked_staging_directory_is_rejected() {
 async fn planted_fifo_does_not_block_a_reader() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path()).await;
-    let pipe = folder.path().join("pipe");
-    rustix::fs::mknodat(
-        rustix::fs::CWD,
-        &pipe,
-        rustix::fs::FileType::Fifo,
-        rustix::fs::Mode::RWXU,
-        0,
-    )
-    .unwrap();
+    testkit::make_fifo(&folder.path().join("pipe"));
     let read = store.get(&key("pipe")).await;
     assert!(matches!(read, Err(object_store::Error::NotFound { .. })));
     assert!(keys(&store).await.is_empty());
@@ -292,7 +284,8 @@ async fn overly_deep_tree_does_not_break_a_listing() {
     assert_eq!(key_error(put.unwrap_err()), KeyError::TooDeep);
 
     let mut planted = folder.path().join("e");
-    for _ in 0..500 {
+    // On macOS, a path has at most 1,024 bytes.
+    for _ in 0..400 {
         planted.push("e");
     }
     std::fs::create_dir_all(&planted).unwrap();

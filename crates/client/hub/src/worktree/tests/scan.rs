@@ -1,11 +1,6 @@
 //! Ignore rules, change detection, recording and the index.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
-use std::os::unix::net::UnixListener;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::os::unix::fs::symlink;
 use std::time::{Duration, SystemTime};
 
 use super::*;
@@ -242,6 +237,10 @@ fn a_stat_is_trusted_only_after_the_clock_has_ticked() {
 #[test]
 #[cfg(target_os = "linux")]
 fn unreadable_paths_are_not_deletions() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+
     let mut tree = Fixture::new("a=1 d/s/x=2 e/y=3");
     if fs::metadata(tree.path("a")).unwrap().uid() == 0 {
         // Permissions do not apply to root.
@@ -283,6 +282,10 @@ fn unreadable_paths_are_not_deletions() {
 #[test]
 #[cfg(target_os = "linux")]
 fn untrackable_paths_are_reported() {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::net::UnixListener;
+
     let tree = Fixture::new("d/");
     tree.write("d/.hub/key=secret");
     symlink("d", tree.path("link")).unwrap();

@@ -9,17 +9,13 @@ use minca_client::advanced::replica::Replica;
 use minca_client::error::FolderError;
 use minca_record::json::Value;
 use minca_record::version::Version;
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::json;
+use testkit::make_fifo;
 
 use crate::support::folders::{
     SharedFolder, film, new_space, notes, plant, plant_segment, read_file, snapshot, write_film,
     write_note,
 };
-
-fn make_fifo(path: &Path) {
-    mknodat(CWD, path, FileType::Fifo, Mode::RWXU, 0).unwrap();
-}
 
 /// Creates a sparse file of 64 GiB.
 fn make_huge(path: &Path) {

@@ -5,7 +5,7 @@ use std::fs;
 use clock::UnixTime;
 
 use crate::support::folders::{
-    SharedFolder, film, notes, plant, plant_segment, read_file, snapshot, write_film, write_note,
+    SharedFolder, film, notes, plant, read_file, snapshot, write_film, write_note,
 };
 
 #[test]
@@ -105,7 +105,7 @@ fn zero_filled_copy_does_not_suppress_a_file() {
 #[cfg(target_os = "linux")]
 #[test]
 fn known_segments_and_files_are_not_read_again() {
-    use crate::support::folders::bytes_read;
+    use crate::support::folders::{bytes_read, plant_segment};
 
     let shared = SharedFolder::new();
     let (_, file) = write_film(&mut shared.replica("a"));
