@@ -29,3 +29,28 @@ jobs:
           path: ~/.cache/holdfast
           key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'fuzz/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
       - run: .ci/run
+
+  # The README's two commands.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - name: cargo holdfast serve
+        timeout-minutes: 40
+        run: |
+          cargo holdfast serve &
+          host=$!
+          until target/debug/holdfast health 2> /dev/null; do
+            # This fails the step if the build or the host has failed.
+            kill -0 "$host"
+            sleep 5
+          done
+          kill "$host"
+          wait "$host"
+      - run: ./test

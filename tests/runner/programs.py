@@ -19,6 +19,8 @@ def environment(programs):
     conda = [TOOLS / name / "bin" for name, program in programs.items() if "conda" in program]
     # The tests select Postgres by its folder, and other programs must find the system's `psql`.
     conda.remove(TOOLS / "postgres-18/bin")
+    # Only tests/lint/macos uses this toolchain.
+    conda.remove(TOOLS / "rust-for-macos/bin")
     # lychee's folder comes last, because it also contains an `openssl` that must not replace the system's.
     lychee = TOOLS / "lychee/bin"
     conda.remove(lychee)
@@ -73,7 +75,7 @@ def install_without_apt(name, program):
     marker(name).write_text("")
     if "conda" in program:
         shutil.rmtree(TOOLS / name, ignore_errors=True)
-        run("micromamba", "create", "-y", "-q", "-p", TOOLS / name, "-c", "conda-forge", program["conda"])
+        run("micromamba", "create", "-y", "-q", "-p", TOOLS / name, "-c", "conda-forge", *program["conda"].split())
     elif "pip" in program:
         if not (PYTHON_ENVIRONMENT / "bin/pip").exists():
             run(sys.executable, "-m", "venv", PYTHON_ENVIRONMENT)
