@@ -6,5 +6,4 @@
     reason = "test code"
 )]
 
-mod codegen;
 mod sessions;
