@@ -350,3 +350,27 @@ tests:
     ]
     promql_expr_test:
       - {expr: *pages, eval_time: 5m, exp_samples: [{labels: '{alertname="HoldfastWriteLatencyBudgetBurn", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: a front-end has a former worker's address when the database's disk fills
+    interval: 15s
+    input_series: [
+      *f_up, *f_ready, *f_database, *f_bucket, *f_unreachable, *a_up, *a_role, *a_bucket, *a_shards, *a_owned, *a_unowned,
+      {series: 'minca_host_build_info{job="holdfast", instance="f", role="worker"}', values: 1x1 stale},
+      {series: 'minca_host_build_info{job="holdfast", instance="f", role="front"}', values: _x2 1x40},
+      {series: 'minca_host_ready{job="holdfast", instance="a"}', values: 1x7 0x30},
+      {series: 'minca_host_storage_healthy{job="holdfast", instance="a", part="database"}', values: 1x7 0x30},
+    ]
+    promql_expr_test:
+      - {expr: *serving, eval_time: 3m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: *pages, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastDatabaseDown", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: a worker has a former front-end's address, and no front-end runs
+    interval: 15s
+    input_series: [
+      *a_up, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned,
+      {series: 'minca_host_build_info{job="holdfast", instance="a", role="front"}', values: 1x7 stale},
+      {series: 'minca_host_build_info{job="holdfast", instance="a", role="worker"}', values: _x8 1x40},
+    ]
+    promql_expr_test:
+      - {expr: *unhealthy, eval_time: 3m, exp_samples: [{labels: '{part="front-ends"}', value: 0}]}
+      - {expr: *serving, eval_time: 3m, exp_samples: [{labels: '{}', value: 0}]}

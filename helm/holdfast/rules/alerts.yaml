@@ -15,17 +15,20 @@ groups:
           group by (job) (last_over_time(minca_host_build_info{job=~"holdfast.*"}[1d] offset 1m))
 
       # One series per process and role, which is 1 if the process is scraped and 0 if it is down. A process
-      # with the role `all` has both. A process that is down keeps the role that it last reported.
+      # with the role `all` has both. A process that is down keeps the roles that its instance has reported. A
+      # running process has only its current role, because a container can get the address of another role.
       - record: holdfast:process_up
         labels: {role: front}
         expr: |
           max by (job, instance) (up{job=~"holdfast.*"})
             and on (job, instance) last_over_time(minca_host_build_info{job=~"holdfast.*", role!="worker"}[1d])
+            unless on (job, instance) minca_host_build_info{job=~"holdfast.*", role="worker"}
       - record: holdfast:process_up
         labels: {role: worker}
         expr: |
           max by (job, instance) (up{job=~"holdfast.*"})
             and on (job, instance) last_over_time(minca_host_build_info{job=~"holdfast.*", role!="front"}[1d])
+            unless on (job, instance) minca_host_build_info{job=~"holdfast.*", role="front"}
 
       - record: holdfast:process_ready
         expr: |
