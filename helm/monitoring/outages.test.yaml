@@ -374,3 +374,24 @@ tests:
     promql_expr_test:
       - {expr: *unhealthy, eval_time: 3m, exp_samples: [{labels: '{part="front-ends"}', value: 0}]}
       - {expr: *serving, eval_time: 3m, exp_samples: [{labels: '{}', value: 0}]}
+
+  - name: all targets of one of two installations disappear
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_ready, *a_up, *a_role, *a_ready, *a_owned,
+      {series: 'up{job="holdfast/other", instance="c"}', values: 1x7 stale},
+      {series: 'minca_host_build_info{job="holdfast/other", instance="c", role="all"}', values: 1x7 stale},
+      {series: 'minca_host_shards_owned{job="holdfast/other", instance="c"}', values: 64x7 stale},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastDown", severity="critical", job="holdfast/other"}', value: 1}]}
+
+  - name: all targets of the only installation disappear
+    interval: 15s
+    input_series: [
+      {series: 'up{job="holdfast", instance="c"}', values: 1x7 stale},
+      {series: 'minca_host_build_info{job="holdfast", instance="c", role="all"}', values: 1x7 stale},
+      {series: 'minca_host_shards_owned{job="holdfast", instance="c"}', values: 64x7 stale},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastDown", severity="critical", job="holdfast"}', value: 1}]}

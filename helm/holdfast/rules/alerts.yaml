@@ -279,11 +279,15 @@ groups:
 
   - name: holdfast-cluster
     rules:
+      # Service discovery removes the targets of a stopped installation, and `absent` misses that while another
+      # installation runs.
       - alert: HoldfastDown
         expr: |
           max by (job) (up{job=~"holdfast.*"}) == 0
           or
-          absent(up{job=~"holdfast.*"})
+          holdfast:installed{job=~"holdfast.*"} unless on (job) up{job=~"holdfast.*"}
+          or
+          absent(up{job=~"holdfast.*"}) unless on () holdfast:installed{job=~"holdfast.*"}
         for: 4m
         labels:
           severity: critical
