@@ -395,3 +395,24 @@ tests:
     ]
     promql_expr_test:
       - {expr: *pages, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastDown", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: the only worker keeps crashing, and owns its shards for one scrape after each start
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'up{job="holdfast", instance="a"}', values: 1x7 0x2 1 0x3 1 0x5 1 0x9 1 0x9},
+      {series: 'minca_host_build_info{job="holdfast", instance="a", role="worker"}', values: 1x7 stale _x2 1 stale _x3 1 stale _x5 1 stale _x9 1 stale},
+      {series: 'minca_host_shards_owned{job="holdfast", instance="a"}', values: 64x7 stale _x2 64 stale _x3 64 stale _x5 64 stale _x9 64 stale},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastNoShardOwner", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: the workers are down for two minutes
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable, *a_role,
+      {series: 'up{job="holdfast", instance="a"}', values: 1x7 0x7 1x30},
+      {series: 'minca_host_shards_owned{job="holdfast", instance="a"}', values: 64x7 stale _x7 64x30},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 8m, exp_samples: []}

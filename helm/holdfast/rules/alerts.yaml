@@ -56,6 +56,14 @@ groups:
           )
           or 0 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
 
+      # 1 if processes run and can use the database, but no worker owns a shard.
+      - record: holdfast:worker_outage
+        expr: |
+          group by (job) (up{job=~"holdfast.*"} == 1)
+            unless sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
+            unless on (job) holdfast:storage_outage{job=~"holdfast.*", part="database"} == 1
+          or 0 * group by (job) (up{job=~"holdfast.*"})
+
       # The share of the shards that have an owner which the front-ends reach. It does not add up the
       # workers' own shards, because scrapes at different times miscount a handover. A worker without the
       # database has an outdated view, and an unready front-end gets no new devices.
@@ -339,12 +347,15 @@ groups:
           description: "{{ $labels.job }} has no process that accepts devices."
           runbook_url: docs/operations/runbooks.md#holdfastnofrontend
 
-      # Only workers report unowned shards, so the next alert cannot detect this.
+      # Only workers report unowned shards, so the next alert cannot detect this. The averages keep workers in a
+      # crash loop from restarting the delay.
       - alert: HoldfastNoShardOwner
         expr: |
-          count by (job) (up{job=~"holdfast.*"} == 1)
-          unless
-          sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
+          (
+            avg_over_time(holdfast:worker_outage{job=~"holdfast.*"}[1m]) >= 0.5
+            or
+            avg_over_time(holdfast:worker_outage{job=~"holdfast.*"}[3m]) > 0.6
+          )
           unless on (job)
           avg_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) >= 0.5
         for: 3m
