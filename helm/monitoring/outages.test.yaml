@@ -416,3 +416,23 @@ tests:
     ]
     promql_expr_test:
       - {expr: *pages, eval_time: 8m, exp_samples: []}
+
+  - name: draining front-ends refuse redials throughout a rolling upgrade
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_ready, *a_up, *a_role, *a_ready, *a_owned,
+      {series: 'minca_host_handshakes_total{job="holdfast", instance="f", fault="none", result="admitted"}', values: 0x7 100+100x19 2000x10},
+      {series: 'minca_host_handshakes_total{job="holdfast", instance="f", fault="host", result="shutdown"}', values: 0x7 20+20x19 400x10},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 8m, exp_samples: []}
+
+  - name: devices abandon their handshakes while a killed worker's leases expire
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_ready, *a_up, *a_role, *a_ready, *a_owned,
+      {series: 'minca_host_handshakes_total{job="holdfast", instance="f", fault="none", result="admitted"}', values: 0+10x40},
+      {series: 'minca_host_handshakes_total{job="holdfast", instance="f", fault="host", result="unavailable"}', values: 0x7 30 60 70x30},
+    ]
+    promql_expr_test:
+      - {expr: *pages, eval_time: 8m, exp_samples: []}

@@ -143,6 +143,8 @@ groups:
       # continues. The minimum count keeps a few failures on a quiet host from alerting.
       #
       # A complete outage pages under the name of the failing part instead, and a brief one pages nobody.
+      # The handshakes' short window is shorter than the delay, so one burst of failures does not page either. That
+      # window leaves out the refusals of a draining front-end, which are normal in a rolling upgrade.
       #
       # `or` combines the series of the two counters. Unlike `+`, it works if one counter is absent.
       - alert: HoldfastAvailabilityBudgetBurn
@@ -156,10 +158,10 @@ groups:
           ) > 14.4 * 0.001
           and
           sum by (job) (
-            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host"}[5m])
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault="host", result!="shutdown"}[90s])
               or rate(minca_host_reattachments_total{job=~"holdfast.*", result="expired"}[5m])
           ) / sum by (job) (
-            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[5m])
+            rate(minca_host_handshakes_total{job=~"holdfast.*", fault!="client"}[90s])
               or rate(minca_host_reattachments_total{job=~"holdfast.*", result=~"attached|expired"}[5m])
           ) > 14.4 * 0.001
           and
