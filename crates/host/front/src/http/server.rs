@@ -319,8 +319,11 @@ impl Connection {
         let permit = match &endpoint {
             _ if !self.accepted.predates_shutdown => Err(Rejection::Full),
             Endpoint::Peer(_) if self.shared.sockets.memory.is_full_for(address) => {
-                self.shared.metrics.record_limit("message_memory");
-                Err(Rejection::Full)
+                let metrics = &self.shared.metrics;
+                metrics.record_limit("message_memory");
+                // Only the addresses that fill the memory are refused, so the host is not at fault.
+                metrics.record_handshake(HandshakeResult::LIMITED);
+                return self.rejection(Rejection::Full);
             }
             Endpoint::Peer(_) => self.shared.sockets.try_acquire(address, Instant::now()),
             Endpoint::Mailbox(mailbox) => mailbox.sockets().try_acquire(address, Instant::now()),

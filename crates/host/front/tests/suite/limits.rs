@@ -341,6 +341,8 @@ async fn an_exhausted_memory_budget_refuses_upgrades() {
     eventually!(host.metrics.message_memory.get() >= 1000);
     let response = http_request(host.address, upgrade_request("/peer?space=x").as_bytes()).await;
     assert!(response.starts_with("HTTP/1.1 503 Node full"), "{response}");
+    assert_eq!(host.handshakes("limited"), 1);
+    assert_eq!(host.handshakes("overloaded"), 0);
 }
 
 #[tokio::test]
