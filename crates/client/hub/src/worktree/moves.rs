@@ -15,10 +15,10 @@ use rustix::io::Errno;
 use super::directory::{Cursor, is_absent};
 use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
 use super::index::Entry;
-use super::names::{MAX_NAME, ancestors, fold_case, join, split};
+use super::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};
 use super::plan::Occupant;
 use super::stat::{Identity, Stat};
-use super::{Error, Index, Reason, STATE_DIRECTORY, Worktree};
+use super::{Error, Index, Reason, STATE_DIRECTORY, Worktree, probes};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
 pub(super) struct RenamedTree {
@@ -81,7 +81,20 @@ impl RenamedTree {
         }
         let entries = std::mem::take(&mut self.index.entries).into_iter();
         let entries: BTreeMap<_, _> = entries.map(|entry| (entry.path.clone(), entry)).collect();
+        let folding = probes::folding(worktree);
         let mut mover = Mover {
+            folding,
+            spellings: entries
+                .keys()
+                .filter(|_| folding.is_active())
+                .map(|path| (folding.key(path), path.clone()))
+                .collect(),
+            wanted_spellings: wanted
+                .entries
+                .iter()
+                .filter(|_| is_resumed && folding.is_active())
+                .map(|entry| (folding.key(&entry.path), entry.node))
+                .collect(),
             paths: entries
                 .values()
                 .map(|entry| (entry.node, entry.path.clone()))
@@ -148,6 +161,11 @@ struct Mover<'a, 'w> {
     /// The index entries, keyed by their paths after the renames performed so far.
     entries: BTreeMap<String, Entry>,
     paths: HashMap<NodeId, String>,
+    folding: Folding,
+    /// The current and former paths of `entries`, by [`Folding::key`]. Empty unless the disk folds names.
+    spellings: HashMap<String, String>,
+    /// The wanted nodes, by the [`Folding::key`] of their paths. Only a resumed checkout on such a disk needs them.
+    wanted_spellings: HashMap<String, NodeId>,
     wanted: &'a Index,
     wanted_nodes: HashSet<NodeId>,
     cursor: Cursor,
@@ -170,15 +188,16 @@ impl Mover<'_, '_> {
             .blocked(to)
             .or(from.and_then(|path| self.blocked(path)))
             .map_or(Ok(()), Err);
-        let occupant = self.entries.get(to);
+        let occupant = self.occupant(to).map(|entry| entry.node);
+        let occupant = occupant.filter(|node| *node != target.node);
         // A new file needs no rename if its path is free, or holds a file that the target version deletes.
         // The second phase of the checkout overwrites such a file, as it does for an edit.
         let is_needed =
-            from.is_some() || occupant.is_some_and(|entry| self.wanted_nodes.contains(&entry.node));
+            from.is_some() || occupant.is_some_and(|node| self.wanted_nodes.contains(&node));
         if !is_needed {
             return Ok(());
         }
-        if result.is_ok() {
+        if result.is_ok() && occupant.is_some() {
             result = self.vacate(to)?;
         }
         if result.is_ok() && self.paths.contains_key(&target.node) {
@@ -200,16 +219,27 @@ impl Mover<'_, '_> {
         ancestors(path).find_map(|path| self.moved.blocked.get(path).copied())
     }
 
+    /// Returns the entry that the disk finds at `path`. Its own path may differ in case or Unicode form.
+    fn occupant(&self, path: &str) -> Option<&Entry> {
+        self.entries.get(path).or_else(|| {
+            let spelling = self.spellings.get(&self.folding.key(path))?;
+            self.entries.get(spelling)
+        })
+    }
+
     /// Frees `path` by giving the tracked file or directory there a temporary name. A later step of the
     /// checkout moves or removes the renamed file or directory.
     fn vacate(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
-        let Some(occupant) = self.entries.get(path) else {
+        let Some(occupant) = self.occupant(path).cloned() else {
             return Ok(Ok(()));
         };
-        let (parent, name) = split(path);
+        if let Some(reason) = self.blocked(&occupant.path) {
+            return Ok(Err(reason));
+        }
+        let (parent, name) = split(&occupant.path);
         let stem = &name[..name.floor_char_boundary(MAX_NAME - 48)];
         let aside = join(parent, &format!("{stem}.moving-{}", occupant.node.short()));
-        Ok(self.rename(path, &aside)?.map_err(Reason::from))
+        Ok(self.rename(&occupant.path, &aside)?.map_err(Reason::from))
     }
 
     /// Creates the missing directories down to `path`, which is a directory in the target.
@@ -283,9 +313,10 @@ impl Mover<'_, '_> {
         if identity.has_other_birth_time(recorded) {
             return false;
         }
-        if (identity.has_birth_time() && identity == recorded)
-            || self.wanted.node_at(path).is_none()
-        {
+        let successor = self.wanted_spellings.get(&self.folding.key(path));
+        let is_reused = self.wanted.node_at(path).is_some()
+            || successor.is_some_and(|node| *node != self.entries[path].node);
+        if (identity.has_birth_time() && identity == recorded) || !is_reused {
             return true;
         }
         subtree(&self.entries, path).all(|entry| {
@@ -347,6 +378,10 @@ impl Mover<'_, '_> {
             .collect::<Vec<_>>()
         {
             relocate(&mut entry.path);
+            if self.folding.is_active() {
+                self.spellings
+                    .insert(self.folding.key(&entry.path), entry.path.clone());
+            }
             self.paths.insert(entry.node, entry.path.clone());
             self.entries.insert(entry.path.clone(), entry);
         }

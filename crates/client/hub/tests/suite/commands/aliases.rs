@@ -126,6 +126,20 @@ fn an_index_with_two_spellings_of_one_file_loses_neither_as_root() {
 
 #[test]
 #[ignore = "needs root and FUSE"]
+fn a_new_name_does_not_share_the_entry_of_a_spelling_that_moves_away_as_root() {
+    let script = r#"
+        put a/{photos/old,loose}; echo same > a/n; echo z > a/.hubignore; s a; mount_it; clone_it
+        hub -C a mv photos photos-old >&2; put a/Photos/new; mv a/loose a/Photos; s a usb/b usb/b a
+        diff -r -x .hub a server/b; cat a/Photos/loose
+
+        # An ignored file obstructs the move.
+        put usb/b/z; hub -C a mv n z >&2; echo same > a/N; s a; try; try; s a; cat a/N server/b/N
+    "#;
+    assert_eq!(run_on_fuse("case", script), "a/loose\nsame\nsame\n");
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
 fn current_and_former_rules_match_every_spelling_as_root() {
     let script = r#"
         put a/Work/file a/ENV; s a; printf '%s\n' $nfc/ private/ ärger /work/key env > a/.hubignore; s a
