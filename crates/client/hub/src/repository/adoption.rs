@@ -88,6 +88,12 @@ impl Repository {
         Ok(())
     }
 
+    /// Returns whether [`adopt_files`](Self::adopt_files) would have files to match with a version of the folder.
+    pub(crate) fn needs_adoption(&self) -> Result<bool> {
+        Ok(Adoption::is_pending(self.location())
+            || (self.index.base().is_empty() && has_files(self.location())?))
+    }
+
     /// Adopts the files if the folder has a version and none is checked out, as after the clone of a folder that
     /// was still empty. Call this before recording.
     pub(crate) fn adopt_files(&mut self) -> Result<()> {
@@ -139,6 +145,11 @@ impl Repository {
     fn match_files(&mut self, adoption: &mut Adoption) -> Result<()> {
         self.check_base()?;
         if adoption.version.is_empty() || !self.store.history().has_version(&adoption.version) {
+            // Without those rules, the next recording would upload the files that they ignore.
+            ensure!(
+                self.missing_rules()?.is_empty(),
+                "the folder's {IGNORE_FILE} is not downloaded, and the device that changed it may have yet to upload it"
+            );
             adoption.version = self.store.head().clone();
             adoption.label = label("clone");
             adoption.save(self.location())?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use client_cli::member::take_messages;
 use clock::UnixTime;
-use hub_core::{BlobId, Draft, Fold, Frontier, Op, OpId, Tree};
+use hub_core::{BlobId, Draft, Fold, Frontier, Kind, Op, OpId, Tree};
 use minca_client::Client;
 use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
@@ -29,7 +29,7 @@ use super::summary::Summary;
 use super::switch::complete_switch;
 use crate::console::Console;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
-use crate::worktree::{self, Index, Omissions, Target, Worktree};
+use crate::worktree::{self, Index, Omissions, Target, Worktree, has_rules, open_if_equal};
 
 /// An open, locked working directory.
 ///
@@ -278,6 +278,19 @@ impl Repository {
     ) -> Result<HashSet<BlobId>> {
         let missing = self.store.missing_ids(&mut self.replica, blobs)?;
         Ok(missing.into_iter().collect())
+    }
+
+    /// Returns the contents of the latest version's ignore files that are neither downloaded nor on disk.
+    pub(crate) fn missing_rules(&mut self) -> Result<HashSet<BlobId>> {
+        let projection = self.head_tree()?.projection();
+        let root = self.location().root();
+        let blobs: Vec<BlobId> = projection
+            .iter()
+            .filter(|(path, entry)| entry.kind == Kind::File && has_rules(path))
+            .filter(|(path, entry)| open_if_equal(&root.join(path), &entry.blob).is_none())
+            .map(|(_, entry)| entry.blob)
+            .collect();
+        self.absent_blobs(blobs)
     }
 
     pub(crate) fn ledger(&self) -> Ledger {

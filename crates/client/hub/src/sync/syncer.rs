@@ -141,6 +141,7 @@ impl Attempt {
             let is_refused;
             (self, is_refused) = Box::pin(self.exchange(unawaited.clone())).await?;
             let known = self.repository.replica.store().len();
+            Box::pin(self.download_rules()).await?;
             self.record(round == 0)?;
             self.check_out(round == 0).await?;
             self.supply_contents(is_refused).await;
@@ -194,6 +195,17 @@ impl Attempt {
         // Save the summary now, so that `hub status` is current during the sync. The end of the sync reports errors.
         repository.save_caches().ok();
         Ok((self, is_refused))
+    }
+
+    /// Downloads the folder's ignore rules if an adoption needs them. The other contents wait, because the
+    /// adoption may find them on disk.
+    async fn download_rules(&mut self) -> Result<()> {
+        if self.repository.needs_adoption()? {
+            let missing = self.repository.missing_rules()?.into_iter().collect();
+            let downloaded = Hosts::of(&mut self.repository).download(missing).await;
+            self.failures.note_hosts(downloaded);
+        }
+        Ok(())
     }
 
     /// Restores the withdrawn changes, and records the local ones unless an earlier round has.

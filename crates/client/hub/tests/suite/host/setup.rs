@@ -35,6 +35,27 @@ fn clone_adopts_equal_files_adds_new_ones_and_keeps_both_of_different_ones() {
 
 #[test]
 #[ignore = "slow"]
+fn an_adoption_downloads_the_ignore_rules_before_it_records() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let early = host.join("early", &alice);
+    alice.write(".hubignore", "*.key");
+    // A larger batch stores its contents in a pack, which does not arrive with the records.
+    alice.write("large", noise("large", 100_000));
+    alice.sync();
+    let late = Device::new(host.path("late"));
+    for (device, name) in [(&early, "early"), (&late, "late")] {
+        device.write(name, name);
+        device.write(&format!("{name}.key"), "secret");
+    }
+    late.run(&["clone", &alice.invite(), "."]);
+    early.sync();
+    alice.sync();
+    assert_eq!(alice.shell("ls"), "early\nlarge\nlate\n");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_new_device_recovers_with_the_saved_code_and_clones_by_name() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
