@@ -5,8 +5,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::names::Folding;
-use super::{INDEX, STATE_DIRECTORY, Worktree};
+use super::directory::is_mount_point;
+use super::names::{Folding, split};
+use super::{INDEX, Index, STATE_DIRECTORY, Worktree};
 
 /// Returns the differences between names that the disk disregards. The caller must hold the repository's lock.
 pub(super) fn folding(worktree: &Worktree) -> Folding {
@@ -32,15 +33,33 @@ fn folds_unicode_form(worktree: &Worktree) -> bool {
 
 /// Returns whether names that differ only in case refer to the same file.
 pub(super) fn folds_case(worktree: &Worktree) -> bool {
-    let upper = STATE_DIRECTORY.to_uppercase();
-    let is_listed = || {
-        let mut children = fs::read_dir(worktree.root())
-            .into_iter()
-            .flatten()
-            .flatten();
-        children.any(|child| child.file_name() == *upper)
+    is_alias(worktree.root(), &STATE_DIRECTORY.to_uppercase())
+}
+
+/// Like [`folds_case`], for the file systems that are mounted below the root. Judges each by a tracked name.
+pub(super) fn any_mount_folds_case(worktree: &Worktree, index: &Index) -> bool {
+    let root = worktree.root();
+    let folds_name = |path: &str| {
+        let (parent, name) = split(path);
+        let spellings = [name.to_ascii_uppercase(), name.to_ascii_lowercase()];
+        let other = spellings.into_iter().find(|other| other != name)?;
+        root.join(path).symlink_metadata().ok()?;
+        Some(is_alias(&root.join(parent), &other))
     };
-    worktree.root().join(&upper).symlink_metadata().is_ok() && !is_listed()
+    index.mounts.iter().any(|mount| {
+        let mut entries = index.entries[index.range_below(mount)].iter();
+        is_mount_point(&root.join(mount))
+            && entries.find_map(|entry| folds_name(&entry.path)) == Some(true)
+    })
+}
+
+/// Returns whether `name` leads to an entry although `directory` does not list it.
+fn is_alias(directory: &Path, name: &str) -> bool {
+    let is_listed = || {
+        let mut children = fs::read_dir(directory).into_iter().flatten().flatten();
+        children.any(|child| child.file_name() == *name)
+    };
+    directory.join(name).symlink_metadata().is_ok() && !is_listed()
 }
 
 /// Returns whether a file keeps the executable bit that it is given. Assumes so if no file can be created.

@@ -100,7 +100,8 @@ impl<'a> IgnoreRules<'a> {
                 Err(StateError::Damaged { .. }) => return Err(Error::DamagedIgnoreRules),
                 result => result?,
             };
-        let folds_case = probes::folds_case(worktree);
+        let folds_case =
+            probes::folds_case(worktree) || probes::any_mount_folds_case(worktree, index);
         // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
         let is_first_use = saved.is_none();
         let former = saved.unwrap_or_default().for_disk(folds_case);

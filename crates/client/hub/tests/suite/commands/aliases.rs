@@ -155,6 +155,21 @@ fn current_and_former_rules_match_every_spelling_as_root() {
 
 #[test]
 #[ignore = "needs root and FUSE"]
+fn rules_match_every_case_on_a_disk_that_is_mounted_in_the_folder_as_root() {
+    let script = r#"
+        printf '%s\n' private/ .env > a/.hubignore; s a; mount --bind usb usb; clone_it
+        mkdir usb/b/d; mount_it usb/b/d; put usb/b/d/file; s usb/b a
+        put a/d/{PRIVATE/bait,.ENV}; s a; try
+        put usb/b/d/{private/secret,.env}; try; s a; cat server/PRIVATE/secret a/d/PRIVATE/* a/d/.ENV
+    "#;
+    assert_eq!(
+        run_on_fuse("case", script),
+        "usb/b/d/private/secret\na/d/PRIVATE/bait\na/d/.ENV\n"
+    );
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
 fn a_disk_that_decomposes_names_keeps_syncing_as_root() {
     let script = r#"
         put a/$nfc/$nfc; s a; mount_it; clone_it; cat usb/b/$nfc/$nfc
