@@ -72,9 +72,29 @@ fn is_reserved(name: &str) -> bool {
         .any(|reserved| folded().eq(reserved.chars()))
 }
 
-/// HFS+ ignores some code points when it compares names (CVE-2014-9390).
+/// A case-insensitive directory on Linux disregards Unicode's default-ignorable code points when it compares names.
+/// HFS+ disregards some of them (CVE-2014-9390).
 fn is_significant(character: char) -> bool {
-    !matches!(character, '\u{200c}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{206a}'..='\u{206f}' | '\u{feff}')
+    !matches!(
+        character,
+        '\u{ad}'
+            | '\u{34f}'
+            | '\u{61c}'
+            | '\u{115f}'..='\u{1160}'
+            | '\u{17b4}'..='\u{17b5}'
+            | '\u{180b}'..='\u{180f}'
+            | '\u{200b}'..='\u{200f}'
+            | '\u{202a}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}'
+            | '\u{3164}'
+            | '\u{fe00}'..='\u{fe0f}'
+            | '\u{feff}'
+            | '\u{ffa0}'
+            | '\u{fff0}'..='\u{fff8}'
+            | '\u{1bca0}'..='\u{1bca3}'
+            | '\u{1d173}'..='\u{1d17a}'
+            | '\u{e0000}'..='\u{e0fff}'
+    )
 }
 
 /// Folds case and Unicode form as broadly as case-insensitive file systems do (hub §1.5). One disk may still

@@ -170,6 +170,19 @@ fn rules_match_every_case_on_a_disk_that_is_mounted_in_the_folder_as_root() {
 
 #[test]
 #[ignore = "needs root and FUSE"]
+fn an_invisible_character_does_not_evade_a_rule_as_root() {
+    let script = r#"
+        echo private/ > a/.hubignore; put a/pri$'\xc2\xad'vate/bait; s a; mount_it; clone_it
+        put usb/b/private/secret; try; s a; ls usb/b/private; ls a/pri*
+    "#;
+    assert_eq!(
+        run_on_fuse("case invisible", script),
+        "bait\nsecret\nbait\n"
+    );
+}
+
+#[test]
+#[ignore = "needs root and FUSE"]
 fn a_disk_that_decomposes_names_keeps_syncing_as_root() {
     let script = r#"
         put a/$nfc/$nfc; s a; mount_it; clone_it; cat usb/b/$nfc/$nfc

@@ -3,6 +3,7 @@
 Lookups always disregard the Unicode form. The rules are:
   case       lookups also disregard case, as on APFS
   decompose  new names are stored in NFD, as on HFS+
+  invisible  lookups also disregard soft hyphens, as in a case-insensitive directory of ext4
   dots       trailing dots are dropped, as on FAT32
 
 Each listing appends its path to BACKING.listings. If BACKING.kill exists, the next process
@@ -20,6 +21,8 @@ backing, mount_point, *rules = sys.argv[1:]
 
 
 def key(name):
+    if "invisible" in rules:
+        name = name.replace("\u00ad", "")
     return unicodedata.normalize("NFD", name.casefold() if "case" in rules else name)
 
 
