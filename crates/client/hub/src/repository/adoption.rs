@@ -111,8 +111,9 @@ impl Repository {
         };
         ensure!(
             !adoption.awaits_history,
-            "the clone has not received the folder's history yet: finish it with `hub sync`. If no host or \
-             mirror has the history any more, delete .hub/{FILE} to continue without it"
+            "the clone has not received the folder's history yet: run `hub sync`, or repeat the \
+             `hub clone` command. If no host or mirror has the history any more, delete .hub/{FILE} to \
+             continue without it"
         );
         if !self.store.head().is_empty() {
             self.match_files(&mut adoption).context(
