@@ -199,17 +199,10 @@ pub(super) async fn include(
         .excluded()
         .filter(|path| !remaining.contains(path));
     let included: Vec<String> = included.map(str::to_owned).collect();
-    // A clone into an old copy has left the files of these directories alone.
-    let has_local_files = included
-        .iter()
-        .any(|path| repository.location().root().join(path).exists());
     exclusions.save(repository.location())?;
     let target = repository.target();
     download_or_warn(repository, &target.version, LocalChanges::Keep).await?;
-    let mut updated = repository.apply(&target, LocalChanges::Keep)?;
-    if has_local_files {
-        updated += repository.set_old_files_aside()?;
-    }
+    let updated = repository.apply(&target, LocalChanges::Keep)?;
     Ok(IncludeReport {
         included,
         updated,

@@ -6,14 +6,14 @@
 
 use anyhow::{Context, Result, ensure};
 use clock::UnixTime;
-use hub_core::Frontier;
+use hub_core::{Frontier, Tree};
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
 use super::open::Repository;
 use super::set_aside::{OldFiles, label};
 use crate::fs::{self, StateError};
-use crate::worktree::{IGNORE_FILE, LocalChanges, Reason, Target};
+use crate::worktree::{IGNORE_FILE, LocalChanges, Omissions, Reason, Target, is_at_or_below};
 
 const FILE: &str = "adoption";
 const FORMAT: &str = "hub/adoption/1";
@@ -129,18 +129,31 @@ impl Repository {
         Adoption::remove(self.location())
     }
 
-    /// Sets aside the unrecorded files that the folder has deleted or moved, as an adoption does. Returns the
-    /// number of files that could then be written.
-    pub(crate) fn set_old_files_aside(&mut self) -> Result<usize> {
-        let tree = self.base_tree()?;
+    /// Sets aside the old files in each directory whose exclusion a checkout of `tree` is about to end. A clone
+    /// into an old copy leaves those files alone, and the next recording would add them to the folder again.
+    pub(super) fn set_old_files_aside(&self, tree: &Tree, omissions: &Omissions) -> Result<()> {
+        let worktree = self.worktree();
+        let ending: Vec<&str> = self
+            .index
+            .excluded()
+            .filter(|path| !omissions.contains(path) && worktree.root().join(path).is_dir())
+            .collect();
+        if ending.is_empty() {
+            return Ok(());
+        }
+        let index = self.index.without_exclusions();
+        let mut found = OldFiles::find(&self.login, &index, &self.store, tree)?;
+        found.retain(|path| {
+            !omissions.contains(path) && ending.iter().any(|root| is_at_or_below(path, root))
+        });
         let label = label("include");
-        let found = OldFiles::find(&self.login, &self.index, &self.store, &tree)?;
-        found.set_aside(self.worktree(), &self.index, &label)?;
+        found.set_aside(worktree, &index, &label)?;
         for path in found.leftovers() {
-            self.worktree().remove_empty_parents(&self.index, path);
+            worktree.remove_empty_parents(&index, path);
         }
         found.report(&self.login, &label);
-        self.apply(&self.target(), LocalChanges::Keep)
+        // A power failure must not bring a leftover back once the index has lost the exclusion.
+        Ok(worktree.flush()?)
     }
 
     fn match_files(&mut self, adoption: &mut Adoption) -> Result<()> {

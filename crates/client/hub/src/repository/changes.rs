@@ -504,6 +504,7 @@ impl Repository {
             LocalChanges::Discard => self.excluded(&tree)?,
             _ => self.omissions(&tree)?,
         };
+        self.set_old_files_aside(&tree, &omissions)?;
         let leaving = self.omitted_files(&tree, &omissions);
         keep_omitted_files(self, &leaving)?;
         let updated = self.update_files(target, &omissions, local_changes, new_file_time)?;

@@ -155,6 +155,11 @@ impl OldFiles {
         self.outdated.extend(other.outdated.clone());
     }
 
+    pub(super) fn retain(&mut self, is_selected: impl Fn(&str) -> bool) {
+        self.leftovers.retain(|path, _| is_selected(path));
+        self.outdated.retain(|path, _| is_selected(path));
+    }
+
     pub(super) fn leftovers(&self) -> impl Iterator<Item = &str> {
         self.leftovers.keys().map(String::as_str)
     }

@@ -215,6 +215,15 @@ impl Index {
         listed.filter_map(|(path, reason)| (*reason == Reason::Excluded).then_some(path.as_str()))
     }
 
+    /// Returns an index with which a scan also lists the files in the excluded directories.
+    pub fn without_exclusions(&self) -> Index {
+        let mut index = self.clone();
+        index
+            .unmaterialized
+            .retain(|(_, reason)| *reason != Reason::Excluded);
+        index
+    }
+
     /// Whether a path is unmaterialized because its content did not fit on the disk.
     pub fn lacks_disk_space(&self) -> bool {
         self.unmaterialized()

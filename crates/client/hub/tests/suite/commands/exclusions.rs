@@ -158,6 +158,26 @@ fn including_a_directory_of_an_old_copy_brings_back_no_deleted_file() {
 }
 
 #[test]
+fn an_old_copy_brings_back_no_file_however_its_exclusion_ends() {
+    for script in [
+        "hub mv media library",
+        "hub rm media",
+        // An interrupted `hub include` has changed only the list.
+        "hub rm media/videos/old && rm ../small/.hub/excluded",
+    ] {
+        let full = Directory::with_files(&FILES);
+        let small = full.sibling("small");
+        let space = text(&full.status()["space"]);
+        full.shell("cp -R media ../small");
+        small.run(&["clone", &space, ".", "--exclude", "media"]);
+        full.shell(script);
+        let version = full.sync();
+        assert_contains(&small.shell("hub sync 2>&1"), "set aside");
+        assert_eq!(small.sync(), version, "{script}");
+    }
+}
+
+#[test]
 fn a_clone_with_a_misspelt_exclusion_writes_nothing_and_can_be_repeated() {
     let full = Directory::with_files(&FILES);
     let small = full.sibling("small");
