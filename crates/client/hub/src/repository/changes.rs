@@ -391,12 +391,24 @@ impl Repository {
     /// may have made them only to free room.
     pub(crate) fn record_edits(&mut self) -> Result<()> {
         self.resume_checkout()?;
-        if !self.index.is_pinned() && check_writable(&mut self.replica).is_ok() {
-            self.record(RecordOptions {
-                postpone_deletions: true,
-                ..RecordOptions::default()
-            })?;
+        if self.index.is_pinned() || check_writable(&mut self.replica).is_err() {
+            return Ok(());
         }
+        let recorded = self.record(RecordOptions {
+            postpone_deletions: true,
+            ..RecordOptions::default()
+        });
+        let Err(error) = recorded else {
+            return Ok(());
+        };
+        if DiskSpace::measure(&self.login.disks(), &self.index).for_packs() > 0 {
+            return Err(error);
+        }
+        // An exclusion frees the room that the recording needs, and a checkout keeps every unrecorded change.
+        self.load_index()?;
+        self.login.console.warn(format!(
+            "the disk is nearly full, so your changes wait for the next sync: {error:#}"
+        ));
         Ok(())
     }
 

@@ -155,6 +155,32 @@ fn excluding_frees_a_nearly_full_disk_as_root() {
     assert_eq!(bob.shell("ls videos"), "unrecorded\n");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn excluding_keeps_an_edit_that_a_full_disk_cannot_record_as_root() {
+    let host = Host::start(&[]);
+    let disk = SmallDisk::mount(host.path("disk"), 16);
+    let alice = founder(&host);
+    // These files make the index larger than the reserve.
+    alice.shell("mkdir many; touch many/{1..1000}; printf first > videos/list; hub sync");
+    let inside = Device::new(disk.folder().to_owned());
+    let bob = Device::new(disk.outside_path());
+    let run = |arguments: &[&str]| output(&mut disk.in_namespace(&inside.command(arguments)));
+    run(&["clone", &alice.invite()]);
+    bob.write("videos/list", "edited");
+    bob.write("reserve", vec![0; 32_000]);
+    disk.fill();
+    bob.shell("rm reserve");
+
+    run(&["exclude", "videos"]);
+    assert_eq!(bob.shell("ls videos"), "list\n");
+    disk.free();
+    run(&["sync"]);
+    alice.sync();
+    assert_eq!(alice.read("videos/list").as_deref(), Some("edited"));
+    assert!(!bob.root.join("videos").exists());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "transfers 400 MB"]
 async fn a_clone_without_nine_tenths_of_the_files_takes_at_most_a_fifth() {
