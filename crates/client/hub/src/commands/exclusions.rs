@@ -216,7 +216,7 @@ fn describe_failures(repository: &Repository, roots: &[String]) -> Vec<String> {
         .index()
         .unmaterialized()
         .filter(|(path, reason)| {
-            (reason.is_failure() || *reason == Reason::NotDownloaded)
+            (reason.is_failure() || matches!(reason, Reason::NotDownloaded | Reason::Obstructed))
                 && roots.iter().any(|root| is_at_or_below(path, root))
         });
     let describe = |(path, reason)| {

@@ -178,6 +178,15 @@ fn an_old_copy_brings_back_no_file_however_its_exclusion_ends() {
 }
 
 #[test]
+fn including_a_directory_fails_if_a_symlink_has_its_name() {
+    let (full, small) = full_and_small();
+    small.shell("ln -s elsewhere media/videos");
+    assert_contains(&small.error(&["include", "media/videos"]), "in the way");
+    small.shell("rm media/videos && hub sync");
+    assert_eq!(small.files(), full.files());
+}
+
+#[test]
 fn a_clone_with_a_misspelt_exclusion_writes_nothing_and_can_be_repeated() {
     let full = Directory::with_files(&FILES);
     let small = full.sibling("small");
