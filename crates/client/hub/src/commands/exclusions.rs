@@ -54,6 +54,27 @@ impl fmt::Display for ExcludeReport {
     }
 }
 
+/// Receives the latest history if this device does not know one of the directories. Otherwise the user would have to
+/// sync first, which downloads that directory.
+pub(super) async fn receive_unknown(
+    mut repository: Repository,
+    arguments: &[PathBuf],
+) -> Result<Repository> {
+    let paths = relative_paths(&repository, arguments)?;
+    let head = repository.head_tree()?.projection();
+    let root = repository.location().root();
+    let is_known = |path: &String| head.directory(path).is_some() || root.join(path).exists();
+    if paths.iter().all(is_known) {
+        return Ok(repository);
+    }
+    let (repository, failure) = exchange_records(repository, None).await?;
+    if let Some(failure) = failure {
+        let console = repository.console();
+        console.warn(console.explain(failure));
+    }
+    Ok(repository)
+}
+
 pub(super) async fn exclude(
     repository: &mut Repository,
     arguments: &[PathBuf],

@@ -236,9 +236,11 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             print_locked!(|repository| unignore::unignore(repository, selection))
         }
         Command::Exclude { directories } => {
+            let repository = Repository::open(&session.login()?).await?;
+            let repository = Box::pin(exclusions::receive_unknown(repository, directories)).await?;
             let exclude =
                 async |repository: &mut _| exclusions::exclude(repository, directories).await;
-            let report = session.with_hosts(exclude).await?;
+            let report = Box::pin(finish(repository, exclude)).await?;
             console.print(&report)?;
             return fail_for(&report.problems);
         }

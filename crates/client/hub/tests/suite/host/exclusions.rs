@@ -53,6 +53,21 @@ fn a_file_without_a_local_pack_is_removed_only_if_a_host_confirms_it_now() {
     );
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_new_directory_can_be_excluded_before_the_sync_that_would_download_it() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let bob = host.join("bob", &alice);
+    let known = packs(&bob.home).len();
+    alice.write("shows/pilot", noise("pilot", FILM_BYTES));
+    alice.sync();
+    bob.run(&["exclude", "shows"]);
+    assert_eq!(bob.run(&["sync"])["synced"], true);
+    assert_eq!(bob.run(&["status"])["excluded"], json!(["shows"]));
+    assert_eq!(packs(&bob.home).len(), known);
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_selection_changes_beside_watch() {
