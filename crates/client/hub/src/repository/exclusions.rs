@@ -44,19 +44,23 @@ impl Exclusions {
         self.paths.extend(paths.iter().cloned());
     }
 
-    /// Replaces each path at which `tree` has a directory with its nodes. Returns whether there was one.
+    /// Replaces each path at which `tree` has a directory with its node, and adds the nodes that `tree` merges with
+    /// a listed one. Returns whether the list has changed.
     pub(crate) fn resolve(&mut self, tree: &Tree) -> bool {
-        let before = self.paths.len();
-        if before > 0 {
+        let before = (self.nodes.len(), self.paths.len());
+        if !self.paths.is_empty() {
             let projection = tree.projection();
             self.paths.retain(|path| {
                 let node = projection.directory(path);
-                self.nodes
-                    .extend(node.into_iter().flat_map(|node| tree.merged_nodes(node)));
+                self.nodes.extend(node);
                 node.is_none()
             });
         }
-        self.paths.len() < before
+        // A device that has not seen the merge can still rename or delete one of the nodes.
+        let merged = self.nodes.iter().flat_map(|node| tree.merged_nodes(*node));
+        let merged: Vec<NodeId> = merged.collect();
+        self.nodes.extend(merged);
+        before != (self.nodes.len(), self.paths.len())
     }
 
     /// Removes and returns those of `paths` that are not resolved.

@@ -68,6 +68,25 @@ fn a_new_directory_can_be_excluded_before_the_sync_that_would_download_it() {
     assert_eq!(packs(&bob.home).len(), known);
 }
 
+#[test]
+#[ignore = "slow"]
+fn an_exclusion_covers_a_directory_that_merges_with_it_later() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let [bob, carol] = ["bob", "carol"].map(|name| host.join(name, &alice));
+    alice.write("shows/first", "first");
+    carol.write("shows/second", "second");
+    alice.sync();
+    bob.shell("hub sync; hub exclude shows");
+    carol.sync();
+    bob.sync();
+    // Alice has not received Carol's directory, so she deletes only her own.
+    alice.shell("hub rm shows; hub sync");
+    bob.sync();
+    assert_eq!(alice.read("shows/second").as_deref(), Some("second"));
+    assert_eq!(bob.run(&["status"])["excluded"], json!(["shows"]));
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_selection_changes_beside_watch() {
