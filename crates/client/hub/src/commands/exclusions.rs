@@ -1,7 +1,8 @@
 //! `exclude` and `include`, and the `--exclude` of `clone`.
 
 use std::collections::HashSet;
-use std::path::{Component, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -10,7 +11,7 @@ use serde::Serialize;
 use units::{describe_size, plural};
 
 use crate::console::path_word;
-use crate::fs::{bytes_below, files_below};
+use crate::fs::files_below;
 use crate::repository::{Exclusions, Repository, list_files};
 use crate::sync::{Hosts, download_or_warn, exchange_records};
 use crate::worktree::{LocalChanges, Reason, is_at_or_below};
@@ -127,11 +128,21 @@ pub(super) async fn exclude(
             .iter()
             .sum::<u64>()
             .saturating_sub(after.iter().sum()),
-        history_bytes: packs + bytes_below(&repository.location().state_path("state")),
+        history_bytes: packs + allocated_bytes(&repository.location().state_path("state")),
         kept,
         problems: describe_failures(repository, &paths),
         excluded: paths,
     })
+}
+
+/// Returns the room that the files below `directory` take. A partly downloaded pack is a sparse file, so its length
+/// would overstate that.
+fn allocated_bytes(directory: &Path) -> u64 {
+    let files = files_below(directory).into_iter();
+    files
+        .filter_map(|file| file.symlink_metadata().ok())
+        .map(|metadata| metadata.blocks().saturating_mul(512))
+        .fold(0, u64::saturating_add)
 }
 
 /// Fails unless each file's content is intact in a local pack, or a host confirms now that it has the content.

@@ -146,6 +146,24 @@ fn a_prune_a_mirror_and_a_move_cover_the_files_that_only_the_host_has() {
     alice.assert_tree(&tree);
 }
 
+#[test]
+#[ignore = "slow"]
+fn the_reported_history_omits_the_parts_of_a_pack_that_were_never_downloaded() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell(
+        "mkdir videos work
+        for path in videos/{1..40} work/last; do head -c 200000 /dev/urandom > $path; done
+        hub sync",
+    );
+    let bob = join_without_videos(&host, &alice);
+    let history = bob.run(&["exclude", "work"])["historyBytes"].as_u64();
+    assert!(
+        (200_000..4_000_000).contains(&history.unwrap()),
+        "{history:?}"
+    );
+}
+
 /// Runs the guide's steps under "Free the room of excluded directories".
 #[test]
 #[ignore = "slow"]
