@@ -8,10 +8,11 @@ use anyhow::{Result, ensure};
 use minca_client::advanced::hosts::account_spaces;
 use minca_client::advanced::replica::mirrors::has_space;
 use minca_client::{Client, Notice};
+use minca_record::files::{FileId, FileRef};
 
 use super::hosts::{Hosts, working_files};
 use super::uploads::Repair;
-use crate::repository::{Repository, is_connected};
+use crate::repository::{DiskSpace, Repository, is_connected};
 use crate::space::check_writable;
 
 /// Adds the mirror that a `--mirror` flag names, unless the working directory already has that mirror. A
@@ -85,8 +86,7 @@ pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair)
     if missing.is_empty() {
         return Ok(());
     }
-    let blobs = repository.head_contents()?;
-    let wanted = repository.store.packs_to_supply(&blobs, &missing);
+    let wanted = packs_to_download(repository, &missing)?;
     let mut result = Ok(());
     // The downloaded packs are never released, because the replica copies them to the mirrors later.
     for node in repository.nodes()? {
@@ -94,12 +94,41 @@ pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair)
     }
     result?;
     if *repair == Repair::AllHosts && check_writable(&mut repository.replica).is_ok() {
+        let blobs = repository.head_contents()?;
         let files = working_files(repository);
         let Repository { store, replica, .. } = repository;
         missing.retain(|pack| !replica.sync().files().is_complete(pack));
         store.store_again(replica, &blobs, &missing, &files)?;
     }
     Ok(())
+}
+
+/// Returns the `missing` packs that current files need. Leaves out the excluded directories if the packs do not fit
+/// on this device, because a full disk would stop every later sync.
+fn packs_to_download(
+    repository: &mut Repository,
+    missing: &HashSet<FileId>,
+) -> Result<Vec<FileRef>> {
+    let blobs = repository.head_contents()?;
+    let wanted = repository.store.packs_to_supply(&blobs, missing);
+    let needed = wanted
+        .iter()
+        .filter(|pack| !repository.replica.sync().files().is_complete(&pack.id))
+        .map(|pack| pack.size)
+        .fold(0, u64::saturating_add);
+    if needed <= DiskSpace::measure(&repository.login().disks(), repository.index()).for_packs() {
+        return Ok(wanted);
+    }
+    let tree = repository.head_tree()?;
+    let excluded = repository.excluded(&tree)?.contents(&tree.projection());
+    let included = &blobs - &excluded;
+    let fewer = repository.store.packs_to_supply(&included, missing);
+    if fewer.len() < wanted.len() {
+        repository
+            .console()
+            .warn("this device has no room to copy the excluded directories to a mirror");
+    }
+    Ok(fewer)
 }
 
 /// Returns a sentence for each mirror that is not current. An unplugged drive is normal if the sync reaches

@@ -233,6 +233,33 @@ fn excluding_keeps_an_edit_that_a_full_disk_cannot_record_as_root() {
     assert!(!bob.root.join("videos").exists());
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_mirror_does_not_fill_a_small_disk_with_excluded_files_as_root() {
+    let host = Host::start(&[]);
+    let disk = SmallDisk::mount(host.path("disk"), 8);
+    let alice = founder(&host);
+    alice.write("videos/long", noise("long", 9_000_000));
+    alice.sync();
+    let inside = Device::new(disk.folder().to_owned());
+    let bob = Device::new(disk.outside_path());
+    let command = |arguments: &[&str]| disk.in_namespace(&inside.command(arguments));
+    output(&mut command(&[
+        "clone",
+        &alice.invite(),
+        "--exclude",
+        "videos",
+    ]));
+
+    let drive = host.path("drive").display().to_string();
+    let error = failure(&mut command(&["sync", "--mirror", &drive]));
+    assert!(error.contains("no room to copy the excluded"), "{error}");
+    bob.write("notes", "second");
+    failure(&mut command(&["sync"]));
+    alice.sync();
+    assert_eq!(alice.read("notes").as_deref(), Some("second"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "transfers 400 MB"]
 async fn a_clone_without_nine_tenths_of_the_files_takes_at_most_a_fifth() {
