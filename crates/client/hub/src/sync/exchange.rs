@@ -47,7 +47,8 @@ pub(crate) async fn exchange(
         outcome.space == space && matches!(outcome.result, Ok(_) | Err(ClientError::FilesNotStored))
     });
     let host_error = |outcome: SyncOutcome| match outcome.result {
-        Err(ClientError::NoHost) => None,
+        // A notice says why the account's host was not reached.
+        Err(ClientError::NoHost | ClientError::NotYetHosted) => None,
         result => result.err().filter(|_| outcome.space == space),
     };
     // If there are several errors, report `FilesNotStored` only if there is no other kind. Callers

@@ -211,6 +211,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::SyncFailed`](crate::ClientError::SyncFailed) if a space completed with none of its hosts, or a
     /// local failure. The call tries every space first. Lost access and the lack of a host appear only in the outcomes.
+    /// If the account subscribes, every space has a host, even before its first upload.
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync_all()).await
     }

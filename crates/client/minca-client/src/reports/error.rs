@@ -83,6 +83,9 @@ pub enum ClientError {
     /// The space has no node to sync with.
     #[error("this space has no host")]
     NoHost,
+    /// The account subscribes to a host, but has not reached it since the space was added. A notice has the cause.
+    #[error("the account's host has not received this space yet")]
+    NotYetHosted,
     /// A space could not be opened, or completed its sync with none of its hosts. The field has the outcomes of all
     /// spaces. The call has kept its progress, and can be repeated. The error has the kind of the first failure.
     #[error("{}", describe_failed_sync(.0))]

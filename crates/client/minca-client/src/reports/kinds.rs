@@ -92,6 +92,7 @@ impl ClientError {
             Space(SpaceError::CurrentKeyMissing) | NoMailbox(_) | NotJoined | EndUnconfirmed => {
                 ErrorKind::Unavailable
             }
+            NotYetHosted => ErrorKind::Unavailable,
             Obstructed(_) | PaidTimeRemains(_) | NoOtherAddressAnswers(_) => {
                 ErrorKind::NeedsConfirmation
             }

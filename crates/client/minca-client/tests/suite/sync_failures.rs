@@ -43,6 +43,28 @@ async fn one_failed_space_fails_the_call_after_the_others_have_synced() {
 }
 
 #[tokio::test]
+async fn a_space_that_a_subscriber_founds_offline_fails_the_sync() {
+    let root = tempfile::tempdir().unwrap();
+    let host = SubscriptionHost::start().await;
+    let info = HostInfo::fetch(&host.url).await.unwrap();
+    let client = Client::open_or_create(root.path().join("app"), None).unwrap();
+    client.hosts().subscribe(&info).await.unwrap();
+
+    host.state().remaining_connections = Some(0);
+    let space = client.found("New", Visibility::Private).unwrap();
+    space.create(NOTES, note("unsent")).unwrap();
+    for result in [client.sync().await, space.sync().await] {
+        let error = result.unwrap_err();
+        assert!(matches!(error, ClientError::SyncFailed(_)), "{error}");
+        assert_eq!(error.kind(), ErrorKind::Unavailable);
+    }
+
+    host.state().remaining_connections = None;
+    client.sync().await.unwrap();
+    assert!(space.unconfirmed_writes().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn lost_access_fails_no_sync() {
     let (_alice, hers) = founder();
     let (bob, _his) = guest(&hers, Some("editor")).await;

@@ -34,7 +34,8 @@ use crate::sync::space::report_gaps;
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
 const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// Syncs the registry and the carry spaces. Except for `sync_account` and `follow_up`, its calls need its lock.
+/// Syncs the registry and the carry spaces. Except for `sync_account`, `follow_up` and `has_active_host`, its calls
+/// need its lock.
 pub(crate) struct AccountSync {
     lock: Mutex<()>,
     /// `None` unless the folder is in memory.
@@ -115,6 +116,11 @@ impl AccountSync {
             self.sync_account().await?;
         }
         Ok(result)
+    }
+
+    /// Returns whether a host carries the account's spaces, by its last known status.
+    pub(crate) fn has_active_host(&self) -> Result<bool> {
+        Ok(!self.addresses.active_hosts()?.is_empty())
     }
 
     /// Returns an active host that has not had its [`turn`].

@@ -131,9 +131,13 @@ impl Syncer {
                 stats.written += closings;
             }
         }
-        if outcomes.is_empty() {
-            return Err(ClientError::NoHost);
+        if !outcomes.is_empty() {
+            Ok(())
+        } else if self.account.has_active_host()? {
+            // A new space gets the account's hosts only when a sync of the account succeeds.
+            Err(ClientError::NotYetHosted)
+        } else {
+            Err(ClientError::NoHost)
         }
-        Ok(())
     }
 }
