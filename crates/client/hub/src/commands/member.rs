@@ -124,5 +124,14 @@ async fn check_nothing_is_withdrawn(login: &Login) -> Result<()> {
          and restore them with `hub reid --rescue`, or add --force",
         plural(withdrawn.len(), "recorded change")
     );
+    let elsewhere = repository
+        .store
+        .count_withdrawn_elsewhere(&repository.replica);
+    ensure!(
+        elsewhere == 0,
+        "nothing was changed, because leaving deletes {} of this account's other devices: see `hub warnings`, copy \
+         what you need, and add --force",
+        plural(elsewhere, "withdrawn change")
+    );
     Ok(())
 }

@@ -156,6 +156,12 @@ fn describe_plan(plan: &PrunePlan) -> String {
             plural(plan.withdrawn, "withdrawn change")
         ));
     }
+    if plan.withdrawn_elsewhere > 0 {
+        lines.push(format!(
+            "  {} of this account's other devices (see `hub warnings`)",
+            plural(plan.withdrawn_elsewhere, "withdrawn change")
+        ));
+    }
     for (verb, paths) in [
         ("deletes", &plan.preview.deleted),
         ("replaces", &plan.preview.replaced),

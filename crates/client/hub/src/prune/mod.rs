@@ -79,6 +79,8 @@ pub(crate) struct PrunePlan {
     pub(crate) conflicts: usize,
     /// The number of this device's withdrawn batches, which only the old history has.
     pub(crate) withdrawn: usize,
+    /// The same number for the account's other devices.
+    pub(crate) withdrawn_elsewhere: usize,
     /// The current files whose contents neither this device nor a host has. Only the founder's plan lists them.
     pub(crate) unavailable: Vec<UnsentFile>,
     /// Whether the current files alone would exceed the account's quota.
@@ -195,6 +197,9 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
             .rescue_plan(&repository.replica)
             .batches
             .len(),
+        withdrawn_elsewhere: repository
+            .store
+            .count_withdrawn_elsewhere(&repository.replica),
         unavailable: files_where(&tree, &repository.store, |blob| {
             unavailable_blobs.contains(blob)
         }),

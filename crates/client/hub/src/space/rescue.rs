@@ -80,6 +80,12 @@ impl Store {
         by_key
     }
 
+    /// Counts the batches that [`withdrawn_elsewhere`](Store::withdrawn_elsewhere) returns.
+    pub fn count_withdrawn_elsewhere(&self, replica: &Replica) -> usize {
+        let by_key = self.withdrawn_elsewhere(replica);
+        by_key.values().map(Vec::len).sum()
+    }
+
     /// Lists the batches to [rescue](Store::rescue), as of the last refresh.
     pub fn rescue_plan(&self, replica: &Replica) -> RescuePlan {
         let account = replica.device().account().did();

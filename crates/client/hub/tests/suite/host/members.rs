@@ -198,6 +198,11 @@ fn a_revoked_devices_changes_are_reported_and_offered_on_another_device() {
     assert!(laptop.run(&["warnings"]).to_string().contains(key));
     assert_eq!(laptop.run(&["reid", "--rescue"])["rescued"], 0);
     assert_eq!(laptop.read("work"), None);
+    for command in [&["prune"][..], &["member", "leave"][..]] {
+        let error = failure(&mut laptop.command(command));
+        let loss = "1 withdrawn change of this account's other devices";
+        assert!(error.contains(loss), "{error}");
+    }
     laptop.run(&["restore", "work", "--at", &version]);
     assert_eq!(laptop.read("work").as_deref(), Some("text"));
 }
