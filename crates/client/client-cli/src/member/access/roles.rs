@@ -144,7 +144,7 @@ fn assign(client: &Client, args: &AssignArgs, out: Output<'_>) -> Result<()> {
 }
 
 const FORMER_WRITER: &str = "An account that could once write can still erase records and files whose history is not kept. \
-    In a private space, removing the account stops that.";
+    In a private space, removing the account stops that";
 
 async fn unassign(client: &Client, args: &UnassignArgs, out: Output<'_>) -> Result<()> {
     let account = parse_account(client.folder(), &args.account)?;
