@@ -246,6 +246,7 @@ impl Repository {
              `hub checkout`, and move them back. `hub restore --at VERSION` then brings back old files",
             short_id(self.index.base())
         );
+        self.leave_stopped_changes()?;
         let tree = self.base_tree()?;
         // A repeated clone or an interrupted `exclude` has yet to apply its exclusions.
         if self.excluded(&tree)?.is_ahead_of(&self.index) {
@@ -369,6 +370,20 @@ impl Repository {
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
+    }
+
+    /// Checks out head if a recording would restore withdrawn changes that only the user may restore. A recording
+    /// builds on the checked-out version, which returns all of that version's changes to head.
+    fn leave_stopped_changes(&mut self) -> Result<()> {
+        let base = self.index.base();
+        if self.store.includes_stopped_batch(&self.replica, base)
+            && !self.has_moved()
+            && check_writable(&mut self.replica).is_ok()
+            && self.first_unrecorded_path()?.is_some()
+        {
+            self.checkout(None, LocalChanges::Keep)?;
+        }
+        Ok(())
     }
 
     /// Records the changes in the working directory and returns them. Prints a warning for changes that

@@ -86,6 +86,23 @@ impl Store {
         by_key.values().map(Vec::len).sum()
     }
 
+    /// Returns whether `version` includes a withdrawn batch of this account that only the user may restore.
+    pub fn includes_stopped_batch(&self, replica: &Replica, version: &Frontier) -> bool {
+        if *version == self.head || self.history.includes(&self.head, version) != Ok(false) {
+            return false;
+        }
+        self.state.batches.values().any(|batch| {
+            !batch.is_in_head
+                && batch.op_count > 0
+                && is_from_account(replica, batch.id)
+                && self.history.includes(version, &batch.frontier()) == Ok(true)
+                && replica
+                    .store()
+                    .get(&batch.id.version())
+                    .is_some_and(|record| !replica.may_restore_unasked(&record))
+        })
+    }
+
     /// Lists the batches to [rescue](Store::rescue), as of the last refresh.
     pub fn rescue_plan(&self, replica: &Replica) -> RescuePlan {
         let account = replica.device().account().did();

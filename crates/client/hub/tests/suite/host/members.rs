@@ -279,6 +279,27 @@ fn offline_changes_return_after_a_promotion_unless_it_has_no_cutoff() {
 
 #[test]
 #[ignore = "slow"]
+fn an_unrecorded_edit_does_not_restore_a_delete_that_a_demotion_stopped() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("echo text > kept; echo text > other; echo text > third");
+    let bob = host.join("bob", &alice);
+    bob.shell("rm kept; hub record; echo text > later");
+    let account = bob.account();
+    alice.shell(&format!(
+        "hub sync; hub member role define reader; hub member role assign {account} reader
+        hub member role unassign {account} editor; hub sync
+        hub member role assign {account} editor; hub sync"
+    ));
+    bob.sync();
+    alice.sync();
+    for device in [&alice, &bob] {
+        assert_eq!(device.shell("ls"), "kept\nlater\nother\nthird\n");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn giving_up_the_last_role_first_uploads_the_recorded_files() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
