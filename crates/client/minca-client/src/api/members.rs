@@ -169,8 +169,8 @@ impl Members<'_> {
     /// Takes a role from an account, which may be this one. If the account stays a member, its devices write their
     /// withdrawn writes again as far as its other roles allow.
     ///
-    /// The call also [closes](Reduced::closed_invites) the invites to the role that another account joined with, unless
-    /// that account keeps all of the role's grants. An invite that this account may not close
+    /// The call also [closes](Reduced::closed_invites) each invite that another account joined with, if that account
+    /// loses a grant of the invite's role. An invite that this account may not close
     /// [stays open](Members::open_invites).
     ///
     /// # Errors

@@ -32,8 +32,8 @@ pub enum Reduction {
     Remove(Did),
     /// Removes this account.
     Leave,
-    /// Takes a role from an account, which may be this one. If another account loses a grant, this closes the invites
-    /// to the role that it joined with.
+    /// Takes a role from an account, which may be this one. This closes the invites that another account joined with,
+    /// if that account loses a grant of the invite's role.
     Unassign(Did, String),
     /// Ends this account's founder status.
     StepDown,
@@ -318,17 +318,14 @@ impl Reductions<'_> {
         let own = self.replica.device.account().did();
         let (account, role) = match reduction {
             Reduction::Remove(account) => (account, None),
-            Reduction::Unassign(account, role)
-                if *account != own && !roster.keeps_grants_without(account, role) =>
-            {
-                (account, Some(role))
-            }
+            Reduction::Unassign(account, role) if *account != own => (account, Some(role)),
             _ => return Vec::new(),
         };
         let used = roster.invites_used_by(account);
         let mut invites = roster.open_invites();
         invites.retain(|invite| {
-            used.contains(&invite.key) && role.is_none_or(|role| *role == invite.role)
+            used.contains(&invite.key)
+                && role.is_none_or(|role| roster.loses_with(account, role, &invite.role))
         });
         invites
             .iter()

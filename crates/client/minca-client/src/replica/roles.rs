@@ -53,7 +53,7 @@ impl Grant {
     }
 
     /// Returns whether this grant permits all that `other` does. Statements are compared literally, so a doubt gives `false`.
-    pub(super) fn includes(&self, other: &Grant) -> bool {
+    fn includes(&self, other: &Grant) -> bool {
         covers(&Text::from(self.command.as_str()), &other.command)
             && self
                 .policy
@@ -140,8 +140,19 @@ impl Role {
     }
 }
 
+/// Returns whether the roles with the names `held` make an account a member, and include every grant of `role`.
+pub(super) fn includes_role<'a>(roles: &'a [Role], held: Vec<&'a str>, role: &'a str) -> bool {
+    let is_member = !held.is_empty();
+    let kept = grants_of(roles, held);
+    let needed = grants_of(roles, vec![role]);
+    is_member
+        && needed
+            .iter()
+            .all(|needed| kept.iter().any(|grant| grant.includes(needed)))
+}
+
 /// Returns the grants of the roles with these names, and of the roles that they nest.
-pub(super) fn grants_of<'a>(roles: &'a [Role], mut names: Vec<&'a str>) -> Vec<&'a Grant> {
+fn grants_of<'a>(roles: &'a [Role], mut names: Vec<&'a str>) -> Vec<&'a Grant> {
     let mut visited = BTreeSet::new();
     let mut grants = Vec::new();
     while let Some(name) = names.pop() {

@@ -7,7 +7,7 @@ use minca_record::did::{Did, DidCache};
 use minca_record::json::Text;
 use minca_record::version::{VerifiedVersion, Version};
 
-use super::roles::grants_of;
+use super::roles::includes_role;
 use super::{Replica, Role};
 use crate::replica::protocol::gatekeeper::parse_did;
 
@@ -126,23 +126,19 @@ impl Roster<'_> {
         used.map(|invite| invite.to_string()).collect()
     }
 
-    /// Returns whether the account's other roles keep it a member, and include every grant of `role`.
-    pub(super) fn keeps_grants_without(self, account: &Did, role: &str) -> bool {
+    /// Returns whether the account has all that the role `invited` gives while it has `role`, but not without `role`.
+    pub(super) fn loses_with(self, account: &Did, role: &str, invited: &str) -> bool {
         let state = self.replica.gatekeeper().history().current();
         let assigned = state.assigned.get(&Text::from(account.to_string()));
         let names = assigned
             .into_iter()
             .flatten()
             .filter_map(|(name, _)| name.as_str());
-        let others: Vec<&str> = names.filter(|name| *name != role).collect();
-        if others.is_empty() {
-            return false;
-        }
+        let after: Vec<&str> = names.filter(|name| *name != role).collect();
+        let mut before = after.clone();
+        before.push(role);
         let roles = self.roles();
-        let kept = grants_of(&roles, others);
-        grants_of(&roles, vec![role])
-            .iter()
-            .all(|lost| kept.iter().any(|grant| grant.includes(lost)))
+        includes_role(&roles, before, invited) && !includes_role(&roles, after, invited)
     }
 
     /// Returns the standing changes that open or close an invite.

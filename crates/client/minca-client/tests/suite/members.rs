@@ -220,6 +220,24 @@ async fn an_unassignment_closes_the_used_invite_unless_the_account_keeps_the_gra
 }
 
 #[tokio::test]
+async fn a_demotion_after_a_promotion_closes_the_invite_to_the_first_role() {
+    let (_alice, hers) = founder();
+    let members = hers.members();
+    let mut admin = Role::new("admin", []);
+    admin.nests = vec!["editor".to_owned()];
+    members.define_role(&admin).unwrap();
+    members.define_role(&Role::new("reader", [])).unwrap();
+    let (bob, _) = guest(&hers, Some("editor")).await;
+    let bob = bob.account().did();
+    for (old, new, closed) in [("editor", "admin", 0), ("admin", "reader", 1)] {
+        members.assign(&bob, new).unwrap();
+        let reduced = members.unassign(&bob, old, ReduceOptions::default()).await;
+        assert_eq!(reduced.unwrap().closed_invites.len(), closed, "{old}");
+    }
+    assert!(members.open_invites().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn an_invite_that_cannot_be_closed_does_not_block_an_unassignment() {
     let (_alice, hers) = founder();
     let moderator = Role::new("moderator", [Grant::new("/role/unassign")]);
