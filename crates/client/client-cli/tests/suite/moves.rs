@@ -297,6 +297,19 @@ async fn a_guest_who_is_the_only_payer_gives_up_neither_the_files_nor_the_host()
 
 #[tokio::test]
 #[ignore = "needs the holdfast binary"]
+async fn a_removed_subscriber_leaves_the_host_without_force() {
+    let group = Group::new().await;
+    let file = group.root.path().join("file");
+    fs::write(&file, "content").unwrap();
+    run_ok(&group.alice, &["file", "put", file.to_str().unwrap()]).await;
+    run_ok(&group.bob, &["host", "use", &group.urls[0]]).await;
+    let bob = open_folder(&group.bob).account().did().to_string();
+    run_ok(&group.alice, &["remove", &bob]).await;
+    run_ok(&group.bob, &["host", "leave", &group.urls[0]]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
 async fn a_guest_who_subscribes_leaves_with_a_warning_while_a_founder_remains() {
     for has_founder in [true, false] {
         let group = Group::new().await;

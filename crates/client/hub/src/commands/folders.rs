@@ -6,7 +6,7 @@ use std::fmt;
 use anyhow::Result;
 use client_cli::member::{FolderArgs, escape_control, take_messages};
 use minca_client::advanced::folder::entry::SpaceEntry;
-use minca_client::{Client, ClientError};
+use minca_client::{Client, ClientError, SyncOutcome};
 use serde::Serialize;
 
 use super::Session;
@@ -72,7 +72,10 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
 
 /// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not wait for
 /// uploads of file contents.
-pub(super) async fn sync_records(client: &Client, session: &Session<'_>) -> Result<()> {
+pub(super) async fn sync_records(
+    client: &Client,
+    session: &Session<'_>,
+) -> Result<Vec<SyncOutcome>> {
     let mut files = HashSet::new();
     for entry in client.folder().spaces()? {
         let complete = client
@@ -83,11 +86,11 @@ pub(super) async fn sync_records(client: &Client, session: &Session<'_>) -> Resu
         files.extend(complete.iter().map(|file| file.id));
     }
     client.manual().manage_files(files);
-    client.sync().await.or_else(ClientError::into_outcomes)?;
+    let outcomes = client.sync().await.or_else(ClientError::into_outcomes)?;
     for message in take_messages(client) {
         session.console.notify(&message);
     }
-    Ok(())
+    Ok(outcomes)
 }
 
 /// Returns the flags that select the account. A flag that the command line omits is taken from the working

@@ -6,6 +6,7 @@ use std::io::{stderr, stdout};
 use anyhow::{Result, bail};
 use client_cli::member::{self, MemberArgs};
 use minca_client::Client;
+use minca_client::advanced::folder::entry::is_same_node;
 
 use super::folders::{is_folder, sync_records};
 use super::{Session, fail_for};
@@ -54,7 +55,8 @@ pub(super) async fn leave(
     // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device that
     // recovers the account from one of them would get the old list, and connect to the host that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
-    Box::pin(sync_records(&Client::new(folder), session)).await
+    Box::pin(sync_records(&Client::new(folder), session)).await?;
+    Ok(())
 }
 
 /// For each of the account's folders, prints what only that host has, and copies those contents to
@@ -67,11 +69,17 @@ async fn hand_over(
 ) -> Result<()> {
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
-    Box::pin(sync_records(&client, session)).await?;
+    let outcomes = Box::pin(sync_records(&client, session)).await?;
     let (node, mut spaces) = client
         .hosts()
         .carried_spaces(departure.url, departure.addresses)?;
     spaces.retain(is_folder);
+    // The subscription no longer hosts a folder to which the account has lost access, and nothing can be copied.
+    for outcome in outcomes {
+        if outcome.has_lost_access && outcome.url.is_some_and(|url| is_same_node(&url, &node)) {
+            spaces.retain(|entry| entry.space.id() != outcome.space);
+        }
+    }
     let login = match location {
         Some(location) => {
             Login::with_account(location, client.folder().account().clone(), console)?

@@ -9,7 +9,7 @@ use super::unsubscribe::Addresses;
 use crate::account::{Claim, nodes_to_dial};
 use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::replica::Replica;
-use crate::reports::Result;
+use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{PassAge, Visit, close_with};
 
 /// The files of one space that only one host has.
@@ -27,10 +27,11 @@ pub struct ExclusiveFiles {
 impl Hosts<'_> {
     /// Returns the files of the [carried spaces](Hosts::carried_spaces) that neither this device nor
     /// another host has, except those that the host at `url` reports as missing too. A host that
-    /// does not answer counts as having every file if it is that one, and as having none otherwise.
+    /// does not answer counts as having every file if it is that one, and as having none otherwise. A space to which
+    /// the account has lost access at that host is skipped, because its subscription no longer hosts that space.
     ///
     /// # Errors
-    /// [`ClientError::UnknownHost`](crate::ClientError::UnknownHost), or a local failure.
+    /// [`ClientError::UnknownHost`], or a local failure.
     pub async fn exclusive_files(
         self,
         url: &str,
@@ -48,6 +49,12 @@ impl Hosts<'_> {
                 Ok(())
             })?;
             let lost = Box::pin(self.absent_at(&leaving, &mut replica)).await;
+            let transfers = &self.parts.transfers;
+            if lost.as_ref().is_err_and(ClientError::ends_access)
+                && Box::pin(transfers.has_lost_access(&replica, &leaving)).await?
+            {
+                continue;
+            }
             let lost = lost.unwrap_or_default();
             let mut files = replica.read(|replica| replica.files().absent_files())?;
             files.retain(|file| !lost.contains(&file.id));

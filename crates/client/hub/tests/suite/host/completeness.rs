@@ -326,6 +326,19 @@ fn watch_notices_that_its_other_host_has_received_the_files() {
 
 #[test]
 #[ignore = "slow"]
+fn a_removed_subscriber_leaves_the_host_without_force() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("draft", noise("draft", 200_000));
+    alice.shell("hub sync; rm draft; hub sync");
+    let bob = host.join("bob", &alice);
+    bob.run(&["sync", "--host", &host.url()]);
+    alice.shell(&format!("hub member remove {}; hub sync", bob.account()));
+    bob.member(&["host", "leave", &host.url()]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_guest_who_subscribes_moves_the_history_to_another_host() {
     let mut old = Host::start(&[]);
     let new = Host::start(&[]);
