@@ -230,6 +230,40 @@ async fn a_watch_moves_to_the_host_that_has_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_download_reaches_its_host_while_an_upload_waits_for_another() {
+    let source = Kit::start_with(FREE_HOSTING).await;
+    let full = Kit::start_with(&[FREE_HOSTING, &["--files-quota-per-space=1MiB"]].concat()).await;
+    let proxy = TcpProxy::start(source.host().address());
+    let hosts = [format!("http://{}", proxy.address()), full.http_url()];
+    let mut pair = Box::pin(Pair::new(&hosts)).await;
+    let space = pair.space;
+    let wanted = Box::pin(share_record_only(&mut pair)).await;
+    let on_alice = pair.alice.space(space).unwrap();
+    let [source_url, full_url] = [proxy.address(), full.host().address()].map(|address| {
+        let port = format!(":{}/", address.port());
+        let mut urls = on_alice.hosts().unwrap().into_iter();
+        urls.find(|url| url.contains(&port)).unwrap()
+    });
+    let upload = on_alice.upload_file(wanted.reference, &source_url, |_| {});
+    upload.await.unwrap();
+
+    // Bob connects to the full host, which never fetches his file.
+    let on_bob = pair.bob.space(space).unwrap();
+    let too_large = vec![7_u8; 2_000_000];
+    let written = on_bob.write_file("app.file", "film", &mut too_large.as_slice());
+    let refused = written.unwrap().1;
+    proxy.reset();
+    let mut bob = Watch::start(pair.bob);
+    wait_for(&mut bob, |event| matches!(event, Event::Connected { .. })).await;
+    proxy.heal();
+    tokio::select! {
+        result = on_bob.upload_file(refused.reference, &full_url, |_| {}) => panic!("{result:?}"),
+        result = on_bob.download_file(wanted.reference) => result.unwrap(),
+    }
+    assert_readable(&bob, space, &wanted);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_resumes_a_download_after_a_lost_connection() {
     let kit = Kit::start_with(FREE_HOSTING).await;
     let proxy = TcpProxy::start(kit.host().address());

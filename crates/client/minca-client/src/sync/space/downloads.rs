@@ -55,6 +55,8 @@ pub(super) struct Downloader {
     /// When the failed downloads are tried again. They are retried together, so that each asks every host.
     retry_at: Option<Instant>,
     retry_delay: Duration,
+    /// The number of the session's connection at the last poll.
+    connection_number: u64,
 }
 
 struct Request {
@@ -66,7 +68,7 @@ struct Request {
     /// While this request has its turn: the number of chunks that the file's fetch had received at the last poll.
     turn: Option<usize>,
     received: usize,
-    /// The failure since the last retry, if any.
+    /// The failure since the last retry or new connection, if any.
     failure: Option<TransferError>,
     /// Each host's last failure, by its node URL.
     failures: BTreeMap<String, TransferError>,
@@ -92,6 +94,7 @@ impl Downloader {
             reserved_until: None,
             retry_at: None,
             retry_delay: FIRST_RETRY_DELAY,
+            connection_number: 0,
         }
     }
 
@@ -143,7 +146,10 @@ impl Downloader {
         replica: &mut Replica,
         now: Instant,
     ) -> bool {
-        if self.retry_at.take_if(|time| *time <= now).is_some() {
+        // A new host is asked at once, because an upload would otherwise move the session on before the retry.
+        let number = session.connection_count();
+        let is_new_connection = std::mem::replace(&mut self.connection_number, number) != number;
+        if self.retry_at.take_if(|time| *time <= now).is_some() || is_new_connection {
             for request in &mut self.requests {
                 request.failure = None;
             }
