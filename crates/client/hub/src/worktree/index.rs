@@ -95,7 +95,7 @@ impl fmt::Display for Reason {
             }
             Self::ReservedName => "the name is not allowed here",
             Self::TooLong => "the path is too long or too deep",
-            Self::Obstructed => "an ignored or untracked file is in the way; move it, or stop syncing the path with `hub rm --cached`",
+            Self::Obstructed => "an ignored or untracked file is in the way, possibly under a name that this disk treats as equal; move it, or stop syncing the path with `hub rm --cached`",
             Self::Missing => "missing here, but not deleted from the folder; the next sync or checkout restores it",
             Self::Unrecorded => "not updated, because it has an unrecorded change",
             Self::NotDownloaded => {
