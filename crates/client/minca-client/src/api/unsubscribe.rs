@@ -62,7 +62,8 @@ impl Hosts<'_> {
     /// If the account does not subscribe at `url`, its devices stop dialing that address, which came from an invite or
     /// was added to a single space.
     ///
-    /// Sync first, to learn of the addresses that other devices have added.
+    /// Sync first, to learn of the addresses that other devices have added. **This call copies no file**, so also
+    /// download the [files that only this host has](Hosts::exclusive_files).
     ///
     /// # Errors
     /// [`ClientError::UnknownHost`], [`ClientError::NoOtherAddressAnswers`],
