@@ -287,7 +287,9 @@ groups:
           description: "{{ $value | humanizePercentage }} of hosting API requests to {{ $labels.job }} return a server error."
           runbook_url: docs/operations/runbooks.md#holdfasthostingapierrors
 
+  # This group and the next page for outages. Prometheus's default interval could add two minutes to their delays.
   - name: holdfast-cluster
+    interval: 15s
     rules:
       # Service discovery removes the targets of a stopped installation, and `absent` misses that while another
       # installation runs.
@@ -515,6 +517,7 @@ groups:
           runbook_url: docs/operations/runbooks.md#holdfastspacesstalled
 
   - name: holdfast-storage
+    interval: 15s
     rules:
       # In this alert and the next, the averages keep a brief recovery from restarting the delay.
       - alert: HoldfastDatabaseDown
