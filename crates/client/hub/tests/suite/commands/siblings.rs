@@ -35,7 +35,7 @@ fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
 
     a.shell("echo tea >> list.sh && hub sync");
     assert_eq!(conflicts(&a), ["list.sh"]);
-    a.shell("rm list~*.sh");
+    a.shell("hub rm list~*.sh");
     converge(&[&a, &b]);
     assert_eq!(b.shell("ls"), "list.sh\n");
     assert!(conflicts(&b).is_empty());
