@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 import time
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 if sys.version_info < (3, 11):
@@ -83,7 +83,8 @@ def members():
     require(["cargo-nextest"], ["core"])
     listing = cargo_json("nextest", "list", *TARGETS, "--run-ignored=all", "--message-format=json")
     metadata = cargo_json("metadata", "--locked", "--no-deps", "--format-version=1")
-    assigned, errors = membership.assign(membership.grouped_tests(listing, metadata), GROUPS)
+    tests = membership.grouped_tests(listing, metadata, partial(subprocess.check_output, text=True))
+    assigned, errors = membership.assign(tests, GROUPS)
     # The pattern leaves out editors' temporary files.
     paths = sorted(ROOT.glob("tests/deploy/[a-z]*[!~]"))
     scripts = [str(path.relative_to(ROOT)) for path in paths if path.is_file() and os.access(path, os.X_OK)]
@@ -108,13 +109,14 @@ def is_privileged():
 
 
 def run_tests(tests, environment, nextest_arguments):
-    """Runs each test in its own process, except those that share a server. Returns whether all passed."""
-    shared = [test for test in tests if test.path.startswith(tuple(CONFIG["single-process-tests"]))]
+    """Runs each test in its own process, except as tests/groups.toml says. Returns whether all passed."""
+    shared = [test for test in tests if test.group or test.path.startswith(tuple(CONFIG["single-process-tests"]))]
     results = []
     for binary in sorted({test.binary for test in shared}):
-        package, target = binary.split("::")
+        package, _, target = binary.partition("::")
+        selection = ["--test", target] if target else ["--lib"]
         names = [test.name for test in shared if test.binary == binary]
-        command = ["cargo", "test", "--locked", "-p", package, "--test", target, "--", "--ignored", "--exact"]
+        command = ["cargo", "test", "--locked", "-p", package, *selection, "--", "--ignored", "--exact"]
         results.append(succeeds([*command, *names], environment))
     if filters := [f"-Ebinary_id(={test.binary}) & test(={test.name})" for test in tests if test not in shared]:
         command = ["cargo", "nextest", "run", *TARGETS, "--run-ignored=all", *filters, *nextest_arguments]

@@ -1,5 +1,6 @@
 """Assigns each test that `cargo test` does not run to one group."""
 
+import re
 from dataclasses import dataclass
 
 END_TO_END = "end_to_end"
@@ -13,12 +14,20 @@ class Test:
     name: str
     #: The name after the crate's name, or after `end_to_end`. tests/groups.toml lists prefixes of it.
     path: str
+    #: The group that the test's `#[ignore]` attribute names, if any.
+    group: str | None = None
 
 
-def grouped_tests(listing, metadata):
+def named_groups(output):
+    """Maps each test that names a group to that group, given the output of a test binary that has ignored it."""
+    return dict(re.findall(r"(?m)^test (\S+) .*\bignored, .*\./test (\S+)$", output))
+
+
+def grouped_tests(listing, metadata, run):
     """Returns the tests that are ignored, or in a target with `test = false`.
 
-    The arguments are the JSON output of `cargo nextest list` and of `cargo metadata`.
+    The first arguments are the JSON output of `cargo nextest list` and of `cargo metadata`.
+    `run` returns the output of a command.
     """
     excluded = {
         (package["name"], target["kind"][0], target["name"])
@@ -30,14 +39,20 @@ def grouped_tests(listing, metadata):
     for binary, suite in listing["rust-suites"].items():
         is_excluded = (suite["package-name"], suite["kind"], suite["binary-name"]) in excluded
         root = END_TO_END if suite["binary-name"] == END_TO_END else suite["package-name"]
+        # No listing has the reasons. A binary that is asked for ignored tests prints them, and runs nothing.
+        ignored = [name for name, case in suite["testcases"].items() if case["ignored"]]
+        groups = named_groups(run([suite["binary-path"], "--color=never", "--exact", *ignored])) if ignored else {}
         for name, case in suite["testcases"].items():
             if is_excluded or case["ignored"]:
-                tests.append(Test(binary, name, f"{root}::{name}"))
+                tests.append(Test(binary, name, f"{root}::{name}", groups.get(name)))
     return tests
 
 
 def assign(tests, groups):
-    """Returns the tests of each group, and a list of errors. The longest matching prefix decides."""
+    """Returns the tests of each group, and a list of errors.
+
+    A test belongs to the group that it names. Otherwise the longest matching prefix decides.
+    """
     owners, errors = {}, []
     for name, group in groups.items():
         for prefix in group.get("tests", []):
@@ -47,7 +62,11 @@ def assign(tests, groups):
 
     members, unused = {name: [] for name in groups}, set(owners)
     for test in tests:
-        if prefix := max(filter(test.path.startswith, owners), key=len, default=None):
+        if test.group in members:
+            members[test.group].append(test)
+        elif test.group:
+            errors.append(f"{test.path} names the unknown group {test.group}")
+        elif prefix := max(filter(test.path.startswith, owners), key=len, default=None):
             members[owners[prefix]].append(test)
             unused.discard(prefix)
         else:

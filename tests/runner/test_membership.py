@@ -7,7 +7,7 @@ from membership import assign, grouped_tests, unlisted_scripts
 
 def suite(package, binary, **is_ignored):
     cases = {name: {"ignored": ignored} for name, ignored in is_ignored.items()}
-    return {"package-name": package, "kind": "test", "binary-name": binary, "testcases": cases}
+    return {"package-name": package, "kind": "test", "binary-name": binary, "binary-path": binary, "testcases": cases}
 
 
 LISTING = {"rust-suites": {
@@ -18,7 +18,14 @@ METADATA = {"packages": [
     {"name": "store", "targets": [{"kind": ["test"], "name": "suite", "test": True}]},
     {"name": "holdfast", "targets": [{"kind": ["test"], "name": "end_to_end", "test": False}]},
 ]}
-TESTS = grouped_tests(LISTING, METADATA)
+
+
+def grouped(reason_for_reading):
+    output = f"test slow_read ... ignored, {reason_for_reading}\ntest slow_write ... ignored, slow\n"
+    return grouped_tests(LISTING, METADATA, lambda command: output)
+
+
+TESTS = grouped("needs Postgres")
 
 
 def assigned(**prefixes):
@@ -30,6 +37,13 @@ class Membership(unittest.TestCase):
     def test_the_longest_prefix_decides(self):
         members, errors = assigned(a=["store::slow_write"], b=["store::", "end_to_end::"])
         self.assertEqual((members, errors), ({"a": ["slow_write"], "b": ["slow_read", "restore"]}, []))
+
+    def test_a_test_can_name_its_group(self):
+        groups = {"a": {}, "b": {"tests": ["store::", "end_to_end::"]}}
+        members, errors = assign(grouped("slow: ./test a"), groups)
+        self.assertEqual(([test.name for test in members["a"]], len(members["b"]), errors), (["slow_read"], 2, []))
+        errors = assign(grouped("slow: ./test c"), groups)[1]
+        self.assertEqual(errors, ["store::slow_read names the unknown group c"])
 
     def test_ignored_and_end_to_end_tests_need_a_group(self):
         self.assertEqual(
