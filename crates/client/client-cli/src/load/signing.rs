@@ -228,6 +228,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn an_oversized_batch_is_refused() {
         let mut randomness = SeededRandomness::new(4);
         let mut plan = plan(Visibility::Public, &mut randomness);

@@ -28,6 +28,7 @@ fn array_field<'a>(access: &'a Object, name: &str) -> &'a [Value] {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn roles_can_be_defined_assigned_and_unassigned() {
     let mut group = TestGroup::found(&["--public"]).await;
     let grant = "/role/assign=[[\"==\",\".role\",\"editor\"]]";
@@ -138,6 +139,7 @@ async fn invalid_arguments_are_rejected_with_a_reason() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn invite_admits_members_until_it_is_closed() {
     let mut group = TestGroup::found(&[]).await;
     let (invite, key) = group.invite(0, "editor").await;
@@ -199,6 +201,7 @@ async fn invite_admits_members_until_it_is_closed() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     let mut group = TestGroup::found(&[]).await;
     let removed = group.add_member("editor").await;
@@ -301,6 +304,7 @@ async fn sync_writes_a_key_box_for_a_reader_without_one() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn revoking_a_lost_device_withdraws_its_later_writes() {
     let mut group = TestGroup::found(&["--public"]).await;
     let member = group.add_member("editor").await;
@@ -381,6 +385,7 @@ async fn sync_proves_a_fork_and_rescues_both_branches() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn founder_steps_down_and_a_steward_declares_a_successor() {
     let mut group = TestGroup::found(&["--public"]).await;
     let define_steward = ["role", "define", "steward", "--grant", "/"];
@@ -488,6 +493,7 @@ async fn invite_nodes_are_limited_to_keepers_once_keepers_are_set() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_collection_is_defined_and_written_by_its_rules() {
     let mut group = TestGroup::found(&[]).await;
     let member = group.add_member("editor").await;

@@ -14,6 +14,7 @@ const OPTIONS: DemoOptions = DemoOptions {
 };
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn demo_reports_every_step_in_order() {
     let host = FakeHost::empty(Behavior::Normal).await;
     let url = NodeUrl::parse(&host.url()).unwrap();

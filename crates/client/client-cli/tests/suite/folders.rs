@@ -71,6 +71,7 @@ async fn account_without_a_passphrase_needs_the_recovery_code_on_a_new_device() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn passphrase_is_set_changed_and_removed() {
     let temp_dir = tempfile::tempdir().unwrap();
     let folder = temp_dir.path().join("folder");
@@ -222,6 +223,7 @@ async fn writes_and_removals_do_not_follow_links() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn two_folders_sync_through_a_mirror() {
     let (temp_dir, first) = device_with_notes().await;
     let path = |name: &str| temp_dir.path().join(name).display().to_string();

@@ -45,6 +45,7 @@ async fn assert_subscribed_once(folder: &Path, host: &SubscriptionHost) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn use_resumes_after_any_failed_call() {
     let faults = [
         (None, Fault::DropRequest),
@@ -63,6 +64,7 @@ async fn use_resumes_after_any_failed_call() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn use_resumes_after_any_dropped_connection() {
     // The command connects four times: to look up the registry, then to sync the carry space, the
     // registry and the notes space.
@@ -107,6 +109,7 @@ fn account_space_ids(folder: &Path) -> (ContentId, ContentId) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn use_resumes_after_a_crash_at_any_write() {
     let (temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -183,6 +186,7 @@ async fn leave_resumes_after_any_failed_call() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn leave_needs_force_if_the_paid_time_is_unknown() {
     let (_temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -204,6 +208,7 @@ async fn leave_needs_force_if_the_paid_time_is_unknown() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn leave_needs_no_force_if_the_host_does_not_know_the_subscription() {
     let (_temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -214,6 +219,7 @@ async fn leave_needs_no_force_if_the_host_does_not_know_the_subscription() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn later_sync_notifies_a_host_that_was_left_by_force() {
     let (_temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -239,6 +245,7 @@ async fn later_sync_notifies_a_host_that_was_left_by_force() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn leave_resumes_after_a_crash_at_any_write() {
     let (temp_dir, folder) = device_with_notes().await;
     let host = SubscriptionHost::start().await;

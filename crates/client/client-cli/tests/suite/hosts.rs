@@ -48,6 +48,7 @@ fn sorted<const N: usize>(mut ids: [ContentId; N]) -> Vec<ContentId> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn two_devices_sync_through_a_shared_subscription() {
     let (temp_dir, first) = device_with_notes().await;
     let second = second_device(&temp_dir, &first).await;
@@ -72,6 +73,7 @@ async fn two_devices_sync_through_a_shared_subscription() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
     let (temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -131,6 +133,7 @@ async fn sync_adds_passes_for_new_spaces_and_removes_them_after_leaving() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn key_change_updates_the_pass() {
     let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -166,6 +169,7 @@ async fn key_change_updates_the_pass() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn concurrent_subscriptions_converge_to_one() {
     let (temp_dir, first) = device_with_notes().await;
     let second = second_device(&temp_dir, &first).await;
@@ -227,6 +231,7 @@ async fn status_falls_back_to_the_last_receipt_if_the_host_fails() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn host_rejections_include_a_hint() {
     let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -286,6 +291,7 @@ async fn invalid_urls_and_changed_host_keys_are_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn use_retries_until_the_host_applies_the_passes() {
     let (_temp_dir, first) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -308,6 +314,7 @@ async fn use_retries_until_the_host_applies_the_passes() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn device_learns_that_another_device_left_the_host() {
     let (temp_dir, first) = device_with_notes().await;
     let second = second_device(&temp_dir, &first).await;

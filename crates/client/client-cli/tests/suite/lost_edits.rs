@@ -27,6 +27,7 @@ async fn unassign(group: &TestGroup, arguments: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_promotion_keeps_the_members_offline_work() {
     let group = group_with_editor().await;
     let edited = group.write_note(0, "old").await;
@@ -46,6 +47,7 @@ async fn a_promotion_keeps_the_members_offline_work() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn after_a_removal_the_user_restores_or_dismisses_each_write() {
     let group = group_with_editor().await;
     let mut keys = Vec::new();
@@ -95,6 +97,7 @@ async fn after_a_removal_the_user_restores_or_dismisses_each_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn nothing_returns_after_a_change_without_a_cutoff_or_a_gap_in_the_membership() {
     for has_gap in [false, true] {
         let group = group_with_editor().await;
@@ -132,6 +135,7 @@ async fn a_device_with_a_revoked_key_restores_only_on_request() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn another_accounts_content_is_offered_until_the_record_has_content_again() {
     let mut group = group_with_editor().await;
     let carol = group.add_member("editor").await;
@@ -152,6 +156,7 @@ async fn another_accounts_content_is_offered_until_the_record_has_content_again(
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn restoring_all_skips_a_record_that_changed_after_the_conflict() {
     let group = group_with_editor().await;
     let changed = group.write_note(0, "old").await;
@@ -217,6 +222,7 @@ async fn a_revoked_devices_confirmed_work_is_offered_on_another_device() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_state_directory_that_never_syncs_restores_new_records_at_its_next_write() {
     let group = group_with_editor().await;
     let mut flags = folder_flags(&group.folders[1]);

@@ -123,6 +123,7 @@ async fn a_remote_mirror_is_an_error_that_names_the_guide() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn add_sync_and_watch_download_every_file() {
     let devices = Devices::new(Behavior::Normal).await;
     let keeper = &devices.keeper;
@@ -156,6 +157,7 @@ async fn add_sync_and_watch_download_every_file() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_unplugged_or_unwritable_mirror_fails_the_sync_and_catches_up() {
     let devices = Devices::new(Behavior::Normal).await;
     let keeper = &devices.keeper;

@@ -30,6 +30,7 @@ async fn giving_up_access_keeps_the_writes_of_the_accounts_other_device() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_host_that_cannot_be_read_stops_every_unforced_change() {
     for flag in ["--force", "--no-sync"] {
         let mut group = TestGroup::found(&["--public"]).await;

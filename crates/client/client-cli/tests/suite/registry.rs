@@ -160,6 +160,7 @@ async fn other_device_delivers_the_removal_after_a_forced_offline_leave() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn only_member_must_force_leaving() {
     let (_temp_dir, device) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -205,6 +206,7 @@ async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn invite_with_a_made_up_key_does_not_replace_the_pass() {
     let (_temp_dir, device) = device_with_notes().await;
     let host = SubscriptionHost::start().await;
@@ -237,6 +239,7 @@ async fn invite_with_a_made_up_key_does_not_replace_the_pass() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn unreachable_node_is_not_remembered() {
     let (_temp_dir, device) = device_with_notes().await;
     let host = SubscriptionHost::start().await;

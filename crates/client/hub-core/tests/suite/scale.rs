@@ -89,6 +89,7 @@ fn many_files() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn many_concurrent_runs() {
     let conflicts = [0, 40].map(|abandoned| {
         let mut ops = Vec::new();
@@ -134,6 +135,7 @@ fn an_edit_revives_a_deep_tree() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_very_wide_history() {
     let mut ops = Vec::new();
     let width = scaled(5_000);

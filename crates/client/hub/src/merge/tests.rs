@@ -220,6 +220,7 @@ fn simulate(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn edits_of_separate_lines_merge_in_any_interleaving() {
     let is_exhaustive = std::env::var_os("HOLDFAST_EXHAUSTIVE_TESTS").is_some();
     // The first two seeds are rare cases: a checkout lacks an edit and its undoing, and equal losers stand for each other.

@@ -453,6 +453,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn many_scattered_edits_merge() {
         let base = table(0..60_000);
         let ours = base.replace("0,town", "0,city").replace("2,town", "2,port");
@@ -463,6 +464,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn a_reordered_table_keeps_each_row_once() {
         for rows in [2_000, LONG_COMPARISON_LINES] {
             let base = table(0..rows);
@@ -491,6 +493,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn long_texts_of_repeated_lines_in_another_order_are_not_searched() {
         let old = labels(1);
         let new = labels(2);

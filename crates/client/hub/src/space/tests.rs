@@ -351,6 +351,7 @@ fn a_batch_beyond_every_limit_applies_only_when_complete() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn records_of_the_default_size_fit_in_a_version() {
     let [mut a, mut b] = Peer::group();
     let name = "n".repeat(2 * Limits::default().record_size - 4000);
@@ -627,6 +628,7 @@ fn a_false_location_is_never_read_and_never_replaces_a_content() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_edit_of_a_large_content_stores_only_the_blocks_around_it() {
     let [mut a, mut b] = Peer::group();
     let old = noise(1, 3 << 20);
@@ -1024,6 +1026,7 @@ fn nothing_waits_for_the_batches_of_a_removed_member() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_snapshot_is_saved_when_due_and_ignored_when_unusable() {
     let [mut a, mut b] = Peer::group();
     let path = b.directory.path().join("snapshot");

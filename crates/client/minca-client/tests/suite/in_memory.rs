@@ -44,6 +44,7 @@ fn calls_that_need_a_disk_fail() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_file_arrives_after_its_writer_is_gone() {
     for visibility in [Visibility::Private, Visibility::Public] {
         let alice = Client::in_memory().unwrap();
@@ -65,6 +66,7 @@ async fn a_file_arrives_after_its_writer_is_gone() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn after_a_removal_only_members_get_the_new_key() {
     let (_alice, space) = founder();
     publish(&space, "1").await;
@@ -89,6 +91,7 @@ async fn after_a_removal_only_members_get_the_new_key() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_account_leaves_on_all_devices_and_joins_again() {
     let (_alice, space) = founder();
     let (laptop, joined) = guest(&space, Some("editor")).await;
@@ -107,6 +110,7 @@ async fn an_account_leaves_on_all_devices_and_joins_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn background_sync_reports_changes_and_a_removal() {
     let (alice, hers) = founder();
     alice.start_syncing().unwrap();

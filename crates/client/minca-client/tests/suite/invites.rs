@@ -60,6 +60,7 @@ async fn a_single_sync_keeps_the_guests_of_an_ended_link() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_background_sync_keeps_the_guests_of_an_ended_link() {
     let fixture = Fixture::new().await;
     let on_phone = fixture.open_on_phone();
@@ -83,6 +84,7 @@ async fn closing_an_invite_keeps_its_guests() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_guest_whose_join_is_undone_is_told_which_writes_are_withdrawn() {
     let fixture = Fixture::new().await;
     let on_phone = fixture.open_on_phone();

@@ -45,6 +45,7 @@ async fn check(space: &SpaceHandle, action: Action<'_>, expected: bool) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn may_agrees_with_the_action_itself() {
     let (alice, hers) = founder();
     let grants = [
@@ -192,6 +193,7 @@ async fn a_removal_whose_cutoff_cannot_list_every_line_needs_force() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_unassignment_closes_the_used_invite_unless_the_account_keeps_the_grants() {
     let own_records = Grant::new("/record").only_if("byCreator", true);
     let mut nesting = Role::new("next", []);
@@ -238,6 +240,7 @@ async fn a_demotion_after_a_promotion_closes_the_invite_to_the_first_role() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_invite_that_cannot_be_closed_does_not_block_an_unassignment() {
     let (_alice, hers) = founder();
     let moderator = Role::new("moderator", [Grant::new("/role/unassign")]);
@@ -255,6 +258,7 @@ async fn an_invite_that_cannot_be_closed_does_not_block_an_unassignment() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_repeat_finishes_and_uploads_a_removal_that_stopped_before_its_key_change() {
     for skip_sync in [false, true] {
         let (_alice, hers) = founder();
@@ -282,6 +286,7 @@ async fn a_repeat_finishes_and_uploads_a_removal_that_stopped_before_its_key_cha
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn every_reduction_can_be_repeated_also_on_another_device() {
     let (alice, hers) = founder();
     let (bob, _) = guest(&hers, Some("editor")).await;
@@ -318,6 +323,7 @@ async fn every_reduction_can_be_repeated_also_on_another_device() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_stricter_reduction_is_no_repeat() {
     let (alice, hers) = founder();
     let (bob, _) = guest(&hers, Some("editor")).await;
@@ -343,6 +349,7 @@ async fn a_stricter_reduction_is_no_repeat() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_repeat_without_a_download_removes_an_account_that_has_come_back() {
     let (alice, hers) = founder();
     let (bob, _) = guest(&hers, Some("editor")).await;

@@ -95,6 +95,7 @@ async fn a_busy_space_delays_neither_its_state_nor_another_space() {
 
 /// Either side can have the lower DID, and thus start the reconciliation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_sync_ends_although_the_app_keeps_writing() {
     let (_alice, hers) = founder();
     for round in 0..4 {
@@ -111,6 +112,7 @@ async fn a_sync_ends_although_the_app_keeps_writing() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn many_records_are_written_at_once_and_sent_on_an_open_connection() {
     let (alice, hers) = founder();
     let (_bob, his) = guest(&hers, Some("editor")).await;
@@ -128,6 +130,7 @@ async fn many_records_are_written_at_once_and_sent_on_an_open_connection() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_client_is_dropped_on_a_plain_thread_while_a_request_is_in_flight() {
     let runtime = Runtime::new().unwrap();
     let directory = tempfile::tempdir().unwrap();

@@ -8,6 +8,7 @@ use crate::support::clients::{NOTES, founder, guest, note, texts};
 use crate::support::subscription_host::SubscriptionHost;
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn one_failed_space_fails_the_call_after_the_others_have_synced() {
     let root = tempfile::tempdir().unwrap();
     let host = SubscriptionHost::start().await;

@@ -176,7 +176,7 @@ async fn a_reference_bucket_is_converted() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn a_conversion_that_is_killed_at_any_request_stays_pending_and_can_be_repeated() {
     let original = reference_bucket().await;
     for requests in 0.. {

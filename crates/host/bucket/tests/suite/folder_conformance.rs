@@ -39,6 +39,7 @@ async fn conditional_reads_and_writes_work() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn multipart_uploads_pass_the_object_store_integration_suite() {
     let (_folder, store) = temp_store().await;
     integration::stream_get(&store).await;

@@ -243,6 +243,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn each_lost_or_damaged_object_is_found_and_written_again() {
     let fixture = Fixture::new().await;
     let rows = fixture.rows().await;
@@ -285,6 +286,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn each_lost_or_damaged_row_is_restored_and_never_replaces_its_backup() {
     let fixture = Fixture::new().await;
     let rows = fixture.rows().await;
@@ -463,6 +465,7 @@ async fn a_crash_at_any_request_of_a_backup_a_repair_or_a_deletion_is_completed_
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub() {
     let fixture = Fixture::on(Arc::default()).await;
     // More than a page.

@@ -79,6 +79,7 @@ async fn host_shared_space(host: &Host, club: &Constitution) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_space_over_the_limit_is_stopped_after_its_notice_until_it_pays() {
     static CLOCK: AtomicU64 = AtomicU64::new(NOW);
     let clock = || CLOCK.load(Relaxed);

@@ -245,6 +245,7 @@ fn an_unsettled_stub_is_stored_and_judged_when_its_body_arrives() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_long_replay_is_interleaved_with_peer_messages() {
     let founder = key(1);
     let space = space(&[&founder], &[]);

@@ -87,6 +87,7 @@ fn a_conflicting_version_does_not_block_other_versions() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn commit_size_is_limited() {
     let config = EngineConfig {
         versions_per_commit: 5,
@@ -202,6 +203,7 @@ fn a_peer_that_fills_the_ingest_queue_does_not_starve_others() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn hellos_are_capped_and_rotate_through_all_collections() {
     let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let names: Vec<String> = (0..1_100).map(|n| format!("app.c{n}")).collect();

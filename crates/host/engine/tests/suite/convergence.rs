@@ -294,6 +294,7 @@ fn more_versions_than_a_session_or_the_waiting_set_holds() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn clients_that_leave_midway_converge_when_they_return() {
     let shape = Shape {
         chain: 20,
@@ -310,6 +311,7 @@ fn clients_that_leave_midway_converge_when_they_return() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn large_versions_need_several_answers_per_want() {
     check(Shape {
         chain: 30,
@@ -320,6 +322,7 @@ fn large_versions_need_several_answers_per_want() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_client_that_ignores_the_message_limit_is_asked_for_less() {
     let (space, versions, bytes) = generate(Shape {
         records: 200,

@@ -311,6 +311,7 @@ fn versions_offered_after_a_session_are_charged_and_throttled() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn item_reads_for_reconciliation_are_charged() {
     // Without the charge for reading 600 items, the first case would serve 7 rounds.
     for (items_per_micro, max_served) in [(1, 2), (1_000, 10)] {

@@ -104,6 +104,7 @@ fn is_bucket_read(effect: &Effect) -> bool {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn twenty_mebibytes_and_a_second_file_arrive_at_link_speed() {
     let mut sim = Simulation::new(EngineConfig::default());
     let film = sim.download(20 << 20, 0);
@@ -132,6 +133,7 @@ fn a_slow_bucket_delays_a_reply_and_a_hung_one_ends_it() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn rate_limits_delay_replies_without_silence() {
     let by_requests = EngineConfig {
         file_wants_per_minute: 2,

@@ -96,6 +96,7 @@ fn stored_until_ack(
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_access_change_bypasses_the_fair_queue() {
     let config = || EngineConfig {
         versions_per_commit: 10,
@@ -117,6 +118,7 @@ fn an_access_change_bypasses_the_fair_queue() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn sockets_of_one_address_have_one_fair_share() {
     let (mut host, mut signer) = host_and_signer(EngineConfig {
         versions_per_commit: 10,

@@ -163,6 +163,7 @@ fn part_content(stored: &[u8], part: Part) -> Option<Vec<u8>> {
 fn intact(_: Part, _: &mut Vec<u8>) {}
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_file_is_fetched_from_the_peer_that_named_it() {
     for size in [
         1,
@@ -185,6 +186,7 @@ fn a_file_is_fetched_from_the_peer_that_named_it() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn other_peers_are_probed_for_the_chunk_list_while_a_source_sends() {
     let file = file_content(30 << 20, 1);
     let mut fixture = Fixture::new(EngineConfig::default());
@@ -313,6 +315,7 @@ fn a_new_peer_is_asked_for_unavailable_files() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_corrupt_chunk_is_discarded_and_fetched_from_another_peer() {
     let file = file_content(11 << 20, 5);
     let mut fixture = Fixture::new(EngineConfig::default());
@@ -331,7 +334,7 @@ fn a_corrupt_chunk_is_discarded_and_fetched_from_another_peer() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 fn a_wrong_size_does_not_block_the_file_with_the_right_size() {
     for size in [300, 600_000, 11 << 20] {
         let file = file_content(size, 6);
@@ -447,6 +450,7 @@ fn an_overdue_request_times_out_while_the_peer_answers_others() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_partial_part_stays_buffered_until_the_budget_is_contended() {
     for is_contended in [false, true] {
         let file = file_content(4 << 20, 7);
@@ -481,6 +485,7 @@ fn a_partial_part_stays_buffered_until_the_budget_is_contended() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_part_is_fetched_again_after_a_failed_upload() {
     let file = file_content(11 << 20, 8);
     let mut fixture = Fixture::new(EngineConfig::default());
@@ -497,6 +502,7 @@ fn a_part_is_fetched_again_after_a_failed_upload() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
     let file = file_content(16 << 20, 9);
     let founder = key(1);
@@ -548,6 +554,7 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_fetch_is_dropped_when_no_version_names_the_file() {
     let file = file_content(11 << 20, 10);
     let mut fixture = Fixture::new(EngineConfig::default());

@@ -173,6 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn every_host_gets_every_file_in_any_order(
         hosts in 2_usize..4,
         seed in any::<u64>(),

@@ -91,6 +91,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_empty_device_requests_each_version_of_a_large_collection_once() {
     let mut fixture = Fixture::with_subscriptions(EngineConfig::default());
     fixture.add_records("app.note", FRAME + 106);
@@ -180,6 +181,7 @@ fn versions_that_need_several_answers_per_want_are_sent_once() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_write_during_a_first_download_is_confirmed_only_if_it_was_stored() {
     let mut fixture = Fixture::with_subscriptions(EngineConfig::default());
     let notes = fixture.add_records("app.note", FRAME + 106);

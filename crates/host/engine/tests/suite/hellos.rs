@@ -104,6 +104,7 @@ fn differing_hellos_during_a_download_share_an_answer() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn hellos_are_a_small_part_of_an_upload_to_thousands_of_collections() {
     let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     let names = (0..3_000).map(|n| format!("app.c{n}"));

@@ -428,6 +428,7 @@ proptest! {
     /// Any order and batching, duplicates, stubs, failed commits and reordered effects give the
     /// same rows as delivery one by one in write order.
     #[test]
+    #[ignore = "slow: ./test core"]
     fn any_delivery_order_gives_the_same_rows(
         choices in prop::collection::vec(any::<(u8, u8)>(), 1..40),
         order in any::<u64>(),

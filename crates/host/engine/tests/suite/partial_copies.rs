@@ -78,6 +78,7 @@ fn a_gap_causes_at_most_three_answers_in_ten_seconds() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_write_beside_a_gap_is_confirmed_only_if_it_was_stored() {
     for initiates in [true, false] {
         // The write follows each step of the first exchange, and the first heartbeats.
@@ -228,6 +229,7 @@ fn a_partial_copy_receives_each_record_about_once() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_partial_copy_receives_each_edit_about_once() {
     check_download(Shape {
         records: 200,

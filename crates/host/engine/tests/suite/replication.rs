@@ -37,6 +37,7 @@ fn history(signer: &mut VersionSigner, records: u64, prefix: &str) -> Vec<Object
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn three_hosts_in_a_ring_reach_the_same_rows() {
     let founder = key(1);
     let space = space(&[&founder], &[]);
@@ -409,6 +410,7 @@ proptest! {
     /// Three hosts in a ring start with random subsets of one history. Links break and stores fail;
     /// after recovery, all hosts have the same rows.
     #[test]
+    #[ignore = "slow: ./test core"]
     fn a_ring_whose_links_break_and_whose_stores_fail_reaches_the_same_rows(
         seed in any::<u64>(),
         records in 3u64..12,

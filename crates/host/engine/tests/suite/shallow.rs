@@ -119,6 +119,7 @@ fn a_stub_enters_the_set_with_its_body_even_if_the_commit_seemed_to_fail() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn shallow_clients_converge_while_bodies_are_dropped() {
     for seed in 0..8 {
         let (mut host, mut signer, mut current) = edited_records(60);

@@ -39,6 +39,7 @@ fn restart(host: &mut Host) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_history_sent_newest_first_is_kept_after_its_sender_disconnects() {
     let (_, versions) = Shape {
         chain: 2_400,

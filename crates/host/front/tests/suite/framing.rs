@@ -102,6 +102,7 @@ async fn a_message_sent_byte_by_byte_is_reassembled() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn sixteen_mib_are_accepted() {
     let mut host = Host::start(|_| {}).await;
     let (mut client, _) = host.admitted(2).await;
@@ -111,6 +112,7 @@ async fn sixteen_mib_are_accepted() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn one_byte_over_sixteen_mib_is_refused_before_buffering() {
     let mut host = Host::start(|_| {}).await;
     // A single frame is rejected from its header alone.
@@ -235,6 +237,7 @@ fn sizes(count: u64) -> impl Iterator<Item = usize> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn echoed_messages_keep_their_order() {
     const MESSAGES: u64 = 400;
     let mut host = Host::start(|_| {}).await;

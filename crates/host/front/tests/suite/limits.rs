@@ -107,6 +107,7 @@ async fn a_worker_that_sends_beyond_the_window_loses_the_connection() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn exhausted_credit_applies_backpressure() {
     let behavior = Behavior {
         returns_credit: false,

@@ -179,6 +179,7 @@ fn other_commands_accept_the_settings_without_listing_them() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_misspelled_flag_gets_a_suggestion() {
     for command in ["serve", "doctor"] {
         for (wrong, right) in [
@@ -206,6 +207,7 @@ fn the_main_help_lists_every_command_once() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn every_command_and_setting_accepts_the_same_sizes_and_durations() {
     let mut checked = std::collections::BTreeSet::new();
     let mut commands = vec![build_command(100)];

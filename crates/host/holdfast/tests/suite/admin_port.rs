@@ -65,6 +65,7 @@ async fn list(data: &Path, flags: &[&str]) -> Result<(), String> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn another_program_on_the_admin_port_never_gets_the_token() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path();
@@ -103,6 +104,7 @@ async fn another_program_on_the_admin_port_never_gets_the_token() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_proof_does_not_cover_the_next_connection() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path();
@@ -115,6 +117,7 @@ async fn a_proof_does_not_cover_the_next_connection() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_command_repeats_no_text_from_a_server_that_has_given_no_proof() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path();

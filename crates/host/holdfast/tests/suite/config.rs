@@ -327,6 +327,7 @@ fn postgres_is_selected_by_exactly_one_url_setting() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_empty_or_unexpanded_value_never_selects_a_default() {
     for key in [
         "data",

@@ -156,6 +156,7 @@ async fn a_wait_for_the_database_is_reported_and_does_not_extend_the_start() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_host_without_a_certificate_starts_but_is_not_ready() {
     let closed = reserve_port();
     let authority = format!("--tls-acme-url=https://{}", closed.address());
@@ -205,6 +206,7 @@ async fn a_later_fault_and_its_end_change_only_the_status_text() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn commands_pass_only_while_their_own_host_runs() {
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("data");
@@ -239,6 +241,7 @@ async fn commands_pass_only_while_their_own_host_runs() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_public_address_must_lead_to_this_host() {
     let root = tempfile::tempdir().unwrap();
     let start = |name: &str, listen: &str, public: SocketAddr| {
@@ -288,6 +291,7 @@ async fn the_public_address_must_lead_to_this_host() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn anonymous_status_requests_share_a_check_and_learn_no_identity() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("--hosting-url=http://{}", listener.local_addr().unwrap());

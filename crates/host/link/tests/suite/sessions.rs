@@ -399,6 +399,7 @@ async fn a_backlogged_front_end_drops_the_messages_of_closed_connections() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_backlog_of_tiny_frames_does_not_end_the_session() {
     let mut worker = Worker::start(64 * MIB).await;
     let mut front = worker.connect(Grpc).await;

@@ -26,9 +26,10 @@ async fn open(folder: &Path) -> Arc<Store> {
     Arc::new(Store::open_sqlite(folder).await.unwrap())
 }
 
-crate::conformance_tests!(setup);
+crate::conformance_tests!(setup, #[cfg(test)], #[ignore = "slow: ./test core"]);
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_reopened_store_has_the_same_data() {
     use crate::conformance::model::{Model, commit, insert_batch, version};
 
@@ -242,6 +243,7 @@ async fn a_reader_sees_commits_left_in_the_wal_by_a_killed_host() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_reader_streams_a_consistent_snapshot() {
     let Fixture { store, folder } = setup().await;
     conformance::snapshot_reader::a_reader_streams_a_consistent_snapshot(&store, async || {

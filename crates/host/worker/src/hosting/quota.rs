@@ -156,6 +156,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn spaces_beyond_a_thousand_wait_and_excess_passes_are_ignored() {
         let mut tracker = tracker(0, &[None], &Policy::free(None));
         for number in 0..1_000 {

@@ -126,6 +126,7 @@ fn canonical(versions: &[Object]) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_device_gets_the_other_versions_at_once_and_all_after_the_repair() {
     for damage in [FLIPPED_LENGTH, ZEROED_CIPHERTEXT, NOTE_SIGNATURE] {
         let (host, space, versions) = populate().await;

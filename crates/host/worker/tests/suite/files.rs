@@ -432,6 +432,7 @@ async fn an_upload_that_the_bucket_lost_is_restarted() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_repeatedly_interrupted_download_resumes() {
     let file = file_contents(PART + 1, 5);
     let mut fixture = Fixture::start(config(), std::slice::from_ref(&file)).await;
@@ -469,6 +470,7 @@ async fn identical_files_are_not_shared_between_spaces() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn files_at_chunk_and_part_boundaries_round_trip() {
     let chunk = CHUNK_SIZE as usize;
     let sizes = [1, 17, chunk - 1, chunk, chunk + 1, PART - 1, PART, PART + 1];
@@ -483,6 +485,7 @@ async fn files_at_chunk_and_part_boundaries_round_trip() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_file_dropped_during_upload_completes_when_referenced_again() {
     let file = file_contents(3 * PART, 8);
     let names = [named_file(&file)];
@@ -508,6 +511,7 @@ async fn a_file_dropped_during_upload_completes_when_referenced_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_file_dropped_during_download_looks_like_an_unknown_file() {
     let file = file_contents(2 * PART, 9);
     let id = named_file(&file).id;

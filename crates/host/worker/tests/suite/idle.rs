@@ -67,6 +67,7 @@ impl Middleware for Recorder {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn hours_of_hellos_cause_no_store_operation() {
     let folder = tempfile::tempdir().unwrap();
     let recorder = Arc::new(Recorder::default());

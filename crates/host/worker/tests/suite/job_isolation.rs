@@ -102,6 +102,7 @@ async fn a_flush_ends_although_the_space_commits_during_every_upload() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_failing_panicking_or_hanging_space_delays_no_other_and_recovers() {
     for fault in [PutFault::Error, PutFault::Panic, PutFault::Hang] {
         let (mut host, bucket) = start(SOON).await;

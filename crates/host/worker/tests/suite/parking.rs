@@ -314,6 +314,7 @@ async fn the_periodic_check_finds_a_change_that_woke_no_socket() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_new_owner_watches_a_crowd_without_opening_its_spaces() {
     const SPACES: u64 = 40;
     const SOCKETS_PER_SPACE: u64 = 5;

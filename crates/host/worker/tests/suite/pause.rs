@@ -116,6 +116,7 @@ async fn a_pause_suspends_compaction_and_deletion_until_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_pause_suspends_scrubbing() {
     let folder = tempfile::tempdir().unwrap();
     let counted = FlakyBucket::without_faults(objects(&folder).await);

@@ -53,6 +53,7 @@ fn scrubs(host: &TestWorker, outcome: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn concurrent_writes_cause_no_false_differences() {
     let (folder, space, mut founder) = populate().await;
     let mut host = TestWorker::restart(folder, config(), "db").await;
@@ -146,6 +147,7 @@ async fn a_damaged_segment_is_rewritten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_large_space_takes_turns_with_others_and_resumes_after_a_restart() {
     let (folder, large, _) = populate().await;
     let small = space(&[&key(2)], &[]);
@@ -193,6 +195,7 @@ async fn a_large_space_takes_turns_with_others_and_resumes_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
     let (folder, space, _) = populate().await;
     let store = open(&folder, "db").await;
@@ -232,6 +235,7 @@ async fn a_quarantined_copy_is_deleted_after_restore_and_scrub() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_rebuild_does_not_revive_a_stripped_version_that_a_segment_still_has() {
     use sqlx::ConnectOptions;
 

@@ -74,6 +74,7 @@ async fn an_idle_space_closes_and_reopens_with_its_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_join_that_races_with_closing_is_admitted() {
     let config = WorkerConfig {
         idle_timeout: Duration::from_micros(300),
@@ -229,6 +230,7 @@ async fn a_commit_that_panics_is_retried() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_stop_commits_and_flushes_versions_in_flight() {
     for _ in 0..5 {
         let (mut host, space, mut signer) = start(config()).await;

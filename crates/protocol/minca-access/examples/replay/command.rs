@@ -153,6 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn reading_stops_at_the_size_limit() {
         let endless = std::io::repeat(b' ');
         assert!(matches!(read_all(endless), Err(ReplayError::TooLong)));

@@ -159,6 +159,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn changing_a_member_changes_or_invalidates_the_event() {
     let valid = valid_versions();
     let mut runner = proptest::test_runner::TestRunner::deterministic();

@@ -99,6 +99,7 @@ fn replay(events: impl IntoIterator<Item = Event>) -> History {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn long_chain_replays_in_reverse_arrival_order() {
     let mut history = replay(chain(|_| (0, assign(3, "admin", true))).into_iter().rev());
     assert_eq!(history.heads(), [id(CHAIN_LEN - 1)]);
@@ -113,6 +114,7 @@ fn long_chain_waits_for_its_first_event() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn permission_check_walks_a_long_definer_chain() {
     let mut events = chain(|number| (1 + (number % 2) as u8, admin()));
     let last = event(
@@ -127,6 +129,7 @@ fn permission_check_walks_a_long_definer_chain() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn long_chain_is_revalidated_when_its_first_event_is_struck() {
     let mut events = chain(|number| match number {
         0 => (1, assign(3, "admin", true)),

@@ -15,6 +15,7 @@ const RECORDS: usize = 4;
 const KINDS: usize = 12;
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn random_histories_cover_every_outcome() {
     let mut runner = TestRunner::deterministic();
     let strategy = histories_with_sizes(EVENTS, RECORDS);

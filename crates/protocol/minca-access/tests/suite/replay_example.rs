@@ -44,6 +44,7 @@ fn args(case: &Path) -> ReplayArgs {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn every_committed_case_produces_its_expected_result() {
     let cases = cases();
     assert_eq!(cases.len(), 60);
@@ -156,6 +157,7 @@ fn long_case(events: usize) -> Object {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_case_of_ten_thousand_events_is_replayed() {
     let outcome = replay(&long_case(10_000).canonical()).unwrap();
     let status = outcome.get("status").and_then(Value::as_object).unwrap();

@@ -100,6 +100,7 @@ proptest! {
     #![proptest_config(config(96))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn replay_matches_the_model(random in histories(36, 8)) {
         let case = build_case(&random, &random.events);
         let differences = differences(&model_outcome(&case), &case.outcome());
@@ -107,6 +108,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn outcome_is_independent_of_arrival_order(random in histories(36, 4), other: u64) {
         let first = build_case(&random, &random.written).outcome().canonical();
         let second = build_case(&random, &random.events).outcome().canonical();
@@ -116,6 +118,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn placing_an_event_stays_within_its_step_bound(random in histories(36, 0)) {
         let mut history = History::new(&random.constitution);
         for event in &random.events {
@@ -131,6 +134,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn former_members_are_past_readers(random in histories(36, 0)) {
         let case = build_case(&random, &random.events);
         let mut history = build_history(&case);
@@ -154,6 +158,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn interrupted_replay_has_the_same_outcome(random in histories(36, 4)) {
         let case = build_case(&random, &random.events);
         let mut history = History::new(&case.constitution);
@@ -172,6 +177,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn replay_without_a_view_cache_has_the_same_outcome(random in histories(30, 8)) {
         let case = build_case(&random, &random.events);
         let mut uncached = History::with_cache_budget(&case.constitution, 0);
@@ -183,6 +189,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn whether_a_placed_event_is_refused_never_changes(random in histories(30, 0)) {
         let mut history = History::new(&random.constitution);
         let mut was_refused: BTreeMap<ContentId, bool> = BTreeMap::new();
@@ -203,6 +210,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn revokes_fork_proofs_and_stepdowns_are_never_struck_directly(random in histories(36, 0)) {
         let mut history = build_history(&build_case(&random, &random.events));
         for event in &random.written {
@@ -214,6 +222,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn only_a_founder_can_end_its_own_founder_status(random in histories(36, 0)) {
         let mut history = build_history(&build_case(&random, &random.events));
         let founders = history.current().founders;
@@ -232,6 +241,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn only_a_founder_can_change_its_own_roles(random in histories(36, 0)) {
         let mut history = build_history(&build_case(&random, &random.events));
         let founders = history.current().founders;
@@ -246,6 +256,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn removal_strikes_concurrent_uncovered_events(random in histories(36, 0)) {
         let mut history = build_history(&build_case(&random, &random.events));
         let saw = ancestor_sets(&random.written);
@@ -282,6 +293,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn heads_are_applied_and_never_a_revoke_or_a_fork_proof(random in histories(36, 0)) {
         let mut history = build_history(&build_case(&random, &random.events));
         let heads = history.heads();
@@ -301,6 +313,7 @@ proptest! {
     #![proptest_config(config(24))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn incremental_replay_matches_the_model_after_every_event(
         random in histories_with_sizes(8..=30, 10),
     ) {

@@ -144,6 +144,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn tampering_with_a_signed_version_is_detected(
         object in versions().prop_filter("no note", |version| !version.contains("proof")),
         change in (texts(), values()),
@@ -325,6 +326,7 @@ fn chain_is_complete_incomplete_or_invalid() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn consecutive_dates_differ_by_one_day_over_4000_years() {
     let is_leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let format_year = |year: i64| match year {
@@ -393,6 +395,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn size_limit_applies_to_the_canonical_form(object in versions(), letters in 0usize..40) {
         // Pad the version to just under or just over the limit.
         let mut object = object;

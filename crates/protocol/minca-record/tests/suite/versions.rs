@@ -84,6 +84,7 @@ fn sized(template: &serde_json::Value, letters: usize) -> Value {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn version_size_is_limited_to_15_mib() {
     let sizes = section("records.json", "sizes");
     let cases = list(&sizes, "cases");

@@ -211,6 +211,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn small_file_messages_are_coalesced_without_spare_capacity(
         lengths in prop::collection::vec(1_usize..=24_000, 30..300),
     ) {

@@ -98,6 +98,7 @@ proptest! {
     /// Reads race with commits: a read may miss a concurrent commit, or return items that have not
     /// been inserted into the set yet.
     #[test]
+    #[ignore = "slow: ./test core"]
     fn set_matches_applied_commits_for_any_interleaving_of_reads(
         initial in prop::collection::vec(item(), 0..3_000),
         run in prop_oneof![Just(1usize), Just(7), Just(300), Just(MAX_RUN_ITEMS)],

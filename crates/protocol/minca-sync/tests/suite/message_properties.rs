@@ -211,6 +211,7 @@ fn hello_is_limited_to_1000_collections() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn hello_omits_long_names_that_would_exceed_the_message_limit() {
     // Each NUL takes six bytes in JSON.
     let fits = "a".repeat(9 << 20);

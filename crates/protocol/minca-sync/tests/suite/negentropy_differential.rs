@@ -201,6 +201,7 @@ fn assert_same_session(
 
 proptest! {
     #[test]
+    #[ignore = "slow: ./test core"]
     fn sessions_match_the_reference_crate_byte_for_byte((a, b) in sets(), limits in (limit(), limit())) {
         let ours_a: SortedItems = a.iter().copied().collect();
         let ours_b: SortedItems = b.iter().copied().collect();
@@ -209,6 +210,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn lazily_loaded_sets_produce_the_same_messages(
         (a, b) in sets(),
         limits in (limit(), limit()),

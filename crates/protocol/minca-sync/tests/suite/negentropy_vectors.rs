@@ -174,6 +174,7 @@ fn steps_match_vectors() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn transcripts_match_vectors_byte_for_byte() {
     let sync = load_vectors("sync.json");
     let cases = sync["transcripts"].as_array().unwrap();

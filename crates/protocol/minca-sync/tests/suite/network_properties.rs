@@ -85,6 +85,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn valid_handshake_succeeds(
         keys in prop::collection::btree_set(1u8..200, 4..10),
         key_lag in 0usize..7,

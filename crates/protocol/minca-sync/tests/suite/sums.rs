@@ -43,6 +43,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn subtract_and_remove_reverse_merge(
         first in proptest::collection::vec(id(), 0..20),
         second in proptest::collection::vec(id(), 0..20),

@@ -191,6 +191,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow: ./test core"]
         fn frames_round_trip(
             length in prop_oneof![0usize..130, 65_530usize..65_540, 70_000usize..70_001],
             fin: bool,

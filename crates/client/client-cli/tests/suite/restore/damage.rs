@@ -56,6 +56,7 @@ async fn a_repair_deletes_the_damaged_segment_and_deletions_continue() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn another_writers_files_stay_and_are_reported() {
     let setup = Setup::new();
     let space = fill_space(&setup.mirrored_device(), 2, 1).id();

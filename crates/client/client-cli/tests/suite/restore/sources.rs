@@ -227,6 +227,7 @@ fn the_contacts_of_other_apps_are_restored() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_hosts_bucket_restores_a_subscriber() {
     let setup = Setup::new();
     let host = RunningHost::start(&setup.path("host"), &[]);

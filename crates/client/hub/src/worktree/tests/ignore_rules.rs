@@ -75,6 +75,7 @@ fn assert_held_until_accepted(
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_removed_negated_or_reordered_rule_stays_in_force() {
     for (old, new, expected) in [
         ("*.key\n*.o", "*.o", "*.key"),
@@ -114,6 +115,7 @@ fn the_rules_of_a_moved_file_stay_in_force() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn rules_follow_a_renamed_directory() {
     for (rules, to, expected) in [
         ("/app/conf/*.key", "shop", "/shop/conf/*.key"),

@@ -50,6 +50,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn after_a_record_the_projection_equals_the_tree(
         rounds in vec(vec((0..7u8, any::<Choice>(), PATH, CONTENT), 0..16), 1..4),
     ) {
@@ -67,6 +68,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn any_rearrangement_is_applied_by_renames_and_resumes_after_an_interruption(
         edits in vec((2..7u8, any::<Choice>(), PATH, CONTENT), 1..12),
         point in 0..16usize,
@@ -95,6 +97,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn after_a_checkout_the_tree_equals_the_projection(
         rounds in vec((any_files(), 0..24usize, vec((0..7u8, any::<Choice>(), PATH, CONTENT), 0..3)), 1..4),
     ) {

@@ -35,6 +35,7 @@ fn init_creates_one_account_and_its_hints_name_the_data_folder() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_passphrase_is_needed_for_everything_but_status() {
     let directory = Directory::new();
     directory.write("../secret", "correct horse");
@@ -85,6 +86,7 @@ fn a_nested_working_directory_causes_a_warning_and_its_state_is_not_synced() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn changes_are_listed_recorded_and_synced_both_ways() {
     let (first, second) = Directory::pair(&["dir/edited", "moved", "deleted"]);
     // Large enough to need a pack.
@@ -127,6 +129,7 @@ fn status_reports_untracked_paths_and_escapes_names() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_old_version_is_pinned_until_checkout_returns_to_head() {
     let (first, second) = Directory::pair(&["a"]);
     let old = first.record();
@@ -160,6 +163,7 @@ fn the_clone_of_an_empty_folder_does_not_warn() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn single_edits_change_the_files_and_lose_nothing() {
     let directory = Directory::with_files(&["script"]);
     let script = directory.root.join("script");
@@ -197,6 +201,7 @@ fn single_edits_change_the_files_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn log_show_ls_and_cat_read_any_version() {
     let directory = Directory::with_files(&["dir/a", "b"]);
     let mut versions = vec![directory.record()];
@@ -231,6 +236,7 @@ fn log_show_ls_and_cat_read_any_version() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_slow_reader_blocks_no_command_and_a_closed_pipe_is_no_error() {
     let directory = Directory::with_files(&[]);
     // One is buffered in memory, and the other in a file.

@@ -72,6 +72,7 @@ fn concurrent_edits_of_a_file_with_a_hostile_name() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn concurrent_creations_of_one_name() {
     let outcomes: [&[&str]; 3] = [&["a=1", "a~=2"], &["a=1"], &["a=2"]];
     let shown = check(
@@ -84,6 +85,7 @@ fn concurrent_creations_of_one_name() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn concurrent_moves() {
     let shown = check(
         "same-node-move",
@@ -126,12 +128,14 @@ fn an_edit_or_a_move_out_of_a_deleted_directory() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn moves_that_form_a_cycle() {
     let outcome = ["b/a/x=a/x", "b/y=b/y"];
     check("cycle", &["a/x", "b/y"], ["mv a b", "mv b a"], &[&outcome]);
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn taking_the_other_side_first_records_an_unrecorded_edit() {
     let (first, _second, conflict) = conflict(&["a"], ["printf 1 > a", "printf 2 > a"]);
     first.write("a", "unrecorded");
@@ -157,6 +161,7 @@ fn drop_edits(files: &[&str], deleted: &str, edit: &str) -> (Directory, Director
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
     let edit = "for f in a b c; do printf edited-$f > $f; done";
     let (_first, third) = drop_edits(&["a", "b", "c"], "a b c", edit);
@@ -175,6 +180,7 @@ fn edits_that_two_deletes_drop_stay_readable_until_each_is_resolved() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn resolving_a_reused_path_keeps_the_dropped_edit_and_creates_nothing() {
     let edit = "printf dropped > a; printf dropped-too > d/b";
     let (first, third) = drop_edits(&["a", "d/b"], "a d", edit);

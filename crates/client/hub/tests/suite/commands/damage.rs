@@ -29,6 +29,7 @@ fn assert_nothing_lost(first: &Directory, second: &Directory) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn caches_and_leftovers_are_rebuilt_without_an_error() {
     for name in ["snapshot", "summary", "index.next", "base"] {
         let (first, second) = with_damaged(name);
@@ -37,6 +38,7 @@ fn caches_and_leftovers_are_rebuilt_without_an_error() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn checkout_rebuilds_the_index() {
     let (first, second) = with_damaged("index");
     assert_contains(&first.error(&["status"]), "damaged");
@@ -45,6 +47,7 @@ fn checkout_rebuilds_the_index() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn files_of_an_unknown_version_undo_no_changes() {
     let (first, second) = Directory::pair(&["edited", "gone", "note"]);
     second.write("edited", "remote");
@@ -61,6 +64,7 @@ fn files_of_an_unknown_version_undo_no_changes() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_revert_in_files_of_an_unknown_version_is_named_and_kept() {
     let (first, second) = Directory::pair(&["reverted", "unchanged"]);
     first.write("reverted", "mistake");
@@ -89,6 +93,7 @@ fn clone_rewrites_the_configuration() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn damaged_labels_are_not_overwritten_and_do_not_stop_sync() {
     let (first, second) = with_damaged("labels");
     assert_contains(&first.error(&["ref", "main", "head"]), "delete it");
@@ -99,6 +104,7 @@ fn damaged_labels_are_not_overwritten_and_do_not_stop_sync() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_damaged_database_is_rebuilt_from_the_data_folder() {
     let (first, second) = with_damaged("state/*/database/store.sqlite");
     assert_nothing_lost(&first, &second);
@@ -137,6 +143,7 @@ fn status_does_not_trust_the_summary_of_an_earlier_release() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn nothing_is_recorded_until_the_old_files_have_copies() {
     let (first, second) = Directory::pair(&["emptied", "gone"]);
     second.shell("rm gone && hub record");

@@ -26,6 +26,7 @@ fn paths(directory: &Directory) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn excluding_records_edits_keeps_ignored_files_and_can_be_undone() {
     let (full, small) = Directory::pair(&FILES);
     small.write("media/videos/a", "edited");
@@ -57,6 +58,7 @@ fn excluding_records_edits_keeps_ignored_files_and_can_be_undone() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_exclusion_follows_renames_and_outlasts_the_index() {
     let (full, small) = full_and_small();
     full.shell(
@@ -79,6 +81,7 @@ fn an_exclusion_follows_renames_and_outlasts_the_index() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn deleting_a_parent_spares_the_excluded_files_unless_rm_names_them() {
     let (full, small) = full_and_small();
     assert_contains(
@@ -97,6 +100,7 @@ fn deleting_a_parent_spares_the_excluded_files_unless_rm_names_them() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn files_under_an_excluded_name_get_a_warning_and_wait_for_the_inclusion() {
     let (full, small) = full_and_small();
     small.write("media/videos/new", "new");
@@ -116,6 +120,7 @@ fn files_under_an_excluded_name_get_a_warning_and_wait_for_the_inclusion() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn excluding_a_directory_that_was_deleted_for_room_records_no_deletion() {
     for script in [
         "rm -r media/videos; hub exclude media/videos",
@@ -158,6 +163,7 @@ fn including_a_directory_of_an_old_copy_brings_back_no_deleted_file() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_old_copy_brings_back_no_file_however_its_exclusion_ends() {
     for script in [
         "hub mv media library",
@@ -202,6 +208,7 @@ fn a_clone_with_a_misspelt_exclusion_writes_nothing_and_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn deleting_an_ignored_directory_deletes_nothing_until_a_named_command_decides() {
     for (remedy, is_here, is_there) in [
         ("hub exclude", false, true),
@@ -235,6 +242,7 @@ fn ending_the_rule_of_a_deleted_directory_brings_it_back() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_edit_of_a_file_that_arrived_ignored_names_commands_that_end_the_failure() {
     for remedy in ["hub rm --cached", "hub unignore"] {
         let full = Directory::with_files(&FILES);

@@ -10,6 +10,7 @@ fn pair_with_a_secret() -> (Directory, Directory) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn untracking_the_rules_releases_nothing_until_the_printed_command_is_run() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("echo other > .hubignore && hub sync");
@@ -31,6 +32,7 @@ fn untracking_the_rules_releases_nothing_until_the_printed_command_is_run() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_sync_names_a_changed_file_that_another_device_added_at_an_ignored_path() {
     let (alice, bob) = pair_with_a_secret();
     alice.shell("rm .env");
@@ -44,6 +46,7 @@ fn a_sync_names_a_changed_file_that_another_device_added_at_an_ignored_path() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn damaged_former_rules_stop_the_recording_until_the_user_discards_them() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("rm .hubignore && hub sync");
@@ -68,6 +71,7 @@ fn looking_at_an_old_version_leaves_the_rules_as_they_are() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
     let (alice, bob) = Directory::pair(&["readme"]);
     alice.shell("echo '*.md' > .hubignore && hub sync");
@@ -92,6 +96,7 @@ fn the_state_directory_has_a_rule_that_hides_it_from_git() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn no_pattern_hides_the_rules() {
     for pattern in [".*", "*"] {
         let (alice, bob) = Directory::pair(&[]);
@@ -106,6 +111,7 @@ fn no_pattern_hides_the_rules() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is_back() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("echo other > .hubignore && hub sync");
@@ -126,6 +132,7 @@ fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_former_rule_holds_back_no_file_that_a_current_rule_ignores() {
     let (alice, bob) = Directory::pair(&[]);
     alice.shell("printf 'drafts/\\n*.o\\n' > .hubignore && hub sync");

@@ -30,6 +30,7 @@ fn a_checkpoint_is_private_until_it_is_published() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_published_ref_only_moves_forward() {
     let (first, second) = Directory::pair(&["a"]);
     let old = first.record();

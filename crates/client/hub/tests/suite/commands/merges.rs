@@ -13,6 +13,7 @@ fn conflicts(directory: &Directory) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn edits_of_different_lines_merge_equally_on_both_devices() {
     let (a, b) = Directory::pair(&[]);
     a.shell("seq 50 > doc");
@@ -34,6 +35,7 @@ fn edits_of_different_lines_merge_equally_on_both_devices() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_file_moved_into_a_deleted_directory_can_be_restored() {
     let (a, b) = Directory::pair(&["thesis"]);
     a.shell("mkdir old");
@@ -50,6 +52,7 @@ fn a_file_moved_into_a_deleted_directory_can_be_restored() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn concurrent_ignore_rules_both_apply_whether_the_file_is_new_or_edited() {
     for first_rules in ["true", "echo '*.o' > .hubignore"] {
         let (a, b) = Directory::pair(&["other"]);
@@ -66,6 +69,7 @@ fn concurrent_ignore_rules_both_apply_whether_the_file_is_new_or_edited() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn directories_and_equal_files_with_one_name_merge_and_other_files_keep_their_extension() {
     let (a, b) = Directory::pair(&[]);
     for (directory, name) in [(&a, "a"), (&b, "b")] {

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use super::fixture::{Directory, assert_contains};
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_move_keeps_ignored_files_permissions_times_and_open_files() {
     let (a, b) = Directory::pair(&["app/key", "app/log", "app/.hubignore"]);
     a.shell("echo .env > .hubignore && hub sync");
@@ -46,6 +47,7 @@ fn a_deleted_directory_with_ignored_files_is_kept_with_a_warning() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_executable_bit_is_synced_for_those_who_may_read_the_file() {
     let (a, b) = Directory::pair(&["private"]);
     b.shell("chmod 600 private");

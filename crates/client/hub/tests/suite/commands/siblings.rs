@@ -18,6 +18,7 @@ fn conflicts(directory: &Directory) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
     let (a, b) = Directory::pair(&[]);
     a.shell("echo '*~*' > .hubignore && seq 5 > list.sh && chmod +x list.sh");
@@ -42,6 +43,7 @@ fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_sibling_has_the_permissions_of_its_file_on_each_device() {
     let (a, b) = Directory::pair(&["key"]);
     a.shell("chmod 600 key && echo a > key && hub record");
@@ -55,6 +57,7 @@ fn a_sibling_has_the_permissions_of_its_file_on_each_device() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn three_edits_of_a_moved_binary_file_all_stay() {
     let (a, b) = Directory::pair(&["photo.jpg"]);
     let c = a.sibling("third");
@@ -81,6 +84,7 @@ fn a_file_that_is_too_large_to_compare_gets_a_sibling() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_file_with_the_longest_name_gets_a_sibling() {
     let name = "n".repeat(252) + ".md";
     let (a, b) = Directory::pair(&[&name]);
@@ -92,6 +96,7 @@ fn a_file_with_the_longest_name_gets_a_sibling() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_conflict_says_whose_side_the_sibling_is_under_the_current_name() {
     let (a, b) = Directory::pair(&["list"]);
     a.shell("echo a > list && hub record");
@@ -110,6 +115,7 @@ fn a_conflict_says_whose_side_the_sibling_is_under_the_current_name() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn more_than_ten_siblings_cause_a_warning_and_all_stay() {
     let (a, b) = Directory::pair(&["notes.db"]);
     let warning = "more than 10 siblings: notes.db (11)";

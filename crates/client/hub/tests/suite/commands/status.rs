@@ -23,6 +23,7 @@ fn long_lists_are_summarized_without_hiding_a_rare_change() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn many_former_ignore_rules_fit_on_a_screen() {
     let (alice, bob) = Directory::pair(&[]);
     alice.shell("seq 50 > .hubignore && touch {1..50} && hub sync");

@@ -23,6 +23,7 @@ fn set_time(directory: &Directory, path: &str, seconds: i64, nanoseconds: u32) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn clone_and_sync_give_new_files_their_recorded_times() {
     let (first, second) = Directory::pair(&[]);
     first.shell("echo same | tee photo copy ancient future > renamed; touch empty");
@@ -56,6 +57,7 @@ fn clone_and_sync_give_new_files_their_recorded_times() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn overwritten_restored_and_checked_out_files_get_the_current_time() {
     let (first, second) = Directory::pair(&["edited"]);
     let before = first.sync();

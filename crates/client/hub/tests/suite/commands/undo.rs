@@ -3,6 +3,7 @@
 use super::fixture::{Directory, assert_contains, quoted_command};
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_mass_deletion_waits_while_other_changes_are_synced() {
     let (a, b) = Directory::pair(&[]);
     a.shell("mkdir d && for i in $(seq 20); do echo $i | tee f$i d/f$i; done && hub sync");
@@ -29,6 +30,7 @@ fn a_mass_deletion_waits_while_other_changes_are_synced() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_deletion_keeps_waiting_when_it_is_no_longer_most_of_the_files() {
     let (a, b) = Directory::pair(&[]);
     a.shell("mkdir d && for i in $(seq 12); do echo $i > d/f$i; done && hub sync && rm -r d");
@@ -61,6 +63,7 @@ fn a_private_file_that_returns_is_still_private() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_untracked_file_stays_private_when_its_directory_is_renamed() {
     let (a, b) = Directory::pair(&["d/local", "d/shared"]);
     a.shell("hub rm --cached d/local && echo secret > d/local && hub sync && mv d e && ! hub sync");
@@ -72,6 +75,7 @@ fn an_untracked_file_stays_private_when_its_directory_is_renamed() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn restore_brings_back_a_file_a_directory_or_everything_and_keeps_newer_files() {
     let (a, b) = Directory::pair(&["d/x", "d/y", "e/z", "edited"]);
     a.run(&["commit", "-m", "good"]);
@@ -90,6 +94,7 @@ fn restore_brings_back_a_file_a_directory_or_everything_and_keeps_newer_files() 
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn restore_undoes_a_deletion_that_several_devices_recorded_in_steps() {
     let (a, b) = Directory::pair(&["d/1", "d/2", "d/e/3", "d/e/4", "d/out", "other"]);
     a.shell("rm d/1 d/e/3 other && hub record && mv d/out . && hub sync");
@@ -158,6 +163,7 @@ async fn restore_counts_the_files_that_were_deleted_earlier() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn restore_names_the_earlier_files_that_had_the_same_path() {
     for arguments in ["d/f", "d", "--all ."] {
         let a = Directory::with_files(&["d/f"]);

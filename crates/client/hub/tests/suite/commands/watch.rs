@@ -60,6 +60,7 @@ impl Drop for Watcher<'_> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn edits_and_commands_reach_the_other_watcher() {
     let (first, second) = Directory::pair(&[]);
     first.write("earlier", "1");
@@ -124,6 +125,7 @@ async fn a_file_that_keeps_changing_is_recorded_rarely_and_delays_no_other_file(
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_deferred_edit_is_merged_with_a_remote_edit_and_recorded_on_request_and_at_exit() {
     let (first, second) = Directory::pair(&[]);
     let watcher = watch_note(&first, &second).await;
@@ -145,6 +147,7 @@ async fn a_deferred_edit_is_merged_with_a_remote_edit_and_recorded_on_request_an
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_last_line_says_synced_only_once_the_last_save_has_left() {
     let (first, second) = Directory::pair(&[]);
     first.shell("mkdir ../drive && hub sync --mirror ../drive");
@@ -166,6 +169,7 @@ async fn the_last_line_says_synced_only_once_the_last_save_has_left() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_locked_file_is_updated_once_it_is_unlocked_and_is_not_synced_until_then() {
     let (first, second) = Directory::pair(&["database"]);
     first.shell("mkdir ../drive && hub sync --mirror ../drive");
@@ -182,6 +186,7 @@ async fn a_locked_file_is_updated_once_it_is_unlocked_and_is_not_synced_until_th
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_edit_of_a_pinned_tree_is_not_reported_as_synced() {
     let directory = Directory::with_files(&["a"]);
     let old = directory.record();
@@ -212,6 +217,7 @@ async fn a_slow_save_is_recorded_as_one_edit() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_pinned_tree_is_left_alone_until_it_returns_to_head() {
     let (first, second) = Directory::pair(&["a"]);
     let old = first.record();

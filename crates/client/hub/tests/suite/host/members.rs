@@ -12,6 +12,7 @@ use testkit::eventually_eq;
 use super::fixture::{Device, Host, failure, noise, output, packs, text};
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn hub_uses_the_account_and_the_host_that_member_recovers() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
@@ -208,6 +209,7 @@ fn a_revoked_devices_changes_are_reported_and_offered_on_another_device() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn sync_and_watch_show_when_hosting_ends_and_what_to_do() {
     let host = Host::start(&["--hosting-enabled=true"]);
     let alice = Device::new(host.path("alice"));

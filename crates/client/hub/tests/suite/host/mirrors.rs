@@ -74,6 +74,7 @@ fn mirror_status(device: &Device) -> Value {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn edits_on_both_sides_travel_on_a_drive_with_only_ciphertext_and_portable_names() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -123,6 +124,7 @@ fn edits_on_both_sides_travel_on_a_drive_with_only_ciphertext_and_portable_names
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_unplugged_drive_is_reported_and_its_mount_point_stays_empty() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -152,6 +154,7 @@ fn an_unplugged_drive_is_reported_and_its_mount_point_stays_empty() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_drive_that_takes_no_contents_fails_the_sync_on_both_sides_until_it_does() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -180,6 +183,7 @@ fn a_drive_that_takes_no_contents_fails_the_sync_on_both_sides_until_it_does() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn an_older_copy_of_the_drive_is_refilled_by_any_member() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -197,6 +201,7 @@ fn an_older_copy_of_the_drive_is_refilled_by_any_member() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_truncated_segment_is_reported_until_its_writer_has_synced() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -217,6 +222,7 @@ fn a_truncated_segment_is_reported_until_its_writer_has_synced() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_repair_stores_contents_again_that_only_the_working_directory_has() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -262,6 +268,7 @@ fn viewers_cannot_write_and_a_removed_member_gets_nothing_new() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_copy_of_the_data_folder_clones_by_name_from_a_drive_with_two_folders() {
     let setup = Setup::new();
     let alice = &setup.alice;
@@ -398,6 +405,7 @@ fn a_drive_restores_a_pruned_folder() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn closing_an_invite_keeps_a_member_whose_join_is_only_on_the_drive() {
     let setup = Setup::new();
     let alice = &setup.alice;

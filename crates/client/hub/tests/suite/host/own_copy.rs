@@ -5,6 +5,7 @@ use super::fixture::{Device, Host, failure};
 const NOTE: &str = "does not cover the account's mirror";
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn hub_names_the_accounts_mirror_that_it_does_not_update() {
     let mut host = Host::start(&[]);
     let alice = host.init("alice");

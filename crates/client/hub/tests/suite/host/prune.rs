@@ -36,6 +36,7 @@ fn history_size(device: &Device) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_folder_of_incompressible_files_takes_twice_its_size() {
     const SIZE: u64 = 4_000_000;
     let host = Host::start(&[]);
@@ -482,6 +483,7 @@ fn a_prune_travels_on_a_mirror() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn only_a_version_that_the_founder_has_signed_shows_a_prune_on_a_mirror() {
     let directory = tempfile::tempdir().unwrap();
     let base = directory.path().canonicalize().unwrap();

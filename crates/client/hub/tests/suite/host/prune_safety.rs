@@ -25,6 +25,7 @@ fn pair_on_a_drive(directory: &std::path::Path) -> (Device, Device) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_move_lists_and_keeps_the_files_that_it_deletes_or_replaces() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, bob) = pair_on_a_drive(directory.path());
@@ -49,6 +50,7 @@ fn a_move_lists_and_keeps_the_files_that_it_deletes_or_replaces() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_founder_keeps_the_files_whose_deletion_arrives_with_the_prune() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, bob) = pair_on_a_drive(directory.path());
@@ -59,6 +61,7 @@ fn the_founder_keeps_the_files_whose_deletion_arrives_with_the_prune() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_move_keeps_the_members_own_files_whose_deletion_has_already_arrived() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, bob) = pair_on_a_drive(directory.path());
@@ -74,6 +77,7 @@ fn a_move_keeps_the_members_own_files_whose_deletion_has_already_arrived() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_founder_is_told_of_a_drive_that_is_not_connected() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, _) = pair_on_a_drive(directory.path());
@@ -83,6 +87,7 @@ fn the_founder_is_told_of_a_drive_that_is_not_connected() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_repeated_prune_names_the_changes_on_a_drive_that_was_away() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, bob) = pair_on_a_drive(directory.path());
@@ -100,6 +105,7 @@ fn a_repeated_prune_names_the_changes_on_a_drive_that_was_away() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_prune_names_the_directories_that_keep_old_contents() {
     let directory = tempfile::tempdir().unwrap();
     let (alice, _) = pair_on_a_drive(directory.path());

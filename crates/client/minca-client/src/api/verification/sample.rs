@@ -166,6 +166,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn the_sample_of_a_gigabyte_has_every_file_and_under_one_percent_of_the_contents() {
         for (body_bytes, body_size, file_size) in [
             (0, 1, GB),

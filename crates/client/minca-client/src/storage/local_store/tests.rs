@@ -140,6 +140,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn committed_versions_survive_reopening(choices in choices()) {
         let versions = versions(&choices);
         let folder = tempfile::tempdir().unwrap();
@@ -163,6 +164,7 @@ proptest! {
 
 /// SQLite moves rows between pages as they shrink, so the bodies have many sizes and are dropped in random order.
 #[test]
+#[ignore = "slow: ./test core"]
 fn dropped_bodies_are_erased_from_the_open_database() {
     let key = Account::from_seed([9; 16]).root_key().clone();
     let folder = tempfile::tempdir().unwrap();

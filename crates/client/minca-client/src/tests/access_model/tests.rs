@@ -98,12 +98,14 @@ fn max_length() -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn revoking_a_lost_device_keeps_its_confirmed_writes() {
     let steps = [Lose(Phone), On(Laptop, Reduce(Revoke(Phone), Unforced))];
     check_sequence(UNSENT_WRITES, &steps).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn a_promotion_keeps_offline_writes() {
     let steps = [On(Laptop, Reduce(Unassign(Bob, Editor), Unforced))];
     check_sequence(UNSENT_WRITES, &steps).await;
@@ -126,12 +128,14 @@ async fn hidden_content_outlives_the_device_that_made_the_change() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn an_expired_link_stays_open_during_an_outage() {
     let steps = [On(Phone, Sync)];
     check_sequence(UNSEEN_JOIN, &steps).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn writes_that_a_demotion_stopped_stay_out_when_the_role_returns() {
     check_sequence(DEMOTION, &[]).await;
 }
@@ -153,6 +157,7 @@ async fn a_bulk_restore_spares_an_edit_that_followed_the_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn a_recovered_device_only_offers_its_accounts_withdrawn_work() {
     let steps = [
         On(BobPc, Create),
@@ -167,6 +172,7 @@ async fn a_recovered_device_only_offers_its_accounts_withdrawn_work() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ./test core"]
 async fn one_random_sequence() {
     check_random_sequence(UNSENT_WRITES, 0, 30).await;
 }

@@ -28,6 +28,7 @@ const HOST: &str = "host.invalid";
 const EXPECTED_ERROR: &str = "PROXY_TEST_EXPECTED_ERROR";
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn every_connection_follows_the_proxy_variables() {
     if let Ok(expected) = env::var(EXPECTED_ERROR) {
         return Box::pin(check_connections(&expected)).await;
@@ -77,7 +78,7 @@ async fn every_connection_follows_the_proxy_variables() {
     for (variables, expected) in cases {
         let mut child = Command::new(env::current_exe().unwrap());
         child
-            .arg("every_connection_follows_the_proxy_variables")
+            .args(["--ignored", "every_connection_follows_the_proxy_variables"])
             .env_clear()
             .envs(variables.iter().copied())
             .env("SSL_CERT_FILE", roots.path())

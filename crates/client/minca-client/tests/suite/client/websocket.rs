@@ -362,6 +362,7 @@ async fn raw_client_receives_the_exact_close_for_a_bad_signature() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn large_bidirectional_sync_does_not_deadlock() {
     let space = space(Visibility::Public);
     let host = FakeHost::start(space.constitution_json(), Behavior::Normal).await;

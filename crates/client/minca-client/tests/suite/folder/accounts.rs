@@ -40,6 +40,7 @@ fn state_directory_is_private_locked_and_outside_the_folder() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn no_secret_is_stored_in_the_clear() {
     let shared = SharedFolder::new();
     let folder = shared.open("creator");

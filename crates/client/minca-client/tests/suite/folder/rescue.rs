@@ -319,6 +319,7 @@ fn take_second_role(founder: &mut Replica, member: &Replica) {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_restored_write_outlasts_the_repeats_of_several_devices() {
     // With several records, each side wins some of the ties.
     for is_concurrent in [false, true] {
@@ -374,6 +375,7 @@ fn a_withdrawn_write_does_not_replace_a_users_later_change() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn restoring_withdrawn_writes_and_their_files_survives_crashes() {
     check_crashes_after_a_stepdown(maintain);
     check_crashes_after_a_stepdown(|replica| replica.rescue_new_records().unwrap());

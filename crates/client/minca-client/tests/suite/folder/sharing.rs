@@ -15,6 +15,7 @@ use crate::support::folders::{
 };
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn concurrent_clients_converge_without_a_host() {
     let shared = SharedFolder::new();
     let start = Barrier::new(2);

@@ -25,6 +25,7 @@ fn members_screen(space: &SpaceHandle) -> Result<Vec<String>> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
     let alice = Client::in_memory()?;
     let bob = Client::in_memory()?;

@@ -68,6 +68,7 @@ fn a_mirror_restores_an_account_without_a_host() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_guest_recovers_once_subscribed_and_restores_a_backup_offline() -> Result<()> {
     let root = tempfile::tempdir()?;
     let server = RunningHost::start(&root.path().join("host"), &[]);

@@ -200,6 +200,7 @@ fn concurrent_removals_lock_out_both_members() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn key_that_stays_due_changes_only_for_a_new_reason() {
     let [mut founder, mut admin, mut one, mut other] = team();
     // A stolen key admits an intruder, who receives the next key. The revoke strikes the
@@ -240,6 +241,7 @@ fn key_that_stays_due_changes_only_for_a_new_reason() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn excess_heads_do_not_prevent_a_key_change() {
     let [mut founder, mut admin, _, mut removed] = team();
     let seen = Some(founder.heads(NOTES));

@@ -8,6 +8,7 @@ use workloads::{
 };
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn active_space_stays_within_its_daily_put_budget() {
     let day = workloads::active_day_requests().await;
     assert!(day.puts > 60, "{day:?}");
@@ -33,6 +34,7 @@ async fn compaction_bounds_space_amplification() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn large_file_stays_within_its_request_budget() {
     let (to_write, to_read) = workloads::large_file_requests().await;
     assert!(to_write > 200 && to_read > 60, "{to_write}, {to_read}");

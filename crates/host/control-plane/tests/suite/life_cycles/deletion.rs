@@ -34,6 +34,7 @@ pub(super) async fn lapsed_customer() -> (World, User) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -79,6 +80,7 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_upload_by_another_member_ends_the_service_earlier_but_not_the_retention() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -99,6 +101,7 @@ async fn an_upload_by_another_member_ends_the_service_earlier_but_not_the_retent
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_dispute_keeps_the_data_while_it_is_open_and_a_win_restores_the_service() {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
@@ -115,6 +118,7 @@ async fn a_dispute_keeps_the_data_while_it_is_open_and_a_win_restores_the_servic
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_deletion_waits_for_the_appeal_of_a_dispute() {
     for status in ["appeal_needs_response", "appeal_under_review"] {
         let mut world = World::start(priced()).await;
@@ -133,6 +137,7 @@ async fn a_deletion_waits_for_the_appeal_of_a_dispute() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_full_refund_keeps_the_data_for_the_retention_period() {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
@@ -144,6 +149,7 @@ async fn a_full_refund_keeps_the_data_for_the_retention_period() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_suspension_pauses_charges_and_deletion_even_across_a_restore() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -161,6 +167,7 @@ async fn a_suspension_pauses_charges_and_deletion_even_across_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_deleted_pass_keeps_its_notice_across_a_suspension_and_a_restore() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 50).await;
@@ -176,6 +183,7 @@ async fn a_deleted_pass_keeps_its_notice_across_a_suspension_and_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_space_gets_a_new_retention_period_after_its_suspension() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -189,6 +197,7 @@ async fn a_space_gets_a_new_retention_period_after_its_suspension() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payment_brings_back_an_account_that_left() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -203,6 +212,7 @@ async fn a_payment_brings_back_an_account_that_left() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payment_that_would_not_revive_the_balance_is_refused_and_the_mail_names_the_amount() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -215,6 +225,7 @@ async fn a_payment_that_would_not_revive_the_balance_is_refused_and_the_mail_nam
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_idle_account_is_warned_repeatedly_and_one_that_syncs_is_kept() {
     let mut world = World::start(free_tier()).await;
     let idle = User::sign_up(&mut world, 1, 0, 50_000).await;
@@ -244,6 +255,7 @@ async fn an_idle_account_is_warned_repeatedly_and_one_that_syncs_is_kept() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn neither_leaving_nor_a_deleted_pass_shortens_a_stated_retention() {
     let mut world = World::start(free_tier()).await;
     let leaving = User::sign_up(&mut world, 1, 0, MB).await;
@@ -272,6 +284,7 @@ async fn neither_leaving_nor_a_deleted_pass_shortens_a_stated_retention() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn removal_from_the_allowlist_is_announced_and_can_be_undone() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 60).await;
@@ -291,6 +304,7 @@ async fn removal_from_the_allowlist_is_announced_and_can_be_undone() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_restore_keeps_every_date_and_every_pass_that_retained_a_space() {
     let mut world = World::start(free_tier()).await;
     let leaving = User::sign_up(&mut world, 1, 0, MB).await;
@@ -319,6 +333,7 @@ async fn a_restore_keeps_every_date_and_every_pass_that_retained_a_space() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_date_is_not_stated_before_it_is_backed_up() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -337,6 +352,7 @@ async fn a_date_is_not_stated_before_it_is_backed_up() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_subscribers_of_a_shared_space_are_told_before_it_goes_offline() {
     let mut world = World::start(free_tier()).await;
     let user = User::customer(&mut world, 100).await;
@@ -369,6 +385,7 @@ async fn the_subscribers_of_a_shared_space_are_told_before_it_goes_offline() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn deletion_waits_for_a_warning_that_cannot_be_sent_but_not_forever() {
     for (down_until, deleted_on) in [(95, 100), (200, 106)] {
         let (mut world, user) = lapsed_customer().await;
@@ -391,6 +408,7 @@ async fn deletion_waits_for_a_warning_that_cannot_be_sent_but_not_forever() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payment_after_a_lapse_resumes_hosting_and_reminders_although_the_app_left() {
     let (mut world, user) = lapsed_customer().await;
     assert_eq!(payload(&user.leave(&world).await.1)["carrying"], false);
@@ -405,6 +423,7 @@ async fn a_payment_after_a_lapse_resumes_hosting_and_reminders_although_the_app_
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_user_without_a_device_pays_from_the_mail_or_with_the_id_of_a_space() {
     for is_from_mail in [true, false] {
         let (mut world, user) = lapsed_customer().await;
@@ -445,6 +464,7 @@ async fn a_user_without_a_device_pays_from_the_mail_or_with_the_id_of_a_space() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_credit_resumes_hosting() {
     let (world, user) = lapsed_customer().await;
     let path = format!("subscriptions/{}/credits", user.id());
@@ -455,6 +475,7 @@ async fn a_credit_resumes_hosting() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn nothing_reads_a_balance_before_an_outage_is_recorded() {
     for loses_database in [false, true] {
         let mut world = World::start(priced()).await;
@@ -476,6 +497,7 @@ async fn nothing_reads_a_balance_before_an_outage_is_recorded() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_removed_account_neither_pays_for_the_space_nor_loses_its_own() {
     let mut world = World::start(priced()).await;
     let ada = User::sign_up(&mut world, 1, 500, 1).await;
@@ -496,6 +518,7 @@ async fn a_removed_account_neither_pays_for_the_space_nor_loses_its_own() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_quota() {
     let mut world = World::start(free_tier()).await;
     let user = User::sign_up(&mut world, 1, 0, 50_000).await;
@@ -509,6 +532,7 @@ async fn a_quota_notice_is_mailed_once_and_only_while_the_account_is_over_its_qu
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn support_sees_every_space_of_a_lapsed_subscription_as_blocked() {
     let (world, user) = lapsed_customer().await;
     let path = format!("subscriptions/{}", user.id());

@@ -33,6 +33,7 @@ async fn pay_for_space(world: &World, user: &User) -> u16 {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_subscriber_whose_checkout_failed_can_pay_after_the_date_and_a_restore() {
     let (mut world, user) = lapsed_customer().await;
     world.stripe.refuse_checkouts(BROKEN_ACCOUNT);
@@ -46,6 +47,7 @@ async fn a_subscriber_whose_checkout_failed_can_pay_after_the_date_and_a_restore
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_outage_that_ends_before_the_date_postpones_the_deletion() {
     let (mut world, user) = lapsed_customer().await;
     world.run_until(91).await;
@@ -57,6 +59,7 @@ async fn an_outage_that_ends_before_the_date_postpones_the_deletion() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_strangers_failed_payments_for_a_space_keep_it_for_a_bounded_time() {
     let (mut world, user) = lapsed_customer().await;
     world.stripe.refuse_checkouts(BROKEN_ACCOUNT);
@@ -68,6 +71,7 @@ async fn a_strangers_failed_payments_for_a_space_keep_it_for_a_bounded_time() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_failed_checkout_keeps_only_the_data_that_it_was_for() {
     let mut world = World::start(priced()).await;
     let user = User::sign_up(&mut world, 1, 5, MB).await;
@@ -81,6 +85,7 @@ async fn a_failed_checkout_keeps_only_the_data_that_it_was_for() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_failure_before_the_lapse_counts_although_the_lapse_moves() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -96,6 +101,7 @@ async fn a_failure_before_the_lapse_counts_although_the_lapse_moves() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_mistake_in_the_request_postpones_nothing() {
     let (mut world, user) = lapsed_customer().await;
     world.run_until(89).await;
@@ -111,6 +117,7 @@ async fn a_mistake_in_the_request_postpones_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_failure_no_longer_counts_once_the_subscriber_gets_a_checkout_page() {
     let (mut world, user) = lapsed_customer().await;
     world.stripe.refuse_checkouts(BROKEN_ACCOUNT);
@@ -122,7 +129,7 @@ async fn a_failure_no_longer_counts_once_the_subscriber_gets_a_checkout_page() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn a_host_that_has_lost_its_stripe_key_waits_only_for_the_notices_of_that_time() {
     for (removed_on, deleted_on) in [(10, STATED_DAY), (80, LAST_DAY)] {
         let mut world = World::start(priced()).await;
@@ -135,6 +142,7 @@ async fn a_host_that_has_lost_its_stripe_key_waits_only_for_the_notices_of_that_
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_request_that_found_no_stripe_key_counts_after_the_key_is_back() {
     let (mut world, user) = lapsed_customer().await;
     world.reconcile().await;

@@ -35,6 +35,7 @@ async fn suspending_an_account_never_reaches_another_one() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn suspending_a_subscription_affects_only_that_one_even_after_a_restore() {
     let mut world = World::start(free_tier()).await;
     let [abuser, victim, decoy] = attach_in_a_victims_name(&mut world).await;
@@ -77,6 +78,7 @@ async fn attaching_a_large_space_does_not_start_its_founders_quota_notice() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_status_of_unknown_keys_costs_a_bounded_number_of_bucket_requests() {
     let world = World::start(priced()).await;
     for number in 0..130 {
@@ -89,6 +91,7 @@ async fn the_status_of_unknown_keys_costs_a_bounded_number_of_bucket_requests() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn sign_ups_are_limited_per_ipv6_site() {
     let mut world = World::start(free_tier()).await;
     let limit = u64::from(settings().new_subscriptions_per_day);

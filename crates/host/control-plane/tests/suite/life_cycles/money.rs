@@ -15,6 +15,7 @@ pub(super) async fn monthly_customer() -> (World, User, String) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payer_whose_webhooks_are_all_lost_is_not_deleted() {
     let (mut world, user, checkout) = monthly_customer().await;
     let mut late = Vec::new();
@@ -34,6 +35,7 @@ async fn a_payer_whose_webhooks_are_all_lost_is_not_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn nothing_is_deleted_while_stripe_cannot_be_asked() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -96,6 +98,7 @@ async fn a_single_payment_gets_an_invoice_that_is_not_credited_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_monthly_payer_is_mailed_only_when_the_payment_fails_or_no_longer_suffices() {
     let (mut world, user, checkout) = monthly_customer().await;
     for month in 1..=2 {
@@ -175,6 +178,7 @@ async fn a_second_monthly_payment_is_refused_or_replaces_the_first() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn one_account_pays_once_for_a_space_and_two_accounts_pay_twice() {
     let mut world = World::start(priced()).await;
     let first = User::customer(&mut world, 5).await;

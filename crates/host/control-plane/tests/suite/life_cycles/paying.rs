@@ -13,6 +13,7 @@ use super::user::User;
 use super::world::{DAY, HOUR, MB, World, day, free_tier, priced};
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_bank_debit_of_the_quoted_amount_keeps_the_data_although_it_settles_after_the_date() {
     let (mut world, user) = lapsed_customer().await;
     world.run_until(89).await;
@@ -31,6 +32,7 @@ async fn a_bank_debit_of_the_quoted_amount_keeps_the_data_although_it_settles_af
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_bank_debit_that_began_before_the_lapse_ends_it_without_a_charge() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -42,7 +44,7 @@ async fn a_bank_debit_that_began_before_the_lapse_ends_it_without_a_charge() {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn attempts_to_pay_postpone_a_deletion_for_a_bounded_time() {
     for (is_debit, deleted_on) in [(false, 95), (true, 140)] {
         let (mut world, user) = lapsed_customer().await;
@@ -57,6 +59,7 @@ async fn attempts_to_pay_postpone_a_deletion_for_a_bounded_time() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_working_monthly_payment_revives_the_balance_and_its_time_offline_is_free() {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
@@ -82,6 +85,7 @@ async fn a_working_monthly_payment_revives_the_balance_and_its_time_offline_is_f
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_small_monthly_payment_does_not_keep_any_amount_of_data() {
     let (mut world, user, checkout) = monthly_customer().await;
     world.resize(user.space, 100 * MB).await;
@@ -97,6 +101,7 @@ async fn a_small_monthly_payment_does_not_keep_any_amount_of_data() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_stated_day_lasts_until_it_has_ended_everywhere_and_the_deletion_is_reported() {
     let (mut world, user) = lapsed_customer().await;
     world.run_until(91).await;
@@ -127,6 +132,7 @@ async fn the_stated_day_lasts_until_it_has_ended_everywhere_and_the_deletion_is_
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_allowlist_pauses_the_monthly_payment_and_only_the_deletion_cancels_it() {
     let (mut world, user, checkout) = monthly_customer().await;
     let allow = async |world: &mut World, is_allowed: bool| {
@@ -223,6 +229,7 @@ async fn a_mail_that_bounces_is_sent_again_the_next_day() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_address_that_bounces_for_days_gets_only_the_final_warning() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -252,6 +259,7 @@ async fn the_refund_of_a_debit_that_never_settled_credits_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payment_that_was_started_before_leaving_does_not_undo_it() {
     for is_monthly in [true, false] {
         let (mut world, user, mut checkout) = monthly_customer().await;
@@ -277,6 +285,7 @@ async fn a_payment_that_was_started_before_leaving_does_not_undo_it() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_monthly_payment_that_is_due_keeps_the_paid_plan_for_ten_days() {
     let mut world = World::start(free_tier()).await;
     let user = User::new(1);

@@ -43,6 +43,7 @@ async fn assert_estimate_holds(world: &mut World, user: &User) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_estimate_holds_with_a_balance_with_a_debt_and_after_a_lapse() {
     for day in [20, 40, 70] {
         let mut world = World::start(priced()).await;
@@ -53,6 +54,7 @@ async fn the_estimate_holds_with_a_balance_with_a_debt_and_after_a_lapse() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_estimate_holds_for_an_account_that_left() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
@@ -62,6 +64,7 @@ async fn the_estimate_holds_for_an_account_that_left() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_estimate_holds_on_the_free_tier_before_and_after_a_space_is_withheld() {
     for (day, is_hosted) in [(1, true), (40, false)] {
         let mut world = World::start(free_tier()).await;
@@ -73,6 +76,7 @@ async fn the_estimate_holds_on_the_free_tier_before_and_after_a_space_is_withhel
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_link_for_another_payer_shows_the_same_page_for_accounts_of_different_sizes() {
     let mut world = World::start(priced()).await;
     let small = User::sign_up(&mut world, 1, 5, MB).await;
@@ -90,6 +94,7 @@ async fn the_link_for_another_payer_shows_the_same_page_for_accounts_of_differen
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn neither_a_space_id_nor_another_accounts_mail_shows_the_details() {
     let mut world = World::start(priced()).await;
     let user = User::sign_up(&mut world, 1, 5, MB).await;
@@ -117,6 +122,7 @@ async fn neither_a_space_id_nor_another_accounts_mail_shows_the_details() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_mails_link_hides_the_details_after_thirty_days_or_once_the_address_is_removed() {
     for is_removed in [false, true] {
         let mut world = World::start(priced()).await;
@@ -135,6 +141,7 @@ async fn a_mails_link_hides_the_details_after_thirty_days_or_once_the_address_is
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_mail_the_checkout_page_and_the_error_page_name_the_price_or_the_contact() {
     let (world, user) = lapsed_customer().await;
     let mail = user.last_mail(&world);

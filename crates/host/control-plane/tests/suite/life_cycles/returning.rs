@@ -25,7 +25,7 @@ fn dollars(micros: &Value) -> u64 {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn leaving_or_deleting_the_pass_for_a_while_costs_as_much_as_staying() {
     for way in [
         "leave",
@@ -60,6 +60,7 @@ async fn leaving_or_deleting_the_pass_for_a_while_costs_as_much_as_staying() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_return_that_the_balance_does_not_cover_changes_no_date_and_quotes_enough() {
     for is_pass in [false, true] {
         let (mut world, user) = customer(10).await;
@@ -94,6 +95,7 @@ async fn a_return_that_the_balance_does_not_cover_changes_no_date_and_quotes_eno
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_credit_that_covers_only_the_debt_leaves_the_subscription_lapsed() {
     let (mut world, user) = customer(5).await;
     world.run_until(30).await;
@@ -111,6 +113,7 @@ async fn a_credit_that_covers_only_the_debt_leaves_the_subscription_lapsed() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_second_subscription_pays_for_the_carry_space_that_it_attaches() {
     let (mut world, user) = customer(5).await;
     user.leave(&world).await;
@@ -134,6 +137,7 @@ async fn a_second_subscription_pays_for_the_carry_space_that_it_attaches() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_new_subscriber_is_charged_only_after_choosing_to_pay() {
     let (mut world, ada) = customer(100).await;
     ada.leave(&world).await;
@@ -159,6 +163,7 @@ async fn a_new_subscriber_is_charged_only_after_choosing_to_pay() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_accepted_offer_does_not_extend_to_a_space_that_is_joined_later() {
     let (mut world, ada) = customer(100).await;
     let small = User::sign_up(&mut world, 3, 100, 2 * MB).await;
@@ -177,6 +182,7 @@ async fn an_accepted_offer_does_not_extend_to_a_space_that_is_joined_later() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_balance_brings_back_a_new_space_whose_charge_is_at_most_the_minimum_payment() {
     for (days, is_returned) in [(5, true), (6, false)] {
         let (mut world, ada) = customer(100).await;
@@ -193,6 +199,7 @@ async fn a_balance_brings_back_a_new_space_whose_charge_is_at_most_the_minimum_p
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn many_small_invites_take_at_most_the_minimum_payment_in_thirty_days() {
     let mut world = World::start(priced()).await;
     let bob = User::sign_up(&mut world, 1, 100, 0).await;
@@ -226,6 +233,7 @@ async fn many_small_invites_take_at_most_the_minimum_payment_in_thirty_days() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_charge_for_a_subscribers_own_spaces_does_not_count_against_new_ones() {
     let (mut world, bob) = customer(100).await;
     let ada = User::sign_up(&mut world, 2, 100, MB).await;
@@ -251,6 +259,7 @@ async fn replace_carry_space(world: &World, user: &User, account: u64, number: u
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_space_that_was_hosted_through_a_replaced_carry_space_is_not_new() {
     for way in [
         "another member replaces hers later",
@@ -286,6 +295,7 @@ async fn a_space_that_was_hosted_through_a_replaced_carry_space_is_not_new() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_shared_space_is_not_new_to_a_subscriber_who_left_the_host_while_another_hosted_it() {
     for (deletes_pass, other_leaves_on, is_restored) in [
         (true, 1, false),
@@ -320,6 +330,7 @@ async fn a_shared_space_is_not_new_to_a_subscriber_who_left_the_host_while_anoth
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_strangers_second_invite_does_not_drain_a_subscriber_who_left_the_space() {
     for leaves_host_later in [false, true] {
         let mut world = World::start(priced()).await;
@@ -346,6 +357,7 @@ async fn a_strangers_second_invite_does_not_drain_a_subscriber_who_left_the_spac
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn deleting_a_pass_that_only_waited_does_not_make_its_space_the_subscribers_own() {
     let (mut world, stranger) = customer(100).await;
     let bob = User::sign_up(&mut world, 2, 100, 0).await;
@@ -366,6 +378,7 @@ async fn deleting_a_pass_that_only_waited_does_not_make_its_space_the_subscriber
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_space_that_the_quota_withheld_is_not_new_after_its_notice_has_come_due() {
     let mut world = World::start(free_tier()).await;
     let ada = User::sign_up(&mut world, 1, 500, 6 * MB + MB / 5).await;
@@ -380,6 +393,7 @@ async fn a_space_that_the_quota_withheld_is_not_new_after_its_notice_has_come_du
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_strangers_space_stays_new_whoever_replaces_a_carry_space() {
     for is_by_stranger in [false, true] {
         let (mut world, stranger) = customer(100).await;
@@ -403,6 +417,7 @@ async fn a_strangers_space_stays_new_whoever_replaces_a_carry_space() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_shared_space_that_others_have_left_does_not_keep_an_account_from_returning() {
     for (policy, is_replaced) in [(priced(), false), (priced(), true), (free_tier(), true)] {
         let mut world = World::start(policy.clone()).await;
@@ -437,6 +452,7 @@ async fn a_shared_space_that_others_have_left_does_not_keep_an_account_from_retu
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_new_carry_space_gives_unpaid_data_no_new_date_and_pays_only_for_its_own_passes() {
     for dollars in [0, 100] {
         let mut world = World::start(free_tier()).await;
@@ -459,6 +475,7 @@ async fn a_new_carry_space_gives_unpaid_data_no_new_date_and_pays_only_for_its_o
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_new_subscriber_who_does_not_pay_hosts_the_space_once_it_is_deleted() {
     let (mut world, ada) = customer(100).await;
     ada.leave(&world).await;
@@ -471,6 +488,7 @@ async fn a_new_subscriber_who_does_not_pay_hosts_the_space_once_it_is_deleted() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_free_account_pays_nothing_within_its_quota_and_only_the_excess_beyond_it() {
     let mut world = World::start(free_tier()).await;
     let small = User::sign_up(&mut world, 1, 0, MB / 5).await;
@@ -498,6 +516,7 @@ async fn a_free_account_pays_nothing_within_its_quota_and_only_the_excess_beyond
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_quote_during_a_quota_notice_suffices_during_the_notice_and_after_it() {
     for (bytes, pays_on) in [(5 * MB, 20), (5 * MB, 55), (3 * MB, 55)] {
         let mut world = World::start(free_tier()).await;
@@ -513,6 +532,7 @@ async fn a_quote_during_a_quota_notice_suffices_during_the_notice_and_after_it()
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_payment_does_not_make_a_free_return_cost_money() {
     for has_raised_quota in [false, true] {
         let mut world = World::start(free_tier()).await;
@@ -532,6 +552,7 @@ async fn a_payment_does_not_make_a_free_return_cost_money() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn time_offline_that_the_operator_caused_is_not_charged() {
     for cause in ["suspension", "allowlist", "outage", "two outages"] {
         let (mut world, user) = customer(50).await;
@@ -561,6 +582,7 @@ async fn time_offline_that_the_operator_caused_is_not_charged() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline() {
     let mut world = World::start(free_tier()).await;
     let mut user = User::new(1);
@@ -615,6 +637,7 @@ async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline(
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_viewer_whom_a_key_change_locks_out_stops_paying_until_it_has_the_new_key() {
     let mut world = World::start(priced()).await;
     let [old, new] = [1, 2].map(|seed| SpaceKey::new([seed; 32]).read_key().did());

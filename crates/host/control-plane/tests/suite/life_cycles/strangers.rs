@@ -48,7 +48,7 @@ async fn stated_deletion_day(world: &World, space: ContentId) -> Option<u64> {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn a_payment_for_a_space_goes_only_to_a_current_member() {
     // The other user's subscription lapses later than the founder's.
     let cases = [
@@ -84,6 +84,7 @@ async fn a_payment_for_a_space_goes_only_to_a_current_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn strangers_displace_neither_the_founder_nor_its_date() {
     let mut world = World::start(priced()).await;
     let space = world.found(&own_space(1));
@@ -101,6 +102,7 @@ async fn strangers_displace_neither_the_founder_nor_its_date() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_space_that_only_a_stranger_retains_has_a_date_but_takes_no_payment() {
     let mut world = World::start(priced()).await;
     let space = world.found(&own_space(1));
@@ -112,6 +114,7 @@ async fn a_space_that_only_a_stranger_retains_has_a_date_but_takes_no_payment() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_ordinary_space_stays_offline_whatever_a_former_viewer_attaches() {
     let (mut world, founder) = lapsed_customer().await;
     let space = own_space(1);

@@ -102,6 +102,7 @@ async fn an_unknown_or_ambiguous_identifier_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_erasure_ends_payments_charges_and_mail_and_keeps_the_ledger() {
     let mut world = World::start(priced()).await;
     let user = User::new(1);
@@ -204,6 +205,7 @@ async fn an_erasure_deletes_only_what_its_preview_named() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn denying_an_admitted_account_keeps_its_data_until_the_stated_date() {
     let mut policy = minca_hosting::policy::Policy::free(Some([].into()));
     policy.retention_days = 30;
@@ -378,6 +380,7 @@ async fn state(world: &World, space: ContentId) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_erasure_does_not_shorten_the_retention_that_another_subscriber_is_owed() {
     for way in ["a stranger's pass", "a member's pass", "an invite"] {
         let mut world = World::start(priced()).await;

@@ -89,6 +89,7 @@ async fn a_delayed_payment_is_credited_only_when_it_succeeds() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn refunds_and_disputes_give_the_same_balance_in_any_order() {
     let host = Host::start().await;
     // Each number selects one of the 24 orders, and a one-off or monthly payment.

@@ -61,6 +61,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn buffered_parts_per_file_are_limited() {
     let video = file_content(16 << 20, 1);
     for parts_per_file in [1, 3] {
@@ -127,6 +128,7 @@ fn a_stalled_peer_does_not_block_a_large_file() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn duplicate_chunks_are_accepted_once() {
     let video = file_content(11 << 20, 1);
     for is_late in [true, false] {

@@ -52,6 +52,7 @@ fn a_file_larger_than_the_remaining_quota_is_not_started() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
     let video = file_content(11 << 20, 1);
     let picture = file_content(1_000, 2);

@@ -25,6 +25,7 @@ fn videos(seeds: std::ops::Range<usize>) -> Vec<FileRef> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_busy_peers_large_files_do_not_block_other_peers() {
     let picture = file_content(300_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());

@@ -30,6 +30,7 @@ async fn check(config: &Config, as_json: bool) -> (bool, String) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_folder_bucket_passes_and_is_left_empty() {
     let data = tempfile::tempdir().unwrap();
     let flag = format!("--data={}", data.path().display());
@@ -65,6 +66,7 @@ async fn an_s3_bucket_passes_with_one_json_object_per_check() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn failures_quote_the_provider_and_later_checks_still_run() {
     let server = S3Server::start().await;
     let config = server_config(&server, READER);

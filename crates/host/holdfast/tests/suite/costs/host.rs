@@ -55,7 +55,7 @@ impl MeasuredHost {
         let constitution = String::from_utf8(space.constitution_json().canonical()).unwrap();
         let (control, child_end) = UnixStream::pair().unwrap();
         let child = Command::new(env::current_exe().unwrap())
-            .args(["--exact", TEST_NAME, "--nocapture"])
+            .args(["--ignored", "--exact", TEST_NAME, "--nocapture"])
             .env(FLAGS_VARIABLE, all_flags.join("\n"))
             .env(SPACE_VARIABLE, constitution)
             .stdin(OwnedFd::from(child_end))

@@ -1,5 +1,5 @@
 //! Bounds on the work that the host does per operation, as counts that do not depend on the
-//! machine. Run with `--nocapture` to print the measured values.
+//! machine. Run with `--ignored --nocapture` to print the measured values.
 
 mod counters;
 mod device;
@@ -43,6 +43,7 @@ enum Operation {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn each_operation_stays_within_its_bounds() {
     host::serve_if_child_process();
     let mut runtime = tokio::runtime::Builder::new_current_thread();

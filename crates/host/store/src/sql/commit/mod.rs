@@ -257,6 +257,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn waves_are_limited_in_size() {
         let half = STATEMENT_BYTES / 2;
         let batches = [

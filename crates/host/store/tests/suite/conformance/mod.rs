@@ -47,8 +47,8 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use store::{AcquireOutcome, Holder, Lease, NewSpace, Store};
 
-/// Generates one test per check, each with its own store from `$new_store`, and optionally with
-/// an attribute.
+/// Generates one test per check, each with its own store from `$new_store`. The slow checks get the
+/// second attribute, and the others the first.
 #[macro_export]
 macro_rules! conformance_tests {
     ($new_store:path, #$attribute:tt: $($module:ident::$check:ident,)+) => {
@@ -60,10 +60,15 @@ macro_rules! conformance_tests {
             fixture.store.close().await;
         })+
     };
-    ($new_store:path) => {
-        $crate::conformance_tests!($new_store, #[cfg(test)]);
-    };
-    ($new_store:path, #$attribute:tt) => {
+    ($new_store:path, #$attribute:tt, #$slow_attribute:tt) => {
+        $crate::conformance_tests! { $new_store, #$slow_attribute:
+            random::random_batches_match_the_model,
+            random::a_cancelled_commit_is_atomic,
+            files::random_file_operations_match_the_model,
+            strip::unreferenced_collections_are_stripped_after_their_retention,
+            references_model::random_reference_changes_match_the_model,
+            subscriptions::random_subscription_writes_match_the_model,
+        }
         $crate::conformance_tests! { $new_store, #$attribute:
             leases::a_lease_is_exclusive_until_it_is_released,
             leases::an_expired_lease_can_be_acquired_by_any_holder,
@@ -103,10 +108,8 @@ macro_rules! conformance_tests {
             reads::items_are_returned_per_span_in_sync_order,
             reads::runs_are_returned_per_collection_in_request_order,
             reads::opening_a_space_returns_its_access_versions_whole,
-            random::random_batches_match_the_model,
             random::runs_are_split_when_they_grow_at_the_end_front_or_middle,
             random::readers_never_see_a_partial_commit,
-            random::a_cancelled_commit_is_atomic,
             audit::a_call_is_recorded_at_its_start_and_at_its_end,
             audit::audit_entries_older_than_a_year_are_pruned_by_new_ones,
             wallet::an_amount_has_one_invoice_until_that_is_deleted,
@@ -131,7 +134,6 @@ macro_rules! conformance_tests {
             files::the_space_with_the_oldest_dropped_file_comes_first,
             files::files_are_deleted_with_their_space,
             files::an_unknown_space_has_no_files,
-            files::random_file_operations_match_the_model,
             ledger::a_posting_is_appended_once_and_creates_its_subscription,
             ledger::concurrent_duplicates_are_credited_once,
             ledger::a_payment_survives_a_concurrent_sweep,
@@ -163,7 +165,6 @@ macro_rules! conformance_tests {
             references::a_pass_never_changes_the_read_key,
             references::a_space_is_found_by_the_record_key_of_its_pass,
             ledger_listing::ledgers_without_a_subscription_are_listed_with_their_state,
-            strip::unreferenced_collections_are_stripped_after_their_retention,
             strip::stripping_stops_when_the_space_is_referenced_again,
             strip::data_referenced_by_a_suspended_account_or_the_operator_is_not_stripped,
             space_subscriptions::a_space_subscription_coexists_with_other_references,
@@ -177,7 +178,6 @@ macro_rules! conformance_tests {
             passes::a_displaced_pass_without_a_body_or_a_row_is_queued_again,
             passes::passes_are_queued_again_when_access_changes,
             passes::applying_a_pass_requires_a_current_lease_and_an_attached_space,
-            references_model::random_reference_changes_match_the_model,
             quota::usage_lists_stored_bytes_in_pass_order,
             quota::the_time_of_reaching_the_quota_is_kept_until_usage_drops,
             quota::remaining_quota_is_the_maximum_over_referencing_subscriptions,
@@ -234,7 +234,6 @@ macro_rules! conformance_tests {
             subscriptions::subscriptions_are_paginated_by_id,
             subscriptions::the_start_of_charging_is_recorded_when_a_free_host_turns_paid,
             subscriptions::a_deleted_subscriptions_backup_is_deleted_unless_it_is_recreated,
-            subscriptions::random_subscription_writes_match_the_model,
         }
     };
 }

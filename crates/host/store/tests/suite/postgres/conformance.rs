@@ -18,4 +18,4 @@ async fn setup() -> Fixture {
     Fixture { store }
 }
 
-crate::conformance_tests!(setup, #[ignore = "needs Postgres"]);
+crate::conformance_tests!(setup, #[ignore = "needs Postgres"], #[ignore = "needs Postgres"]);

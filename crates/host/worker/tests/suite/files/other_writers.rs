@@ -81,6 +81,7 @@ impl Fixture {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_late_file_is_assembled_from_damaged_copies_without_a_peer() {
     let file = file_contents(PART + 10, 1);
     let mut fixture = Fixture::start(config(), &[]).await;
@@ -270,6 +271,7 @@ async fn listings_back_off_while_no_file_is_found() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_copy_survives_a_crash_at_any_bucket_request() {
     let file = file_contents(10, 10);
     for steps in 0.. {

@@ -38,6 +38,7 @@ async fn start(folder: tempfile::TempDir) -> Fixture {
 
 /// The spaces are carry spaces, because they need the most reads of all small private spaces.
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_open_in_a_crowd_costs_less_than_one_statement() {
     let fixture = start(tempfile::tempdir().unwrap()).await;
     let accounts: Vec<Account> = (1..=CROWD).map(Account::new).collect();

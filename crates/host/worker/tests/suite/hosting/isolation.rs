@@ -103,6 +103,7 @@ impl Club {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
     let mut fixture = start(config()).await;
     let mut account = Account::new(1);
@@ -119,6 +120,7 @@ async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn concurrent_uploads_to_many_spaces_share_one_ceiling() {
     let mut fixture = start(config()).await;
     let mut account = Account::new(1);
@@ -148,6 +150,7 @@ async fn concurrent_uploads_to_many_spaces_share_one_ceiling() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn waiting_versions_count_toward_the_ceiling_and_expire_after_the_retention() {
     let mut fixture = start(config()).await;
     let mut account = Account::new(1);
@@ -301,6 +304,7 @@ async fn a_quadratic_replay_runs_in_many_steps_and_is_charged_at_each_opening() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_new_free_account_cannot_take_over_a_space_above_its_ceiling() {
     let tier = FreeTier {
         account_bytes: QUOTA,
@@ -337,6 +341,7 @@ async fn a_new_free_account_cannot_take_over_a_space_above_its_ceiling() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_account_far_over_its_ceiling_can_delete_but_not_add_even_after_a_restore() {
     let folder = tempfile::tempdir().unwrap();
     let mut account = Account::new(1);
@@ -365,6 +370,7 @@ async fn an_account_far_over_its_ceiling_can_delete_but_not_add_even_after_a_res
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_guest_lends_at_most_half_its_ceiling_and_gains_only_its_minimum_rate_by_leaving() {
     let mut fixture = start(config()).await;
     let mut founder = Account::new(1);
@@ -400,6 +406,7 @@ async fn a_guest_lends_at_most_half_its_ceiling_and_gains_only_its_minimum_rate_
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_shared_space_is_usable_while_one_payer_has_room() {
     let mut fixture = start(config()).await;
     let mut full = Account::new(1);
@@ -415,6 +422,7 @@ async fn a_shared_space_is_usable_while_one_payer_has_room() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn the_payer_that_fills_the_memory_gives_way_and_is_reported() {
     let config = WorkerConfig {
         space_memory: 2 << 20,
@@ -511,6 +519,7 @@ async fn a_long_history_is_loaded_in_pages_and_charged_or_else_refused() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_access_change_rewrites_no_unchanged_pass() {
     let config = WorkerConfig {
         flush_after: Duration::from_secs(300),

@@ -182,6 +182,7 @@ async fn a_carry_space_does_not_open_until_its_pending_passes_are_applied() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn an_unreadable_pass_keeps_its_space_hosted_and_adds_none() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);

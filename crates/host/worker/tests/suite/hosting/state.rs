@@ -68,6 +68,7 @@ async fn polling_finds_a_change_that_was_not_notified() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn hosting_changes_are_retried_after_database_failures() {
     let mut fixture = Fixture::start().await;
     let mut account = Account::new(1);

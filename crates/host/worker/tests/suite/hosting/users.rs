@@ -73,6 +73,7 @@ async fn write(host: &mut TestWorker, connection: u64, version: &Object) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn members_count_once_and_stop_counting_when_removed() {
     let mut host = start(tempfile::tempdir().unwrap(), LONG_WINDOW).await;
     let club = space(&[&key(1)], &[&key(2), &key(3), &key(4)]);

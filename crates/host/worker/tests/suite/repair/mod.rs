@@ -34,6 +34,7 @@ async fn is_stored(world: &World, file: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_segment_that_cannot_be_restored_blocks_no_other_repair() {
     let mut world = World::start(0).await;
     let first = world.record(&[]);
@@ -98,6 +99,7 @@ async fn a_refused_write_blocks_no_other_repair_and_is_not_called_repaired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn an_earlier_deletion_does_not_delete_a_space_whose_row_is_lost() {
     for has_old_document in [false, true] {
         let mut world = World::start(0).await;
@@ -122,6 +124,7 @@ async fn an_earlier_deletion_does_not_delete_a_space_whose_row_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn deleted_data_in_an_outdated_bucket_is_deleted_again_and_never_adopted() {
     for (is_hosted_again, had_document) in [(true, true), (false, true), (false, false)] {
         let mut world = World::start(0).await;
@@ -149,6 +152,7 @@ async fn deleted_data_in_an_outdated_bucket_is_deleted_again_and_never_adopted()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_rebuild_keeps_the_versions_that_only_the_database_has() {
     let mut world = World::start(0).await;
     let mut all = BTreeSet::new();
@@ -211,6 +215,7 @@ async fn a_rebuild_that_loses_a_version_is_damage_and_keeps_what_depends_on_it()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_damaged_file_stays_until_a_device_has_replaced_it() {
     for size in [1_000, LARGE] {
         let mut world = World::start(0).await;
@@ -236,6 +241,7 @@ async fn a_damaged_file_stays_until_a_device_has_replaced_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn corrupted_reads_delete_nothing() {
     let mut world = World::start(0).await;
     let file = file_contents(1_000, 1);
@@ -254,6 +260,7 @@ async fn corrupted_reads_delete_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_file_that_reappears_is_served_at_the_next_request() {
     for is_database_lost in [false, true] {
         let mut world = World::start(0).await;
@@ -276,6 +283,7 @@ async fn a_file_that_reappears_is_served_at_the_next_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn lookups_for_a_lost_file_are_limited() {
     let mut world = World::start(0).await;
     let file = file_contents(1_000, 1);
@@ -360,6 +368,7 @@ async fn a_retained_space_is_scrubbed_rewritten_rebuilt_and_rehearsed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
 async fn a_damaged_constitution_or_read_key_is_restored_from_the_bucket() {
     for change in [
         "constitution = CAST(constitution || ' ' || 'x' AS BLOB)",

@@ -375,6 +375,7 @@ async fn run_seeds(default: Range<u64>) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn no_repair_reduces_what_can_be_recovered() {
     run_seeds(0..4).await;
 }

@@ -26,6 +26,7 @@ use tokio::runtime::Runtime;
 use worker::WorkerConfig;
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_body_dropped_before_database_loss_is_compacted_after_the_restore() {
     let (folder, lost) = simulate_database_loss().await;
     assert!(bucket_text(&folder).contains("to be superseded"));
@@ -48,6 +49,7 @@ async fn a_body_dropped_before_database_loss_is_compacted_after_the_restore() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn versions_that_depend_on_a_damaged_segment_stay_restorable() {
     let (folder, lost) = simulate_database_loss().await;
     // The change that lets the member write.
@@ -96,6 +98,7 @@ async fn versions_that_depend_on_a_damaged_segment_stay_restorable() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_background_restore_rewrites_no_segments() {
     let (folder, lost) = simulate_database_loss().await;
     let before = segments(&folder);
@@ -110,6 +113,7 @@ async fn a_background_restore_rewrites_no_segments() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_restore_resumes_after_a_stop() {
     let (folder, lost) = simulate_database_loss().await;
     let host = start_restoring(folder, &lost, config()).await;
@@ -133,6 +137,7 @@ async fn a_restore_resumes_after_a_stop() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_damaged_segment_is_counted_and_affects_no_other() {
     let (folder, lost) = simulate_database_loss().await;
     let all = segments(&folder);
@@ -150,6 +155,7 @@ async fn a_damaged_segment_is_counted_and_affects_no_other() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn segments_compacted_after_a_listing_are_found_by_the_next() {
     let (folder, lost) = simulate_database_loss().await;
     let provider = FlakyBucket::without_faults(objects(&folder).await);
@@ -178,6 +184,7 @@ async fn segments_compacted_after_a_listing_are_found_by_the_next() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_segment_corrupted_in_transit_is_read_again() {
     let (folder, lost) = simulate_database_loss().await;
     let provider = FlakyBucket::without_faults(objects(&folder).await);

@@ -82,6 +82,7 @@ async fn has_version(host: &TestWorker, lost: &LostData, id: ContentId) -> bool 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn peers_exchange_writes_during_a_restore() {
     let (folder, lost) = simulate_database_loss().await;
     let before = segments(&folder).len();
@@ -110,6 +111,7 @@ async fn peers_exchange_writes_during_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_late_failure_admits_peers_and_is_retried_on_the_next_join() {
     let (folder, lost) = simulate_database_loss().await;
     let mut host = start_restoring(folder, &lost, config()).await;
@@ -127,6 +129,7 @@ async fn a_late_failure_admits_peers_and_is_retried_on_the_next_join() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn no_peer_is_admitted_while_the_access_history_is_unreadable() {
     let (folder, lost) = simulate_database_loss().await;
     let provider = FlakyBucket::without_faults(objects(&folder).await);

@@ -131,6 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow: ./test core"]
         fn every_snapshot_matches_a_hash_map(
             changes in prop::collection::vec((prop_oneof![0..40_u32, 4_000..4_100_u32], 0..9_u32), 0..80),
         ) {

@@ -97,6 +97,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn matches_the_model_at_every_second(
         grace in prop_oneof![Just(0), 1..40u64],
         steps in schedule(0..60u64, change(1..100i64, (0..9i64).prop_map(|rate| rate * MONTH_SECONDS as i64))),

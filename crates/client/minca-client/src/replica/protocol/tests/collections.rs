@@ -84,6 +84,7 @@ fn two_pages_of_names(padding: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn the_collections_of_every_page_are_reconciled_in_either_did_order() {
     let names = two_pages_of_names(0);
     for side in 0..2 {
@@ -106,6 +107,7 @@ fn a_peer_is_not_level_if_the_names_of_its_pages_exceed_the_memory_limit() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_full_first_page_with_equal_sums_is_level_only_after_a_round_trip() {
     let mut pair = two_devices(Visibility::Public);
     for name in &two_pages_of_names(0)[..MAX_HELLO_COLLECTIONS] {

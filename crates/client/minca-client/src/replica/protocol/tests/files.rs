@@ -111,6 +111,7 @@ fn intercept(pair: &mut [Replica; 2], link: &mut TestLink, side: usize) -> Vec<u
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn files_of_any_size_transfer_intact() {
     let mebibytes = 5 * 1024 * 1024;
     let sizes = [
@@ -145,6 +146,7 @@ fn files_of_any_size_transfer_intact() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
+    #[ignore = "slow: ./test core"]
     fn encrypted_file_is_readable_with_its_record(chunks in 0usize..3, more in 0usize..40, size in 0usize..200_000) {
         // One length near a chunk boundary and one arbitrary length.
         for length in [(chunks * CHUNK_SIZE as usize + more).saturating_sub(20 + 17 * chunks), size] {
@@ -172,6 +174,7 @@ fn requested_parts(payloads: &VecDeque<Vec<u8>>) -> Vec<PartSelection> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_download_requests_only_as_much_as_has_recently_arrived() {
     let (mut pair, mut link, reference) = pair_with_raw_file(&content(64 * CHUNK_SIZE as usize));
     start_fetch(&mut pair, &mut link, reference);

@@ -19,6 +19,7 @@ fn last_round(effects: &[Effect]) -> Option<RequestId> {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_first_sync_completes_if_more_versions_than_fit_precede_their_access_change() {
     let [mut founder, reader] = two_devices(Visibility::Public);
     let editor = Account::from_seed([6; 16]);
@@ -71,6 +72,7 @@ fn a_first_sync_completes_if_more_versions_than_fit_precede_their_access_change(
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn a_session_ends_if_the_peer_keeps_inventing_ids() {
     const IDS_PER_ROUND: u64 = 900;
     let [mut device, host] = two_devices(Visibility::Public);

@@ -204,6 +204,7 @@ fn late_joiner_receives_everything_in_either_did_order() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn only_the_lower_did_initiates() {
     for writer in 0..2 {
         let mut pair = two_devices(Visibility::Public);
@@ -223,6 +224,7 @@ fn only_the_lower_did_initiates() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn concurrent_changes_converge() {
     let mut pair = two_devices(Visibility::Public);
     populate(&mut pair[0]);
@@ -252,6 +254,7 @@ fn concurrent_changes_converge() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn level_peers_exchange_only_hellos() {
     let mut pair = two_devices(Visibility::Public);
     populate(&mut pair[0]);
@@ -370,6 +373,7 @@ fn a_version_of_another_space_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn unanswered_session_times_out() {
     let mut pair = two_devices(Visibility::Public);
     populate(&mut pair[1]);
@@ -584,6 +588,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
+    #[ignore = "slow: ./test core"]
     fn replicas_converge_after_any_writes_and_message_loss(steps in steps()) {
         let mut pair = two_devices(Visibility::Private);
         let mut link = TestLink::connect(&mut pair);

@@ -68,7 +68,7 @@ fn is_detected(fault: Fault, is_expected: impl Fn(&Violation) -> bool) -> bool {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 fn random_moves_keep_every_guarantee() {
     check_seeds(FAST_SEEDS);
 }
@@ -89,6 +89,7 @@ fn a_seed_always_takes_the_same_course() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn without_the_new_owners_access_check_a_removed_member_reads() {
     assert!(is_detected(Fault::NoAccessCheck, |violation| {
         matches!(violation, Violation::ReachedRemovedMember { .. })
@@ -96,6 +97,7 @@ fn without_the_new_owners_access_check_a_removed_member_reads() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
 fn without_ticket_numbers_a_reply_is_lost() {
     assert!(is_detected(Fault::UnnumberedTickets, |violation| {
         matches!(violation, Violation::LostReply { .. })

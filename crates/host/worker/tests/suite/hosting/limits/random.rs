@@ -125,7 +125,7 @@ async fn run_all(seeds: Range<u64>) {
 }
 
 #[tokio::test]
-#[ignore = "slow"]
+#[ignore = "slow: ./test core"]
 async fn everything_that_a_device_counts_as_kept_can_be_read() {
     run_all(0..2).await;
 }

@@ -11,6 +11,7 @@ use super::{id, skip, start};
 use crate::hosting::fixture::Account;
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_space() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -47,6 +48,7 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other() {
     for kind in CopyKind::ALL {
         Box::pin(check_file_that_does_not_fit(kind)).await;
@@ -80,6 +82,7 @@ async fn check_file_that_does_not_fit(kind: CopyKind) {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn files_that_are_still_to_be_fetched_hold_their_room_in_every_space() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -96,6 +99,7 @@ async fn files_that_are_still_to_be_fetched_hold_their_room_in_every_space() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_file_that_lost_its_room_is_reported_and_fetched_once_there_is_room() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -121,6 +125,7 @@ async fn a_file_that_lost_its_room_is_reported_and_fetched_once_there_is_room() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn retained_data_slows_uploads_but_does_not_stop_them() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -162,6 +167,7 @@ async fn retained_data_slows_uploads_but_does_not_stop_them() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn after_a_paid_plan_the_ceiling_starts_from_what_was_paid_for() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -179,6 +185,7 @@ async fn after_a_paid_plan_the_ceiling_starts_from_what_was_paid_for() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_member_who_fills_a_shared_space_leaves_room_in_the_personal_ones() {
     let mut fixture = start().await;
     let mut account = Account::new(1);

@@ -32,6 +32,7 @@ async fn upload(
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_slowed_download_is_answered_in_whole_chunks_and_finishes() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -63,6 +64,7 @@ async fn a_slowed_download_is_answered_in_whole_chunks_and_finishes() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -99,6 +101,7 @@ async fn a_waiting_download_holds_back_neither_writes_nor_joining() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -118,6 +121,7 @@ async fn small_messages_are_bounded_too_and_arrive_in_the_end() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of_pushed() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -149,6 +153,7 @@ async fn live_editing_beyond_the_allowance_is_confirmed_and_announced_instead_of
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn shared_joined_and_public_spaces_never_use_the_personal_allowances() {
     let mut fixture = start().await;
     let mut founder = Account::new(1);
@@ -188,6 +193,7 @@ async fn shared_joined_and_public_spaces_never_use_the_personal_allowances() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn strangers_in_a_public_space_delay_neither_members_nor_invited_people() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
@@ -233,6 +239,7 @@ async fn strangers_in_a_public_space_delay_neither_members_nor_invited_people() 
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn files_beyond_the_allowance_for_bucket_writes_share_the_minimum_rate() {
     let mut fixture = start().await;
     let mut account = Account::new(1);
