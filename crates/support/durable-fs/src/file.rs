@@ -17,8 +17,11 @@ pub fn write_atomic(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     options.write(true).create_new(true);
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
     let mut file = options.open(&temp_path)?;
-    file.write_all(bytes)?;
-    sync_file(&file)?;
+    if let Err(error) = file.write_all(bytes).and_then(|()| sync_file(&file)) {
+        // On a full disk, the partial file would take the room that a smaller write needs.
+        let _ = fs::remove_file(&temp_path);
+        return Err(error);
+    }
     rename_durably(&temp_path, path)
 }
 
