@@ -257,22 +257,3 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Viewer, routes!(openapi::get_openapi)),
     ]
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn the_document_has_every_path_of_the_router() {
-        let (router, document) = router_and_document();
-        // axum exposes its paths only through `Debug`.
-        let debug = format!("{router:?}");
-        let routed = debug.split('"').filter(|part| part.starts_with("/admin"));
-        let routed: BTreeSet<&str> = routed.collect();
-        let documented = document.paths.paths.keys().map(String::as_str);
-        assert_eq!(routed, documented.collect());
-        assert!(routed.len() > 10);
-    }
-}

@@ -1,7 +1,9 @@
 //! Named operators: their roles, the life of their tokens, and their entries in the audit log.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use admin::{AdminToken, PROOF_PATH};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -37,6 +39,20 @@ impl AdminPort {
             .request(method, format!("{}{path}", self.origin));
         Reply::to(request.bearer_auth(token)).await.status
     }
+}
+
+#[tokio::test]
+async fn the_document_has_every_path_of_the_api() {
+    let host = AdminPort::start(priced(), || NOW).await.host;
+    let data = host.folder.path().join("data");
+    let context = crate::admin_context(&host.store, &host.service, data, || NOW).await;
+    // axum exposes its paths only through `Debug`.
+    let debug = format!("{:?}", admin::routes(context, AdminToken::new(TOKEN)));
+    let routed = debug.split('"').filter(|part| part.starts_with("/admin"));
+    let routed: BTreeSet<&str> = routed.collect();
+    let document = admin::openapi_document();
+    let documented = document.paths.paths.keys().map(String::as_str);
+    assert_eq!(routed, documented.chain([PROOF_PATH]).collect());
 }
 
 #[tokio::test]
