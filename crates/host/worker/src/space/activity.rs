@@ -72,26 +72,26 @@ impl Activity {
     }
 
     /// Updates the idle timer, and reports memory usage if a report is due. Call this after each
-    /// engine event.
-    pub(super) fn update(&mut self, engine: &Engine, is_idle: bool) {
+    /// engine event. `held` is the memory of the space's unsent messages, in bytes.
+    pub(super) fn update(&mut self, engine: &Engine, held: usize, is_idle: bool) {
         let has_changed = is_idle != self.idle_since.is_some();
         if has_changed {
             self.idle_since = is_idle.then(Instant::now);
         }
         let is_due = self.clock.now() >= self.reported_at + REPORT_INTERVAL;
         if is_due || has_changed || self.memory.is_report_due() {
-            self.report_memory(engine, is_idle);
+            self.report_memory(engine, held, is_idle);
         } else {
             self.is_report_stale = true;
         }
     }
 
-    pub(super) fn report_memory(&mut self, engine: &Engine, is_idle: bool) {
+    pub(super) fn report_memory(&mut self, engine: &Engine, held: usize, is_idle: bool) {
         self.reported_at = self.clock.now();
         self.is_report_stale = false;
         let MemoryEstimate { bytes, reclaimable } = engine.memory();
         self.memory.report(MemoryUsage {
-            bytes: bytes + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
+            bytes: bytes + held + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
             reclaimable,
             resident: engine.resident_memory(),
             is_idle,

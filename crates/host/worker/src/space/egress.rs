@@ -2,8 +2,8 @@
 //! connection's messages are held, in order, until the minimum rate allows them to be sent.
 //!
 //! Only small messages have to wait here. Messages with versions or file data have already waited for the
-//! minimum rate when that data was read. Each connection's queue stays short, because the engine stops
-//! answering a peer whose held messages pile up.
+//! minimum rate when that data was read. The engine stops answering most requests of a peer whose held
+//! messages pile up. The held messages count as the space's memory.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -32,6 +32,8 @@ pub(super) struct Egress {
     account: Arc<SpaceAccount>,
     outputs: HashMap<ConnectionId, Output>,
     payments: FuturesUnordered<BoxFuture<'static, ConnectionId>>,
+    /// The memory of all held messages, in bytes.
+    held_memory: usize,
 }
 
 impl Egress {
@@ -40,7 +42,13 @@ impl Egress {
             account,
             outputs: HashMap::new(),
             payments: FuturesUnordered::new(),
+            held_memory: 0,
         }
+    }
+
+    /// The approximate memory of the messages that wait for the minimum rate, in bytes.
+    pub(super) fn memory(&self) -> usize {
+        self.held_memory
     }
 
     pub(super) fn add(&mut self, connection: ConnectionId) {
@@ -70,6 +78,8 @@ impl Egress {
     pub(super) fn remove(&mut self, connection: ConnectionId) {
         if let Some(output) = self.outputs.remove(&connection) {
             output.meter.close();
+            let held = output.held.iter().map(|(_, bytes)| memory_of(*bytes));
+            self.held_memory -= held.sum::<usize>();
         }
     }
 
@@ -92,6 +102,7 @@ impl Egress {
             return Some(message);
         }
         output.held.push_back((message, bytes));
+        self.held_memory += memory_of(bytes);
         if output.held.len() == 1 {
             self.payments.push(output.pay(connection));
         }
@@ -105,6 +116,7 @@ impl Egress {
             return Some(message);
         }
         output.held.push_back((message, 0));
+        self.held_memory += memory_of(0);
         None
     }
 
@@ -117,13 +129,22 @@ impl Egress {
             return Vec::new();
         };
         let Output { meter, held, .. } = output;
-        let paid = std::iter::from_fn(|| held.pop_front_if(|(_, bytes)| meter.try_send(*bytes)));
-        let released = paid.map(|(message, _)| message).collect();
+        let mut released = Vec::new();
+        while let Some((message, bytes)) = held.pop_front_if(|(_, bytes)| meter.try_send(*bytes)) {
+            self.held_memory -= memory_of(bytes);
+            released.push(message);
+        }
+
         if !held.is_empty() {
             self.payments.push(output.pay(connection));
         }
         released
     }
+}
+
+/// The memory of a held message of `bytes` bytes.
+fn memory_of(bytes: u64) -> usize {
+    bytes as usize + size_of::<(ToFront, u64)>()
 }
 
 impl Output {

@@ -119,6 +119,11 @@ impl Peers {
         has_changed && is_slowed
     }
 
+    /// The approximate memory of the outgoing messages that wait for the minimum rate, in bytes.
+    pub(super) fn held_memory(&self) -> usize {
+        self.egress.memory()
+    }
+
     /// Takes the next event for the engine.
     pub(super) fn next_event(&mut self) -> Option<Event> {
         self.events.pop_front()

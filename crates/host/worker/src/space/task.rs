@@ -141,7 +141,8 @@ impl SpaceTask {
                             return self.activity.count_reclaim("evict");
                         }
                         Pressure::Close => {
-                            self.activity.report_memory(&self.engine, self.is_idle());
+                            let held = self.peers.held_memory();
+                            self.activity.report_memory(&self.engine, held, self.is_idle());
                             None
                         }
                         Pressure::Evict => {
@@ -321,7 +322,8 @@ impl SpaceTask {
         }
         self.executor.poll_for_storage();
         self.executor.trace().after(self.engine.is_ingesting());
-        self.activity.update(&self.engine, self.is_idle());
+        let held = self.peers.held_memory();
+        self.activity.update(&self.engine, held, self.is_idle());
         Flow::Continue
     }
 
