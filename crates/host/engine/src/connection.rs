@@ -15,6 +15,7 @@ use crate::config::EngineConfig;
 use crate::event::{Effect, Millis, PeerId, Principal};
 use crate::limits::{CpuLimiter, Throttled};
 use crate::outbox::Outbox;
+use crate::send_window::SendWindow;
 
 /// Timeout for the response to a `reconcile`, `want` or `want-file`.
 pub(crate) const RESPONSE_TIMEOUT: Millis = 30_000;
@@ -45,8 +46,7 @@ pub(crate) struct Connection {
     /// Opaque id of the client address.
     address: u64,
     presence: Presence,
-    /// Bytes sent that the socket has not accepted yet.
-    backlog: usize,
+    window: SendWindow,
     is_slowed: bool,
     malformed_messages: u32,
 }
@@ -59,7 +59,7 @@ impl Connection {
             host_text: host.to_string(),
             address,
             presence,
-            backlog: 0,
+            window: SendWindow::default(),
             is_slowed: false,
             malformed_messages: 0,
         }
@@ -80,8 +80,8 @@ impl Connection {
 
     /// Whether the send backlog is so long that the peer's next message must wait.
     pub(crate) fn is_backlogged(&self, config: &EngineConfig) -> bool {
-        self.backlog > config.max_backlog_bytes
-            || (self.is_slowed && self.backlog > MAX_SLOWED_BACKLOG_BYTES)
+        let backlog = self.window.backlog();
+        backlog > config.max_backlog_bytes || (self.is_slowed && backlog > MAX_SLOWED_BACKLOG_BYTES)
     }
 
     /// See [`Event::Slowed`](crate::Event::Slowed).
@@ -122,8 +122,8 @@ impl Connection {
         }
     }
 
-    pub(crate) fn on_credit(&mut self, bytes: usize) {
-        self.backlog = self.backlog.saturating_sub(bytes);
+    pub(crate) fn on_credit(&mut self, bytes: usize, now: Millis) {
+        self.window.on_credit(bytes, now);
     }
 
     /// Closes the connection after too many malformed messages.
@@ -151,7 +151,7 @@ impl Connection {
 
     /// Sends an encoded message. The caller must have checked that the peer may receive it.
     pub(crate) fn send_unchecked(&mut self, message: Bytes, out: &mut Outbox) {
-        self.backlog += message.len();
+        self.window.record_ordinary(message.len());
         let peer = self.id;
         out.push(Effect::Send { peer, message });
     }
@@ -186,7 +186,12 @@ impl PeerIo<'_> {
     }
 
     pub(crate) fn backlog(&self) -> usize {
-        self.connection.backlog
+        self.connection.window.backlog()
+    }
+
+    /// Whether a file frame of `bytes` may be sent now without delaying later messages for long.
+    pub(crate) fn admits_file_frame(&self, bytes: usize) -> bool {
+        self.connection.window.admits_frame(bytes, self.now)
     }
 
     pub(crate) fn is_backlogged(&self, config: &EngineConfig) -> bool {
@@ -222,7 +227,7 @@ impl PeerIo<'_> {
     /// Like [`PeerIo::send`], but ahead of the ordinary messages queued for the socket.
     pub(crate) fn send_priority(&mut self, message: Bytes) {
         if self.connection.is_open() {
-            self.connection.backlog += message.len();
+            self.connection.window.record_priority(message.len());
             let peer = self.id();
             self.out.push(Effect::SendPriority { peer, message });
         }

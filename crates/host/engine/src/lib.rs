@@ -60,7 +60,7 @@
 //! | `reconcile` | hellos, Negentropy sessions, wants and offers |
 //! | `files` | fetching files into the bucket and serving them |
 //! | `ingest` | the write path from a message to a commit; waiting versions |
-//! | `connection` | sending to one peer and charging it |
+//! | `connection`, `send_window` | sending to one peer and charging it |
 //! | `access` | the [`Judge`], the read key and each peer's read access |
 //! | `limits` | CPU budgets, request rates and fair queueing |
 //! | `reads`, `outbox` | store reads with retries; the buffer of effects |
@@ -87,6 +87,7 @@ mod parking;
 mod peers;
 mod reads;
 mod reconcile;
+mod send_window;
 mod ticket;
 mod validator;
 
@@ -99,7 +100,7 @@ pub use crate::event::{
     Millis, ParkingOffer, PeerId, PeerMessage, Principal, StorageGrant, StoreFailure,
     UploadOutcome, Verdict,
 };
-pub use crate::files::file_frames;
+pub use crate::files::{SizeClass, file_frames};
 pub use crate::limits::PeerScheduler;
 pub use crate::memory::{MemoryEstimate, memory_to_open};
 pub use crate::parking::stamp;

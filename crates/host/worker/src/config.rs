@@ -23,6 +23,8 @@ pub struct WorkerConfig {
     pub space_memory: usize,
     /// Memory budget for file uploads to the bucket, in bytes.
     pub file_memory: usize,
+    /// Memory budget for file downloads, in bytes. A download that gets none is slower.
+    pub download_memory: usize,
     /// Capacity of the small-file cache, in bytes.
     pub file_cache_bytes: usize,
     /// How long a joining peer waits for memory to open its space before the peer is told to redial. Must
@@ -36,9 +38,9 @@ pub struct WorkerConfig {
     /// The number of concurrent group commits, at least 2. One is for small batches, and the others
     /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// The most store connections that peers' downloads may occupy, at least 1. The loading of large spaces
-    /// and the reading of long lists of payers each have a separate limit of the same size. These limits
-    /// leave connections free for commits, even when many peers reconnect at once.
+    /// The most store connections that peers' downloads may occupy, at least 1. The loading of large spaces,
+    /// the reading of long lists of payers and the recording of uploads each have a separate limit of the
+    /// same size. These limits leave connections free for commits, even when many peers reconnect at once.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.
@@ -104,6 +106,7 @@ impl Default for WorkerConfig {
             idle_timeout: Duration::from_secs(60),
             space_memory: 512 << 20,
             file_memory: 128 << 20,
+            download_memory: 96 << 20,
             file_cache_bytes: 32 << 20,
             memory_wait_timeout: Duration::from_secs(45),
             lease: Duration::from_secs(15),

@@ -9,10 +9,11 @@ use prometheus::{
 };
 
 /// The values of the `limit` label in the metric of limit hits. Each names a limit that is enforced by
-/// the engine, by the message parser, or when a peer joins a space.
+/// the engine, by the message parser, by a budget for files, or when a peer joins a space.
 const LIMITS: &[&str] = &[
     "ceiling",
     "cpu",
+    "download_memory",
     "egress",
     "file_reply_timeout",
     "file_requests",
@@ -35,6 +36,7 @@ const LIMITS: &[&str] = &[
     "session",
     "stored_ids",
     "unknown_version",
+    "upload_memory",
     "versions",
     "waiting",
     "want_ids",

@@ -14,13 +14,13 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, timeout};
 
-use crate::accounts::{Accounts, UploadBudget};
+use crate::accounts::Accounts;
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
 use crate::damage::RepairHandle;
 use crate::database::{MonitorMiddleware, StoreMonitor};
-use crate::files::{Downloader, FileCache, Uploader};
+use crate::files::{DownloadBudget, Downloader, FileCache, UploadBudget, Uploader};
 use crate::flush_queue::FlushQueue;
 use crate::history::HistoryLoader;
 use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
@@ -28,7 +28,7 @@ use crate::jobs::{CommonHandles, HostingHandles, Jobs, Pause, Queues, SyncHandle
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
 use crate::parked::ParkedSockets;
-use crate::scheduling::{CpuPool, PayerIndex, SpaceLocks};
+use crate::scheduling::{CpuPool, FairSemaphore, PayerIndex, SpaceLocks};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
 use crate::verify::VersionVerifier;
@@ -390,6 +390,7 @@ fn build_sync(
             store.clone(),
             common.bucket.clone(),
             cache.clone(),
+            DownloadBudget::new(config.download_memory, common.accounts.index(), metrics),
             common.pool.clone(),
             RepairHandle {
                 queue: queues.damage(),
@@ -402,9 +403,10 @@ fn build_sync(
             common.bucket.clone(),
             cache,
             queues.flush.clone(),
+            FairSemaphore::new(config.max_concurrent_bulk_reads, common.accounts.index()),
             metrics,
         )),
-        upload_budget: Arc::new(UploadBudget::new(config.file_memory)),
+        upload_budget: Arc::new(UploadBudget::new(config.file_memory, metrics)),
         users,
         connections: connections.clone(),
         parked: parked.clone(),

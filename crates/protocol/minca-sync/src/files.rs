@@ -121,6 +121,12 @@ impl FileFetch {
         &self.selection
     }
 
+    /// The bytes held for parts that are still incomplete.
+    pub fn buffered_bytes(&self) -> usize {
+        let pieces = self.partial.values().flat_map(|buffer| &buffer.pieces);
+        pieces.map(Vec::capacity).sum()
+    }
+
     /// Whether a message with this id and file belongs to this fetch.
     pub fn is_for(&self, id: RequestId, file: &FileId) -> bool {
         self.id == id && self.file == *file

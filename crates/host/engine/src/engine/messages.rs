@@ -120,6 +120,9 @@ impl Engine {
                 self.fetcher.on_done(id, &message, now)
             }
             PeerMessage::Sync(_) | PeerMessage::Who(_) => {
+                if matches!(message, PeerMessage::Sync(Message::Versions(_))) {
+                    self.fetcher.on_versions(id, bytes, now);
+                }
                 peer.inbox.push(message, bytes);
                 return out.wake(id);
             }
@@ -129,9 +132,9 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_credit(&mut self, id: PeerId, bytes: usize) {
+    pub(super) fn on_credit(&mut self, id: PeerId, bytes: usize, now: Millis) {
         if let Some(peer) = self.peers.get_mut(id) {
-            peer.connection.on_credit(bytes);
+            peer.connection.on_credit(bytes, now);
             peer.sync.on_credit(bytes);
             self.out.wake(id);
         }

@@ -138,7 +138,7 @@ impl Engine {
                 message,
                 bytes,
             } => self.on_message(peer, message, bytes, now),
-            Event::Credit { peer, bytes } => self.on_credit(peer, bytes),
+            Event::Credit { peer, bytes } => self.on_credit(peer, bytes, now),
             Event::Slowed { peer, is_slowed } => {
                 if let Some(peer) = self.peers.get_mut(peer) {
                     peer.connection.set_slowed(is_slowed);

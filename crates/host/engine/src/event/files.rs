@@ -8,6 +8,7 @@ use minca_record::files::{ChunkList, FileRef};
 use minca_sync::message::{Part, WantFile};
 
 use super::{JobId, PeerId, Principal, StoreFailure};
+use crate::files::SizeClass;
 use rows::{PendingFile, PendingFiles, StoredVersion};
 
 /// A file operation for the driver to perform.
@@ -29,11 +30,15 @@ pub enum FileEffect {
     },
     /// Read the chunk list stored with a file's parts in the bucket.
     ReadChunkList { job: JobId, file: FileRef },
-    /// Reserve `bytes` bytes of upload budget, waiting if necessary. The reservation lasts until it
-    /// is released or its part is uploaded.
-    ReserveBudget { job: JobId, bytes: usize },
-    /// Report when other spaces are waiting for upload budget, so that this space can release its
-    /// spare budget. At most one watch is active.
+    /// Reserve `bytes` bytes of the upload budget of `class`, waiting if necessary. The reservation
+    /// lasts until it is released or its part is uploaded.
+    ReserveBudget {
+        job: JobId,
+        class: SizeClass,
+        bytes: usize,
+    },
+    /// Report when a file of several chunks is waiting for upload budget, so that this space can
+    /// release its spare budget. At most one watch is active.
     WatchBudget,
     /// Release a reservation.
     ReleaseBudget { job: JobId },
@@ -48,8 +53,8 @@ pub enum FileEffect {
     },
     /// Complete a multi-part upload and mark the file as stored.
     CompleteUpload { file: FileRef, list: Arc<ChunkList> },
-    /// Start a download for a peer and read its first frames. All its reads are queued under
-    /// `principal`.
+    /// Start a download for a peer, and read its first frames unless it is
+    /// [unbuffered](FileRead::is_unbuffered). All its reads are queued under `principal`.
     Open {
         principal: Principal,
         peer: PeerId,
@@ -58,7 +63,7 @@ pub enum FileEffect {
     },
     /// Read the next frames of a download.
     Read { peer: PeerId, job: JobId },
-    /// End a download.
+    /// End a download, and cancel its read in flight.
     Close { job: JobId },
 }
 
@@ -121,6 +126,9 @@ pub struct FileRead {
     pub missing: Option<Vec<Part>>,
     /// Whether the `missing` parts are stored after all, and only a rate limit holds them back.
     pub is_slowed: bool,
+    /// Whether the download has no memory reserved. Its frames then count as the space's memory, so
+    /// the engine reads one batch at a time for all such downloads of a peer.
+    pub is_unbuffered: bool,
 }
 
 /// An encoded `file` message, made by [`file_frames`](crate::file_frames).

@@ -21,11 +21,8 @@ use crate::event::{FileEffect, FileFrame, FileRead, JobId, Millis};
 use crate::limits::{CPU_LIMIT, REQUEST_LIMIT};
 use crate::outbox::Outbox;
 
-/// Maximum `want-file`s a peer may have open. Further ones get a reply with every part missing.
+/// Maximum `want-file`s a peer may have open. Further ones are told to ask again.
 const MAX_OPEN_FILE_REQUESTS: usize = 128;
-
-/// File frames are sent only while the peer's send backlog is below this many bytes.
-const FILE_BACKLOG_BYTES: usize = 16 << 10;
 
 /// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
 /// slow link.
@@ -76,6 +73,8 @@ struct Reply {
     next: (Part, u64),
     reader: Reader,
     is_slowed: bool,
+    /// See [`FileRead::is_unbuffered`].
+    is_unbuffered: bool,
     /// Frames that have been read but not sent.
     ready: VecDeque<FileFrame>,
 }
@@ -93,8 +92,7 @@ impl Reply {
         let frame = self.ready.pop_front()?;
         self.next = frame.next;
         self.last_frame_at = now;
-        let is_between_chunks = self.next.1 == 0;
-        let since = if is_between_chunks {
+        let since = if self.is_between_chunks() {
             self.requested_at
         } else {
             now
@@ -103,21 +101,43 @@ impl Reply {
         Some(frame.message)
     }
 
+    fn is_between_chunks(&self) -> bool {
+        self.next.1 == 0
+    }
+
+    /// Whether a batch of frames is being read, or waits to be sent.
+    fn has_batch(&self) -> bool {
+        self.reader == Reader::Reading || !self.ready.is_empty()
+    }
+
+    fn needs_batch(&self) -> bool {
+        self.reader == Reader::Idle && self.ready.is_empty()
+    }
+
+    fn read(&mut self, io: &mut PeerIo<'_>) {
+        self.reader = Reader::Reading;
+        let peer = io.id();
+        let job = self.job;
+        io.out().push_file(FileEffect::Read { peer, job });
+    }
+
     fn is_over(&self, now: Millis) -> bool {
         let is_complete = self.ready.is_empty() && matches!(self.reader, Reader::Done(_));
         is_complete || self.expires_at <= now
     }
 
     fn finish(self, io: &mut PeerIo<'_>) {
-        let missing = match self.reader {
-            Reader::Done(missing) if self.ready.is_empty() => missing,
-            _ => {
-                io.out().record_limit("file_reply_timeout");
-                let requested = self.want.selection.parts();
-                requested.filter(|part| *part >= self.next.0).collect()
-            }
-        };
-        send_done(&self.want, &missing, self.is_slowed, io);
+        if let Reader::Done(missing) = &self.reader
+            && self.ready.is_empty()
+        {
+            return send_done(&self.want, missing, self.is_slowed, io);
+        }
+
+        // The host may well have the remaining parts, so the peer must ask again.
+        io.out().record_limit("file_reply_timeout");
+        let requested = self.want.selection.parts();
+        let remaining: Vec<Part> = requested.filter(|part| *part >= self.next.0).collect();
+        send_done(&self.want, &remaining, true, io);
     }
 }
 
@@ -160,9 +180,10 @@ impl Downloads {
         self.throttled_until.into_iter().chain(self.sweep_at).min()
     }
 
-    /// Approximate heap memory in bytes.
+    /// Approximate heap memory in bytes, without the frames that the driver has reserved memory for.
     pub(crate) fn memory(&self) -> usize {
-        let ready = self.active.iter().flat_map(|reply| &reply.ready);
+        let unbuffered = self.active.iter().filter(|reply| reply.is_unbuffered);
+        let ready = unbuffered.flat_map(|reply| &reply.ready);
         let slots = self.queued.capacity() + self.active.capacity();
         ready.map(|frame| frame.message.len()).sum::<usize>() + slots * size_of::<Reply>()
     }
@@ -176,7 +197,7 @@ impl Downloads {
         self.queued.len() + self.active.len()
     }
 
-    /// Queues a request, or reports everything as missing if the peer has too many open.
+    /// Queues a request, or ends it as slowed if the peer has too many open.
     pub(crate) fn on_request(&mut self, want: WantFile, io: &mut PeerIo<'_>) {
         let job = io.out().next_job();
         let now = io.now();
@@ -185,12 +206,8 @@ impl Downloads {
         };
         if self.len() >= MAX_OPEN_FILE_REQUESTS {
             io.out().record_limit("file_requests");
-            return send_done(
-                &want,
-                &want.selection.parts().collect::<Vec<_>>(),
-                false,
-                io,
-            );
+            let requested: Vec<Part> = want.selection.parts().collect();
+            return send_done(&want, &requested, true, io);
         }
         self.queued.push_back(Reply {
             want,
@@ -201,6 +218,7 @@ impl Downloads {
             next: (first, 0),
             reader: Reader::Idle,
             is_slowed: false,
+            is_unbuffered: false,
             ready: VecDeque::new(),
         });
         io.wake();
@@ -218,6 +236,7 @@ impl Downloads {
             return;
         };
         reply.is_slowed = read.is_slowed;
+        reply.is_unbuffered = read.is_unbuffered;
         reply.reader = read.missing.map_or(Reader::Idle, |mut missing| {
             let requested = reply.want.selection.parts();
             let capped = reply.want.selection.capped();
@@ -256,12 +275,13 @@ impl Downloads {
         (self.throttled_until, self.sweep_at) = (None, None);
     }
 
-    /// Sends data only while the socket is nearly drained, so that files never delay sync.
+    /// Sends frames of the replies in turn, as far as the socket's window allows.
     fn send_frames(&mut self, io: &mut PeerIo<'_>) {
         let now = io.now();
         let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
-        while io.backlog() < FILE_BACKLOG_BYTES
-            && let Some(index) = self.active.iter().position(can_send)
+        while let Some(index) = self.active.iter().position(can_send)
+            && let Some(frame) = self.active[index].ready.front()
+            && io.admits_file_frame(frame.message.len())
             && let Some(mut reply) = self.active.remove(index)
         {
             if let Some(message) = reply.next_frame(now) {
@@ -316,14 +336,22 @@ impl Downloads {
         }
     }
 
+    /// Reads a batch for each reply that has memory, and one for all the others together.
     fn read_ahead(&mut self, io: &mut PeerIo<'_>) {
         for reply in &mut self.active {
-            if reply.ready.is_empty() && reply.reader == Reader::Idle {
-                reply.reader = Reader::Reading;
-                let peer = io.id();
-                let job = reply.job;
-                io.out().push_file(FileEffect::Read { peer, job });
+            if !reply.is_unbuffered && reply.needs_batch() {
+                reply.read(io);
             }
+        }
+
+        let holds_the_batch = |reply: &Reply| reply.is_unbuffered && reply.has_batch();
+        if self.active.iter().any(holds_the_batch) {
+            return;
+        }
+        // A started chunk goes first. On a slow link, it would time out during the others' turns.
+        let waiting = self.active.iter_mut().filter(|reply| reply.needs_batch());
+        if let Some(reply) = waiting.min_by_key(|reply| reply.is_between_chunks()) {
+            reply.read(io);
         }
     }
 
@@ -365,7 +393,7 @@ mod tests {
             downloads.poll(&mut bench.io(at), config);
         }
         let mut sent = bench.sent();
-        assert!(matches!(sent.pop(), Some(Message::FileDone(_))));
+        assert!(matches!(sent.pop(), Some(Message::FileDone(done)) if done.is_slowed));
         assert!(
             sent.iter()
                 .all(|message| matches!(message, Message::File(_)))

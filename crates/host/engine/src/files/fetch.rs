@@ -8,19 +8,19 @@ use minca_record::files::{CHUNK_SIZE, ChunkList, FileRef, chunk_count};
 use minca_sync::files::{FetchProgress, FileFetch};
 use minca_sync::message::{FileBytes, Part as FilePart, PartSelection, RequestId, WantFile};
 
+use super::size_class::SizeClass;
 use crate::event::{FileEffect, JobId, Millis, PeerId};
 use rows::{FILE_PART_BYTES, PendingFile, part_bytes};
 
 /// Chunks per part. A part is buffered in memory and uploaded in one request.
 const PART_CHUNKS: u32 = (FILE_PART_BYTES / CHUNK_SIZE) as u32;
 
-/// Chunks per request. Chunks in flight delay the peer's other messages; with two requests that is
-/// at most 1 MiB.
+/// Chunks per request.
 const CHUNKS_PER_REQUEST: usize = 2;
 
 /// A part that is still incomplete this long after its reservation may be evicted, even with
-/// requests in flight. It allows for one chunk per minute.
-const PART_TIMEOUT: Millis = 20 * 60 * 1_000;
+/// requests in flight. It allows for a link of 64 kbit/s that also carries small files.
+const PART_TIMEOUT: Millis = 40 * 60 * 1_000;
 
 /// Chunks outstanding for this long are also requested from an idle source.
 const HEDGE_DELAY: Millis = 2 * 1_000;
@@ -67,7 +67,7 @@ enum ListState {
 #[derive(Debug)]
 enum PartState {
     Missing,
-    /// Waiting for upload budget. One of the peer's request slots is reserved for it.
+    /// Waiting for upload budget. Room in the peer's window is kept for it.
     Reserving(JobId, PeerId),
     Filling {
         reservation: JobId,
@@ -97,8 +97,8 @@ pub(super) enum Step {
     ReadList,
     /// Request chunks or the list from a peer.
     Request(PartSelection),
-    /// Reserve this many bytes of upload budget for a part.
-    Reserve(u32, usize),
+    /// Reserve upload budget for a part.
+    Reserve(u32),
     /// Upload a complete part.
     Upload(u32),
     /// Complete the multi-part upload.
@@ -151,6 +151,10 @@ impl Fetch {
 
     pub(super) fn key(&self) -> FileKey {
         (self.wanted_since, self.file_ref)
+    }
+
+    pub(super) fn class(&self) -> SizeClass {
+        SizeClass::of(self.file_ref.size)
     }
 
     fn chunk_count(&self) -> u32 {
@@ -217,9 +221,17 @@ impl Fetch {
             return None;
         }
         let (part, _) = parts().find(|(_, state)| matches!(state, PartState::Missing))?;
-        let bytes = self.chunk_range(part).count() * CHUNK_SIZE as usize;
-        let size = usize::try_from(self.file_ref.size).unwrap_or(usize::MAX);
-        Some(Step::Reserve(part, bytes.min(size)))
+        Some(Step::Reserve(part))
+    }
+
+    /// The most bytes that a request for `parts` brings. A request for the list counts as the first
+    /// request for chunks, which follows it.
+    pub(super) fn request_bytes(&self, parts: &PartSelection) -> u64 {
+        let chunks = match parts {
+            PartSelection::Chunks(chunks) => chunks.clone().count(),
+            PartSelection::List | PartSelection::Probe => CHUNKS_PER_REQUEST,
+        };
+        self.file_ref.size.min(chunks as u64 * CHUNK_SIZE)
     }
 
     /// The chunks that have been outstanding longest at a single peer, and when to request them
@@ -307,7 +319,7 @@ impl Fetch {
 
     /// Whether the peer is a source or has a request in flight.
     pub(super) fn involves(&self, peer: PeerId) -> bool {
-        self.sources.contains(&peer) || self.requests().any(|(parts, _)| parts == peer)
+        self.sources.contains(&peer) || self.requests.iter().any(|request| request.peer == peer)
     }
 
     /// Whether to probe another peer: one at a time, while a transfer is running and parts remain.
@@ -416,19 +428,22 @@ impl Fetch {
         }
     }
 
-    /// Starts filling the part that waited for `job`, and returns the peer whose slot it reserved.
-    pub(super) fn finish_reservation(&mut self, job: JobId, now: Millis) -> Option<PeerId> {
-        self.parts.iter_mut().find_map(|part| match *part {
-            PartState::Reserving(reserving, peer) if reserving == job => {
-                *part = PartState::Filling {
-                    reservation: job,
-                    since: now,
-                    chunks: BTreeMap::new(),
-                };
-                Some(peer)
-            }
-            _ => None,
-        })
+    /// Starts filling the part that waited for `job`, and returns its index and the peer
+    /// that kept room for it.
+    pub(super) fn finish_reservation(&mut self, job: JobId, now: Millis) -> Option<(u32, PeerId)> {
+        (0..)
+            .zip(&mut self.parts)
+            .find_map(|(index, part)| match *part {
+                PartState::Reserving(reserving, peer) if reserving == job => {
+                    *part = PartState::Filling {
+                        reservation: job,
+                        since: now,
+                        chunks: BTreeMap::new(),
+                    };
+                    Some((index, peer))
+                }
+                _ => None,
+            })
     }
 
     /// Marks a complete part as uploading, and returns the effect that carries its data.
@@ -539,37 +554,33 @@ impl Fetch {
         self.parts.iter().filter(is_in_memory).count()
     }
 
-    /// Whether a part could give up its budget.
-    pub(super) fn has_spare_part(&self, now: Millis) -> bool {
-        self.spare_part(now).is_some()
-    }
-
     /// Whether chunks are buffered that are not being uploaded.
     pub(super) fn has_chunks(&self) -> bool {
         let has_chunks = |part: &PartState| matches!(part, PartState::Filling { chunks, .. } if !chunks.is_empty());
         self.parts.iter().any(has_chunks)
     }
 
-    /// An incomplete part that has no request in flight or has exceeded [`PART_TIMEOUT`].
-    fn spare_part(&self, now: Millis) -> Option<(u32, JobId)> {
+    /// An incomplete part that could give up its budget, because it has exceeded [`PART_TIMEOUT`] or
+    /// nobody is sending it. If `can_continue`, a part without a request only waits for its turn.
+    pub(super) fn spare_part(&self, can_continue: bool, now: Millis) -> Option<u32> {
         let mut parts = (0..).zip(&self.parts);
         parts.find_map(|(part, state)| match state {
-            PartState::Filling {
-                reservation,
-                since,
-                chunks,
-            } if !self.is_part_complete(part, chunks) => {
-                let is_spare = since + PART_TIMEOUT <= now || !self.is_part_requested(part);
-                is_spare.then_some((part, *reservation))
+            PartState::Filling { since, chunks, .. } if !self.is_part_complete(part, chunks) => {
+                let is_abandoned = !can_continue && !self.is_part_requested(part);
+                (is_abandoned || since + PART_TIMEOUT <= now).then_some(part)
             }
             _ => None,
         })
     }
 
-    /// Discards a spare part and returns its reservation. Its chunks are fetched again.
-    pub(super) fn evict_spare_part(&mut self, now: Millis) -> Option<JobId> {
-        let (part, reservation) = self.spare_part(now)?;
-        *self.parts.get_mut(part as usize)? = PartState::Missing;
+    /// Discards a part that is being filled, and returns its reservation. Its chunks are fetched
+    /// again.
+    pub(super) fn evict_part(&mut self, part: u32) -> Option<JobId> {
+        let state = self.parts.get_mut(part as usize)?;
+        let PartState::Filling { reservation, .. } = *state else {
+            return None;
+        };
+        *state = PartState::Missing;
         Some(reservation)
     }
 
@@ -590,26 +601,24 @@ impl Fetch {
         })
     }
 
-    /// The requests in flight.
-    pub(super) fn requests(&self) -> impl Iterator<Item = (PeerId, RequestId)> {
-        self.requests
-            .iter()
-            .map(|request| (request.peer, request.id))
-    }
-
-    /// Peers with a request slot reserved for a part that awaits budget.
-    pub(super) fn reserved_peers(&self) -> impl Iterator<Item = PeerId> {
-        self.parts.iter().filter_map(|part| match part {
-            PartState::Reserving(_, peer) => Some(*peer),
+    /// The parts that await budget, each with the peer that keeps room for it.
+    pub(super) fn reserving_parts(&self) -> impl Iterator<Item = (u32, PeerId)> {
+        let parts = (0..).zip(&self.parts);
+        parts.filter_map(|(index, part)| match part {
+            PartState::Reserving(_, peer) => Some((index, *peer)),
             _ => None,
         })
     }
 
-    /// Memory used by the chunk list, in bytes. Parts are covered by the upload budget.
+    /// Approximate memory in bytes, without the verified chunks, which the upload budget covers. An
+    /// incomplete chunk counts, because it may be a duplicate or belong to an evicted part.
     pub(super) fn memory(&self) -> usize {
-        match &self.list {
+        let list = match &self.list {
             ListState::Known(list) => list.as_bytes().len(),
             _ => 0,
-        }
+        };
+        let transfers = self.requests.iter().map(|request| &request.transfer);
+        let incomplete: usize = transfers.map(FileFetch::buffered_bytes).sum();
+        list + incomplete + size_of::<Fetch>() + self.parts.len() * size_of::<PartState>()
     }
 }

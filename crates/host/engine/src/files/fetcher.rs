@@ -1,8 +1,8 @@
 //! Schedules the fetching of a space's files (05 §16.6).
 //!
-//! Pending files are started in the order of the [`Listing`], as far as sources, memory and quota
-//! allow. Handlers only update the state and mark it as dirty; [`Fetcher::poll`] then starts
-//! whatever has become possible.
+//! The pending files of each [`SizeClass`] are started in the order of its [`Listing`], as far as
+//! sources, memory and quota allow. Handlers only update the state and mark it as dirty;
+//! [`Fetcher::poll`] then starts whatever has become possible.
 
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use minca_sync::message::{FileBytes, FileDone, PartSelection, write_want_file};
 use super::fetch::{Fetch, Progress, Step};
 use super::listing::Listing;
 use super::rescan::{Deferred, RescanTimer};
+use super::size_class::{PerClass, SizeClass};
 use super::sources::Sources;
 use crate::config::EngineConfig;
 use crate::connection::Connections;
@@ -22,13 +23,19 @@ use crate::event::{
 use crate::ingest::{Commit, IngestFilter};
 use crate::outbox::Outbox;
 use crate::reads::StoreReads;
-use rows::PendingFiles;
+use rows::{PendingFiles, part_bytes};
 
-/// Maximum files fetched concurrently.
-const MAX_CONCURRENT_FILES: usize = 32;
+/// Maximum files of several chunks that are fetched concurrently.
+const MAX_MULTI_CHUNK_FILES: usize = 32;
 
-/// Maximum file parts per space that hold or await upload budget.
+/// Maximum parts of those files that hold or await upload budget.
 const MAX_BUFFERED_PARTS: usize = 8;
+
+/// Maximum files of one chunk that are fetched concurrently. They fill the windows of eight peers.
+const MAX_SINGLE_CHUNK_FILES: usize = 256;
+
+/// No file of one chunk is started while this many are on their way to the bucket.
+const MAX_SINGLE_CHUNK_UPLOADS: usize = 32;
 
 /// Initial backoff after a failed upload to the bucket.
 const UPLOAD_RETRY_INITIAL: Millis = 10_000;
@@ -39,16 +46,13 @@ const UPLOAD_RETRY_MAX: Millis = 900_000;
 /// Page size for listing pending files.
 const FILES_PER_READ: usize = 64;
 
-/// Maximum unanswered `want-file`s per peer.
-const FILE_REQUESTS_PER_PEER: usize = 2;
-
 /// The active fetches of a space, and their possible sources.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     config: Arc<EngineConfig>,
     fetches: Vec<Fetch>,
     sources: Sources,
-    listing: Listing,
+    listings: PerClass<Listing>,
     rescan: RescanTimer,
     upload_backoff: Backoff,
     /// Bytes of stored files and parts, as the store last reported.
@@ -68,7 +72,7 @@ impl Fetcher {
         Fetcher {
             fetches: Vec::new(),
             sources: Sources::default(),
-            listing: Listing::default(),
+            listings: PerClass::default(),
             rescan: RescanTimer::new(),
             upload_backoff: Backoff::new(UPLOAD_RETRY_INITIAL, UPLOAD_RETRY_MAX),
             stored_bytes: 0,
@@ -96,7 +100,12 @@ impl Fetcher {
 
     /// Whether no file is being fetched, or waits for a source or for quota.
     pub(crate) fn is_finished(&self) -> bool {
-        self.fetches.is_empty() && self.listing.is_complete() && !self.rescan.has_deferred()
+        self.fetches.is_empty() && self.is_scan_complete() && !self.rescan.has_deferred()
+    }
+
+    fn is_scan_complete(&self) -> bool {
+        let mut classes = SizeClass::ALL.into_iter();
+        classes.all(|class| self.listings[class].is_complete())
     }
 
     /// Makes the next [`Fetcher::poll`] look for work.
@@ -104,14 +113,16 @@ impl Fetcher {
         self.is_dirty = true;
     }
 
-    /// Restarts the scan and considers every source again.
+    /// Restarts the scans and considers every source again.
     pub(crate) fn rescan(&mut self) {
-        self.sources.reconsider_idle();
-        self.restart_scan();
+        for class in SizeClass::ALL {
+            self.sources.reconsider_idle(class);
+            self.restart_scan(class);
+        }
     }
 
-    fn restart_scan(&mut self) {
-        self.listing.restart();
+    fn restart_scan(&mut self, class: SizeClass) {
+        self.listings[class].restart();
         self.is_dirty = true;
     }
 
@@ -127,7 +138,7 @@ impl Fetcher {
     pub(crate) fn remove_source(&mut self, peer: PeerId) {
         if self.sources.remove(peer) {
             // Its files may now be requested from other peers.
-            if !self.listing.is_complete() {
+            if !self.is_scan_complete() {
                 self.rescan();
             }
             self.cancel_requests(peer);
@@ -166,10 +177,11 @@ impl Fetcher {
         }
         self.rescan.on_new_files();
         // If the senders are connected, other peers are asked only when a sender lacks its file.
-        if are_senders_connected {
-            self.restart_scan()
-        } else {
-            self.rescan()
+        if !are_senders_connected {
+            return self.rescan();
+        }
+        for file in batch.files.iter().flat_map(|entry| &entry.files) {
+            self.restart_scan(SizeClass::of(file.size));
         }
     }
 
@@ -226,11 +238,13 @@ impl Fetcher {
         self.is_dirty = false;
         self.hedge_at = None;
         if let Some(limit) = filter.file_block() {
-            if self.listing.abandon() {
+            let had_pages = SizeClass::ALL.map(|class| self.listings[class].abandon());
+            if had_pages.contains(&true) {
                 out.record_limit(limit);
             }
             return;
         }
+
         // Parts that are already started go first.
         for index in 0..self.fetches.len() {
             self.advance(index, false, peers, now, out);
@@ -240,72 +254,123 @@ impl Fetcher {
             // Starting a file may have removed an idle fetch.
             index = index.min(self.fetches.len() - 1);
             self.advance(index, true, peers, now, out);
-            let fetch = &self.fetches[index];
-            if !fetch.is_busy() && !self.sources.may_have(fetch) {
-                self.rescan.defer(Deferred::Unavailable);
-                // Keep a partial part for the next source, until its budget is needed elsewhere.
-                if !fetch.has_chunks() {
-                    out.record(Metric::File("no_source"));
-                    self.remove(index, now, out);
-                    continue;
-                }
+            if !self.remove_if_idle(index, out) {
+                index += 1;
             }
-            index += 1;
         }
-        if !self.is_watching_budget && self.has_spare_part(now) {
+
+        if !self.is_watching_budget && self.spare_part(now).is_some() {
             self.is_watching_budget = true;
             out.push_file(FileEffect::WatchBudget);
         }
-        if self.can_start_file(now) && reads.is_ready() {
-            self.read_page(out);
+        for class in SizeClass::ALL {
+            if self.can_start_file(class, now) && reads.is_ready() {
+                self.read_page(class, out);
+            }
         }
         self.rescan.schedule(now);
     }
 
-    fn read_page(&mut self, out: &mut Outbox) {
-        if self.listing.needs_repeat() {
-            self.sources.next_scan();
-            self.restart_scan();
+    /// Removes a fetch that has nothing in flight and nothing worth keeping. Returns whether it did.
+    fn remove_if_idle(&mut self, index: usize, out: &mut Outbox) -> bool {
+        let fetch = &self.fetches[index];
+        if fetch.is_busy() {
+            return false;
         }
-        if let Some((job, after)) = self.listing.start_read(|| out.next_job()) {
+
+        if self.sources.may_have(fetch) {
+            if fetch.class() == SizeClass::MultiChunk {
+                return false;
+            }
+            // Its budget would be held at the pace of a busy peer.
+            self.listings[SizeClass::SingleChunk].mark_skipped();
+        } else {
+            self.rescan.defer(Deferred::Unavailable);
+            // Keep a partial part for the next source, until its budget is needed elsewhere.
+            if fetch.has_chunks() {
+                return false;
+            }
+            out.record(Metric::File("no_source"));
+        }
+        self.remove(index, out);
+        true
+    }
+
+    fn read_page(&mut self, class: SizeClass, out: &mut Outbox) {
+        if self.listings[class].needs_repeat() {
+            self.sources.next_scan(class);
+            self.restart_scan(class);
+        }
+        if let Some((job, after)) = self.listings[class].start_read(|| out.next_job()) {
             let max = FILES_PER_READ;
             out.push_file(FileEffect::ListPending { job, after, max });
         }
     }
 
-    /// Whether another file may be started. Idle fetches make way for it.
-    fn can_start_file(&self, now: Millis) -> bool {
-        (self.fetches.len() < MAX_CONCURRENT_FILES || self.idle_fetch().is_some())
-            && (!self.is_buffer_full() || self.has_spare_part(now))
-            && self.sources.has_free(FILE_REQUESTS_PER_PEER)
+    /// The fetches of one class, with their indices.
+    fn fetches_of(&self, class: SizeClass) -> impl Iterator<Item = (usize, &Fetch)> {
+        let fetches = self.fetches.iter().enumerate();
+        fetches.filter(move |(_, fetch)| fetch.class() == class)
+    }
+
+    /// Whether another file of this class may be started. Idle fetches make way for it.
+    fn can_start_file(&self, class: SizeClass, now: Millis) -> bool {
+        self.sources.has_free(class)
+            && (!self.has_max_files(class) || self.idle_fetch(class).is_some())
+            && (!self.is_buffer_full(class) || self.can_evict_part(class, now))
+    }
+
+    fn has_max_files(&self, class: SizeClass) -> bool {
+        let max = match class {
+            SizeClass::SingleChunk => MAX_SINGLE_CHUNK_FILES,
+            SizeClass::MultiChunk => MAX_MULTI_CHUNK_FILES,
+        };
+        self.fetches_of(class).count() >= max
     }
 
     /// The index of a fetch with nothing in flight, preferably one without buffered chunks.
-    fn idle_fetch(&self) -> Option<usize> {
-        let idle = self
-            .fetches
-            .iter()
-            .enumerate()
-            .filter(|(_, fetch)| !fetch.is_busy());
+    fn idle_fetch(&self, class: SizeClass) -> Option<usize> {
+        let idle = self.fetches_of(class).filter(|(_, fetch)| !fetch.is_busy());
         idle.min_by_key(|(_, fetch)| fetch.has_chunks())
             .map(|(index, _)| index)
     }
 
-    fn is_buffer_full(&self) -> bool {
-        let parts: usize = self.fetches.iter().map(Fetch::buffered_parts).sum();
-        parts >= MAX_BUFFERED_PARTS
+    /// Whether the space may reserve no more upload budget of this class.
+    fn is_buffer_full(&self, class: SizeClass) -> bool {
+        let fetches = self.fetches_of(class).map(|(_, fetch)| fetch);
+        match class {
+            // A slow peer's files do not count, so that they delay no other peer's.
+            SizeClass::SingleChunk => {
+                fetches.filter(|fetch| fetch.is_uploading()).count() >= MAX_SINGLE_CHUNK_UPLOADS
+            }
+            SizeClass::MultiChunk => {
+                fetches.map(Fetch::buffered_parts).sum::<usize>() >= MAX_BUFFERED_PARTS
+            }
+        }
     }
 
-    fn has_spare_part(&self, now: Millis) -> bool {
-        self.fetches.iter().any(|fetch| fetch.has_spare_part(now))
+    fn can_evict_part(&self, class: SizeClass, now: Millis) -> bool {
+        class == SizeClass::MultiChunk && self.spare_part(now).is_some()
+    }
+
+    /// A part that could give up its budget: the index of its fetch, and its own. A file of one
+    /// chunk has none, because it holds budget only while it is being transferred.
+    fn spare_part(&self, now: Millis) -> Option<(usize, u32)> {
+        let mut fetches = self.fetches_of(SizeClass::MultiChunk);
+        fetches.find_map(|(index, fetch)| {
+            let part = fetch.spare_part(self.sources.can_continue(fetch), now)?;
+            Some((index, part))
+        })
     }
 
     /// Appends a fetch for the next listed file that can start, and returns whether there was one.
     fn start_file(&mut self, now: Millis, out: &mut Outbox) -> bool {
-        if !self.can_start_file(now) {
-            return false;
-        }
-        while let Some(file) = self.listing.pop() {
+        let mut classes = SizeClass::ALL.into_iter();
+        classes.any(|class| self.can_start_file(class, now) && self.start_listed(class, out))
+    }
+
+    fn start_listed(&mut self, class: SizeClass, out: &mut Outbox) -> bool {
+        while let Some(file) = self.listings[class].pop() {
             if self
                 .fetches
                 .iter()
@@ -321,16 +386,16 @@ impl Fetcher {
             let Some(fetch) = Fetch::new(&file) else {
                 continue;
             };
-            let source = self.sources.select(&fetch, FILE_REQUESTS_PER_PEER, true);
-            if source.is_none() && self.sources.may_have(&fetch) {
-                self.listing.mark_skipped();
+            if self.sources.select(&fetch, true).is_none() && self.sources.may_have(&fetch) {
+                self.listings[class].mark_skipped();
                 continue;
             }
-            if self.fetches.len() >= MAX_CONCURRENT_FILES
-                && let Some(idle) = self.idle_fetch()
+
+            if self.has_max_files(class)
+                && let Some(idle) = self.idle_fetch(class)
             {
-                self.listing.mark_skipped();
-                self.remove(idle, now, out);
+                self.listings[class].mark_skipped();
+                self.remove(idle, out);
             }
             self.fetches.push(fetch);
             return true;
@@ -370,11 +435,13 @@ impl Fetcher {
         loop {
             let fetch = &mut self.fetches[index];
             let file = fetch.file();
+            let class = fetch.class();
             let step = fetch.next_step(self.config.parts_per_file);
-            let needs_budget = matches!(step, Some(Step::Reserve(..)));
-            let source = self
-                .sources
-                .select(fetch, FILE_REQUESTS_PER_PEER, needs_budget);
+            let source = match step {
+                Some(Step::Request(_)) => self.sources.select(fetch, false),
+                Some(Step::Reserve(_)) if may_start => self.sources.select(fetch, true),
+                _ => None,
+            };
             match (step, source) {
                 (Some(Step::ReadList), _) => {
                     let job = out.next_job();
@@ -395,19 +462,29 @@ impl Fetcher {
                     self.request(index, peer, parts, peers, now, out);
                 }
                 _ if !may_start => return,
-                (Some(Step::Reserve(part, bytes)), Some(peer)) => {
-                    if !self.is_buffer_full() {
-                        let job = out.next_job();
-                        self.sources.reserve_slot(peer);
-                        self.fetches[index].start_reservation(part, job, peer);
-                        out.push_file(FileEffect::ReserveBudget { job, bytes });
-                    } else if !self.evict_spare_part(now, out) {
+                (Some(Step::Reserve(part)), Some(peer)) => {
+                    if !self.is_buffer_full(class) {
+                        self.reserve(index, part, peer, out);
+                    } else if class == SizeClass::SingleChunk || !self.evict_spare_part(now, out) {
                         return;
                     }
                 }
                 _ => return self.use_idle_sources(index, peers, now, out),
             }
         }
+    }
+
+    /// Asks for the budget of a part, and keeps room for the part in the peer's window.
+    fn reserve(&mut self, index: usize, part: u32, peer: PeerId, out: &mut Outbox) {
+        let job = out.next_job();
+        let fetch = &mut self.fetches[index];
+        let class = fetch.class();
+        let bytes = part_bytes(&fetch.file(), part);
+
+        fetch.start_reservation(part, job, peer);
+        self.sources.reserve_room(peer, class, bytes);
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        out.push_file(FileEffect::ReserveBudget { job, class, bytes });
     }
 
     /// Probes for a further source, and hedges overdue chunks so that a slow peer cannot stall a
@@ -452,34 +529,33 @@ impl Fetcher {
                 out,
             );
         }
+        let bytes = fetch.request_bytes(&parts);
+        self.sources
+            .record_request(peer, id, fetch.class(), bytes, now);
         fetch.record_request(peer, id, parts, now);
-        self.sources.record_request(peer, id, now);
     }
 
     /// Releases the budget of one idle or slow part, and returns whether there was one.
     fn evict_spare_part(&mut self, now: Millis, out: &mut Outbox) -> bool {
-        let job = self
-            .fetches
-            .iter_mut()
-            .find_map(|fetch| fetch.evict_spare_part(now));
+        let spare = self.spare_part(now);
+        let job = spare.and_then(|(index, part)| self.fetches[index].evict_part(part));
         if let Some(job) = job {
             out.push_file(FileEffect::ReleaseBudget { job });
         }
         job.is_some()
     }
 
-    /// Drops a fetch. Its uploaded parts count as usage until the store next reports it.
-    fn remove(&mut self, index: usize, now: Millis, out: &mut Outbox) {
+    /// Drops a fetch. Its uploaded parts count as usage until the store next reports it. Its
+    /// requests stay in their peers' windows, because the peers still answer them.
+    fn remove(&mut self, index: usize, out: &mut Outbox) {
         let fetch = self.fetches.swap_remove(index);
         self.stored_bytes = self.stored_bytes.saturating_add(fetch.uncounted_bytes());
         for job in fetch.reservations() {
             out.push_file(FileEffect::ReleaseBudget { job });
         }
-        for (peer, id) in fetch.requests() {
-            self.sources.finish_request(peer, id, now);
-        }
-        for peer in fetch.reserved_peers() {
-            self.sources.release_slot(peer);
+        for (part, peer) in fetch.reserving_parts() {
+            let bytes = part_bytes(&fetch.file(), part);
+            self.sources.release_room(peer, fetch.class(), bytes);
         }
         self.is_dirty = true;
     }
@@ -493,7 +569,10 @@ impl Fetcher {
         out: &mut Outbox,
     ) {
         let id = message.id;
-        self.sources.record_activity(peer, now);
+        if let Some(requests) = self.sources.requests(peer) {
+            requests.on_bytes(id, message.bytes.len() as u64, now);
+        }
+
         let Some(index) = self
             .fetches
             .iter()
@@ -507,10 +586,12 @@ impl Fetcher {
             // A file counts against the quota only once a source is known, so check again.
             Progress::Verified if !had_progress && self.exceeds_quota(0, false) => {
                 self.defer_over_quota(out);
-                self.remove(index, now, out);
+                self.remove(index, out);
             }
             Progress::Verified => {
-                self.sources.record_progress(peer, id, now);
+                if let Some(requests) = self.sources.requests(peer) {
+                    requests.on_verified(id, now);
+                }
                 self.is_dirty = true;
             }
             Progress::Corrupt => out.record(Metric::File("corrupt")),
@@ -519,26 +600,29 @@ impl Fetcher {
 
     /// Handles the end of a reply to `want-file`.
     pub(crate) fn on_done(&mut self, peer: PeerId, message: &FileDone, now: Millis) {
-        self.sources.record_activity(peer, now);
+        self.is_dirty |= self.sources.finish_request(peer, message.id, now);
         for fetch in &mut self.fetches {
-            if let Some(made_progress) = fetch.finish_request(peer, message.id) {
-                self.sources.finish_request(peer, message.id, now);
-                if !made_progress {
-                    self.sources.mark_missing(peer, fetch.key());
-                }
-                self.is_dirty = true;
-                return;
+            if fetch.finish_request(peer, message.id) == Some(false) {
+                self.sources.mark_missing(peer, fetch.key());
             }
+        }
+    }
+
+    /// Records that a peer's link has carried a message of versions of `bytes` bytes.
+    pub(crate) fn on_versions(&mut self, peer: PeerId, bytes: usize, now: Millis) {
+        if let Some(requests) = self.sources.requests(peer) {
+            requests.on_versions(bytes as u64, now);
         }
     }
 
     /// Applies the result of [`FileEffect::ListPending`]; `page` is `None` if it failed.
     pub(crate) fn on_page(&mut self, job: JobId, page: Option<PendingFiles>, quota: Option<u64>) {
-        if !self.listing.is_reading(job) {
+        let mut classes = SizeClass::ALL.into_iter();
+        let Some(class) = classes.find(|class| self.listings[*class].is_reading(job)) else {
             return;
-        }
+        };
         self.is_dirty = true;
-        if let Some(stored_bytes) = self.listing.finish_read(page, FILES_PER_READ) {
+        if let Some(stored_bytes) = self.listings[class].finish_read(page, FILES_PER_READ, class) {
             self.stored_bytes = stored_bytes;
             self.max_bytes = quota.map(|remaining| stored_bytes.saturating_add(remaining));
             self.fetches.iter_mut().for_each(Fetch::mark_counted);
@@ -551,12 +635,15 @@ impl Fetcher {
     }
 
     pub(crate) fn on_budget_reserved(&mut self, job: JobId, now: Millis, out: &mut Outbox) {
-        let mut fetches = self.fetches.iter_mut();
-        let Some(peer) = fetches.find_map(|fetch| fetch.finish_reservation(job, now)) else {
-            return out.push_file(FileEffect::ReleaseBudget { job });
-        };
-        self.sources.release_slot(peer);
-        self.is_dirty = true;
+        for fetch in &mut self.fetches {
+            if let Some((part, peer)) = fetch.finish_reservation(job, now) {
+                let bytes = part_bytes(&fetch.file(), part);
+                self.sources.release_room(peer, fetch.class(), bytes);
+                self.is_dirty = true;
+                return;
+            }
+        }
+        out.push_file(FileEffect::ReleaseBudget { job });
     }
 
     /// Releases the budget of idle or slow parts, because other spaces are waiting for it.
@@ -609,15 +696,16 @@ impl Fetcher {
             Ok(UploadOutcome::Stored) => {
                 self.upload_backoff.reset();
                 if is_last {
-                    self.listing.mark_stored(self.fetches[index].file());
+                    let fetch = &self.fetches[index];
+                    self.listings[fetch.class()].mark_stored(fetch.file());
                     out.record(Metric::File("stored"));
-                    self.remove(index, now, out);
+                    self.remove(index, out);
                 }
             }
             // No version names the file any more, or its real size is different.
-            Ok(UploadOutcome::NotWanted) => self.remove(index, now, out),
+            Ok(UploadOutcome::NotWanted) => self.remove(index, out),
             Ok(UploadOutcome::Expired) => {
-                self.remove(index, now, out);
+                self.remove(index, out);
                 self.rescan();
             }
             Err(StoreFailure::NotOwner) => out.push(Effect::Abandon),
@@ -656,7 +744,8 @@ mod tests {
         fetcher.add_source(PEER, 0);
         fetcher.rescan();
         poll(&mut fetcher, &mut bench);
-        let [Effect::File(FileEffect::ListPending { job, .. })] = effects(&mut bench.out)[..]
+        // The first scan is the one for files of one chunk.
+        let [Effect::File(FileEffect::ListPending { job, .. }), _] = effects(&mut bench.out)[..]
         else {
             panic!("expected ListPending");
         };
@@ -676,7 +765,7 @@ mod tests {
             None,
         );
         poll(&mut fetcher, &mut bench);
-        let [Effect::File(FileEffect::ReserveBudget { job, bytes: 10 })] =
+        let [Effect::File(FileEffect::ReserveBudget { job, bytes: 10, .. })] =
             effects(&mut bench.out)[..]
         else {
             panic!("expected only ReserveBudget");

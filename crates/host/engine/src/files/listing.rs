@@ -1,9 +1,10 @@
-//! A scan over the store's list of pending files, newest first and a page at a time.
+//! A scan over the store's pending files of one size class, newest first and a page at a time.
 
 use std::collections::VecDeque;
 
 use minca_record::files::FileRef;
 
+use super::size_class::SizeClass;
 use crate::event::JobId;
 use rows::{PendingFile, PendingFiles};
 
@@ -79,11 +80,13 @@ impl Listing {
     }
 
     /// Applies the page being read, and returns the usage that it reports. If the read failed or
-    /// is stale, the scan restarts instead.
+    /// is stale, the scan restarts instead. A page has files of both classes, and only those of
+    /// `class` are kept.
     pub(super) fn finish_read(
         &mut self,
         page: Option<PendingFiles>,
         page_size: usize,
+        class: SizeClass,
     ) -> Option<u64> {
         let Some(page) = page.filter(|_| matches!(self.state, State::Reading(_))) else {
             self.state = State::More(None);
@@ -94,7 +97,10 @@ impl Listing {
         } else {
             State::More(page.files.last().cloned())
         };
-        let is_pending = |file: &PendingFile| !self.stored_during_read.contains(&file.file_ref);
+        let is_pending = |file: &PendingFile| {
+            SizeClass::of(file.file_ref.size) == class
+                && !self.stored_during_read.contains(&file.file_ref)
+        };
         self.queue.extend(page.files.into_iter().filter(is_pending));
         Some(page.stored_bytes)
     }
@@ -143,7 +149,7 @@ mod tests {
             files: [3, 2, 1].map(pending).into(),
             stored_bytes: 0,
         };
-        listing.finish_read(Some(page), 3);
+        listing.finish_read(Some(page), 3, SizeClass::SingleChunk);
         // The next file is stored while it is queued from that page.
         listing.mark_stored(pending(3).file_ref);
         assert_eq!(listing.pop(), Some(pending(1)));

@@ -9,15 +9,19 @@
 //!   it is buffered. Every reservation ends in an upload or is released.
 //! - No file or peer can block the others. An unavailable file is skipped and retried later, a slow
 //!   peer times out or is hedged, and a stalled part gives up its budget on request.
-//! - File frames are sent only while the socket is nearly drained, so they do not delay sync.
+//! - A file of one chunk never waits for a larger one, or the reverse ([`SizeClass`]).
+//! - No more file frames are queued than the socket drains in a second, so they do not delay sync.
 
 mod downloads;
 mod fetch;
 mod fetcher;
 mod listing;
+mod requests;
 mod rescan;
+mod size_class;
 mod sources;
 
 pub(crate) use downloads::Downloads;
 pub use downloads::file_frames;
 pub(crate) use fetcher::Fetcher;
+pub use size_class::SizeClass;

@@ -1,5 +1,5 @@
-//! Peers as sources of files: their requests in flight, their timeouts, the files they lack, and
-//! the choice of which one to ask (05 §16.6).
+//! Peers as sources of files: the files they lack, their cooldowns, and the choice of which one to
+//! ask (05 §16.6).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -8,11 +8,10 @@ use minca_record::files::{FileId, FileRef};
 use minca_sync::message::RequestId;
 
 use super::fetch::{Fetch, FileKey};
+use super::requests::Requests;
+use super::size_class::{PerClass, SizeClass};
 use crate::connection::RESPONSE_TIMEOUT;
 use crate::event::{Millis, PeerId};
-
-/// A peer that takes longer to deliver one chunk times out.
-const CHUNK_TIMEOUT: Millis = 60_000;
 
 /// How long a peer that timed out is not asked for files.
 const SLOW_PEER_COOLDOWN: Millis = 300_000;
@@ -31,29 +30,31 @@ const ROUND_OVERLAP: usize = 64;
 /// A peer that may be asked for files.
 #[derive(Debug, Default)]
 struct FileSource {
-    /// Requests in flight, in the order in which the peer replies.
-    requests: Vec<RequestId>,
-    /// When the peer last sent any file message.
-    last_activity: Millis,
-    /// When the oldest request last completed a chunk, or became the oldest.
-    last_progress: Millis,
-    /// Request slots reserved for parts that await upload budget.
-    reserved_slots: usize,
+    requests: Requests,
     /// The scan during which the peer connected or was last busy.
-    last_busy_scan: u64,
+    last_busy_scan: PerClass<u64>,
     /// Files that the peer did not have in this round.
     missing: BTreeSet<FileKey>,
     /// The range covered by earlier rounds that overflowed `missing`. It is skipped until all other
     /// files have been tried.
     skipped: Option<RangeInclusive<FileKey>>,
     /// Set after a timeout.
-    cooldown_until: Option<Millis>,
+    cooldown: Option<Cooldown>,
+}
+
+/// The time after a timeout, in which a peer is not asked for files.
+#[derive(Debug)]
+struct Cooldown {
+    until: Millis,
+    /// The requests that timed out. A peer that answers them all was only delayed, so its cooldown
+    /// ends early.
+    unanswered: Vec<RequestId>,
 }
 
 impl FileSource {
     fn may_have(&self, file: &FileKey) -> bool {
         let is_skipped = |skipped: &RangeInclusive<FileKey>| skipped.contains(file);
-        self.cooldown_until.is_none()
+        self.cooldown.is_none()
             && self.missing.len() < MAX_MISSING
             && !self.missing.contains(file)
             && !self.skipped.as_ref().is_some_and(is_skipped)
@@ -72,20 +73,6 @@ impl FileSource {
         let reached = missing.iter().nth(ROUND_OVERLAP);
         self.skipped = reached.zip(newest).map(|(from, to)| *from..=*to);
     }
-
-    /// Whether the peer has fewer than `max` requests. Reserved slots count only if `needs_budget`,
-    /// so a part that holds budget never waits for one that does not.
-    fn has_free_slot(&self, max: usize, needs_budget: bool) -> bool {
-        let reserved = if needs_budget { self.reserved_slots } else { 0 };
-        self.requests.len() + reserved < max
-    }
-
-    /// When the peer times out. All requests share the deadline, because the peer replies in order.
-    fn deadline(&self) -> Option<Millis> {
-        let silent_at = self.last_activity + RESPONSE_TIMEOUT;
-        let stalled_at = self.last_progress + CHUNK_TIMEOUT;
-        (!self.requests.is_empty()).then_some(silent_at.min(stalled_at))
-    }
 }
 
 /// The peers that may be asked for files.
@@ -96,7 +83,7 @@ pub(super) struct Sources {
     /// The peers that recently sent a version naming a file, oldest first.
     senders: VecDeque<(FileId, PeerId)>,
     /// The number of times the scan was repeated for skipped files.
-    scan: u64,
+    scans: PerClass<u64>,
 }
 
 impl Sources {
@@ -113,7 +100,9 @@ impl Sources {
         let is_new = !self.sources.contains_key(&peer);
         if is_new {
             self.sources.insert(peer, Box::default());
-            self.mark_busy(peer);
+            for class in SizeClass::ALL {
+                self.mark_busy(peer, class);
+            }
         }
         is_new
     }
@@ -133,17 +122,20 @@ impl Sources {
             .extend(files.iter().map(|file| (file.id, peer)));
         self.senders
             .drain(..self.senders.len().saturating_sub(MAX_SENDERS));
-        self.mark_busy(peer).is_some()
+        for file in files {
+            self.mark_busy(peer, SizeClass::of(file.size));
+        }
+        self.sources.contains_key(&peer)
     }
 
-    pub(super) fn next_scan(&mut self) {
-        self.scan += 1;
+    pub(super) fn next_scan(&mut self, class: SizeClass) {
+        self.scans[class] += 1;
     }
 
     /// Makes sources that were idle for a whole scan count as free again.
-    pub(super) fn reconsider_idle(&mut self) {
+    pub(super) fn reconsider_idle(&mut self, class: SizeClass) {
         for source in self.sources.values_mut() {
-            source.last_busy_scan = self.scan;
+            source.last_busy_scan[class] = self.scans[class];
         }
     }
 
@@ -154,13 +146,13 @@ impl Sources {
             .for_each(|source| source.start_round());
     }
 
-    /// Whether a source has fewer than `max` requests. A source that stayed idle for a whole scan
-    /// has none of the files, and does not count.
-    pub(super) fn has_free(&self, max: usize) -> bool {
+    /// Whether a source has room for a new file of this class. A source that stayed idle for a
+    /// whole scan has none of the files, and does not count.
+    pub(super) fn has_free(&self, class: SizeClass) -> bool {
         self.sources.values().any(|source| {
-            source.cooldown_until.is_none()
-                && source.has_free_slot(max, true)
-                && self.scan <= source.last_busy_scan + 1
+            source.cooldown.is_none()
+                && source.requests.has_room(class, true)
+                && self.scans[class] <= source.last_busy_scan[class] + 1
         })
     }
 
@@ -171,12 +163,19 @@ impl Sources {
             .any(|source| source.may_have(&fetch.key()))
     }
 
-    /// Picks a peer with fewer than `max` requests.
+    /// Whether a peer that has delivered part of the file can still be asked for the rest.
+    pub(super) fn can_continue(&self, fetch: &Fetch) -> bool {
+        let mut sources = fetch.sources().filter_map(|peer| self.sources.get(&peer));
+        sources.any(|source| source.may_have(&fetch.key()))
+    }
+
+    /// Picks a peer that has room for a request.
     ///
     /// Peers that delivered part of the file or sent the version naming it are preferred, even if
     /// that means waiting for them. `needs_budget` is whether upload budget must be reserved first.
-    pub(super) fn select(&self, fetch: &Fetch, max: usize, needs_budget: bool) -> Option<PeerId> {
+    pub(super) fn select(&self, fetch: &Fetch, needs_budget: bool) -> Option<PeerId> {
         let file = fetch.key();
+        let has_room = |source: &FileSource| source.requests.has_room(fetch.class(), needs_budget);
         let senders = self
             .senders
             .iter()
@@ -188,12 +187,10 @@ impl Sources {
             .filter(|(_, source)| source.may_have(&file))
             .peekable();
         let selected = match preferred.peek() {
-            Some(_) => preferred.find(|(_, source)| source.has_free_slot(max, needs_budget)),
+            Some(_) => preferred.find(|(_, source)| has_room(source)),
             None => {
                 let mut all = self.sources.iter();
-                all.find(|(_, source)| {
-                    source.has_free_slot(max, needs_budget) && source.may_have(&file)
-                })
+                all.find(|(_, source)| has_room(source) && source.may_have(&file))
             }
         };
         selected.map(|(peer, _)| *peer)
@@ -219,53 +216,57 @@ impl Sources {
 
     fn is_idle_source(&self, peer: PeerId, fetch: &Fetch) -> bool {
         let source = self.sources.get(&peer);
-        source.is_some_and(|source| source.has_free_slot(1, true) && source.may_have(&fetch.key()))
+        source.is_some_and(|source| {
+            source.requests.is_idle(fetch.class()) && source.may_have(&fetch.key())
+        })
     }
 
-    pub(super) fn record_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        if let Some(source) = self.mark_busy(peer) {
-            if source.requests.is_empty() {
-                (source.last_activity, source.last_progress) = (now, now);
+    /// Records a request for up to `bytes` of a file of this class.
+    pub(super) fn record_request(
+        &mut self,
+        peer: PeerId,
+        id: RequestId,
+        class: SizeClass,
+        bytes: u64,
+        now: Millis,
+    ) {
+        if let Some(source) = self.mark_busy(peer, class) {
+            source.requests.add(id, class, bytes, now);
+        }
+    }
+
+    /// The unanswered requests of a peer that is a source.
+    pub(super) fn requests(&mut self, peer: PeerId) -> Option<&mut Requests> {
+        Some(&mut self.sources.get_mut(&peer)?.requests)
+    }
+
+    /// Ends a request, and returns whether it was open.
+    pub(super) fn finish_request(&mut self, peer: PeerId, id: RequestId, now: Millis) -> bool {
+        let Some(source) = self.sources.get_mut(&peer) else {
+            return false;
+        };
+        if let Some(cooldown) = &mut source.cooldown {
+            cooldown.unanswered.retain(|request| *request != id);
+            if cooldown.unanswered.is_empty() {
+                cooldown.until = now;
             }
-            source.requests.push(id);
+        }
+
+        let class = source.requests.on_done(id, now);
+        class.is_some_and(|class| self.mark_busy(peer, class).is_some())
+    }
+
+    /// Keeps room in a peer's window for a part of `bytes` that awaits budget.
+    pub(super) fn reserve_room(&mut self, peer: PeerId, class: SizeClass, bytes: u64) {
+        if let Some(source) = self.mark_busy(peer, class) {
+            source.requests.reserve(class, bytes);
         }
     }
 
-    /// Restarts a peer's response timeout, even if its data is no longer wanted.
-    pub(super) fn record_activity(&mut self, peer: PeerId, now: Millis) {
-        if let Some(source) = self.sources.get_mut(&peer) {
-            source.last_activity = now;
-        }
-    }
-
-    /// Records a verified chunk or list. Only progress on the oldest request restarts the chunk
-    /// timeout.
-    pub(super) fn record_progress(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        if let Some(source) = self.sources.get_mut(&peer)
-            && source.requests.first() == Some(&id)
-        {
-            source.last_progress = now;
-        }
-    }
-
-    /// Ends a request. The chunk timeout of the next one starts now.
-    pub(super) fn finish_request(&mut self, peer: PeerId, id: RequestId, now: Millis) {
-        self.record_progress(peer, id, now);
-        if let Some(source) = self.mark_busy(peer) {
-            source.requests.retain(|request| *request != id);
-        }
-    }
-
-    /// Reserves one of a peer's request slots for a part that awaits budget.
-    pub(super) fn reserve_slot(&mut self, peer: PeerId) {
-        if let Some(source) = self.mark_busy(peer) {
-            source.reserved_slots += 1;
-        }
-    }
-
-    pub(super) fn release_slot(&mut self, peer: PeerId) {
-        if let Some(source) = self.mark_busy(peer) {
-            source.reserved_slots = source.reserved_slots.saturating_sub(1);
+    /// Undoes [`Sources::reserve_room`].
+    pub(super) fn release_room(&mut self, peer: PeerId, class: SizeClass, bytes: u64) {
+        if let Some(source) = self.mark_busy(peer, class) {
+            source.requests.release(class, bytes);
         }
     }
 
@@ -276,15 +277,18 @@ impl Sources {
         }
     }
 
-    fn mark_busy(&mut self, peer: PeerId) -> Option<&mut FileSource> {
+    fn mark_busy(&mut self, peer: PeerId, class: SizeClass) -> Option<&mut FileSource> {
         let source = self.sources.get_mut(&peer)?;
-        source.last_busy_scan = self.scan;
+        source.last_busy_scan[class] = self.scans[class];
         Some(source)
     }
 
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let sources = self.sources.values();
-        let timers = sources.flat_map(|source| [source.deadline(), source.cooldown_until]);
+        let timers = sources.flat_map(|source| {
+            let cooldown = source.cooldown.as_ref().map(|cooldown| cooldown.until);
+            [source.requests.next_wake(), cooldown]
+        });
         timers.flatten().min()
     }
 
@@ -297,14 +301,14 @@ impl Sources {
     ) -> Vec<PeerId> {
         let mut expired = Vec::new();
         for (peer, source) in &mut self.sources {
-            if source.deadline().is_some_and(|at| at <= now) {
-                let cooldown = if has_input(*peer) {
+            if let Some(unanswered) = source.requests.expire(now) {
+                let duration = if has_input(*peer) {
                     RESPONSE_TIMEOUT
                 } else {
                     SLOW_PEER_COOLDOWN
                 };
-                source.cooldown_until = Some(now + cooldown);
-                source.requests.clear();
+                let until = now + duration;
+                source.cooldown = Some(Cooldown { until, unanswered });
                 expired.push(*peer);
             }
         }
@@ -315,7 +319,7 @@ impl Sources {
     pub(super) fn end_cooldowns(&mut self, now: Millis) -> bool {
         let sources = self.sources.values_mut();
         let ended =
-            sources.filter_map(|source| source.cooldown_until.take_if(|until| *until <= now));
+            sources.filter_map(|source| source.cooldown.take_if(|cooldown| cooldown.until <= now));
         ended.count() > 0
     }
 }

@@ -4,6 +4,7 @@ mod embargoed;
 mod in_flight;
 mod quotas;
 mod scheduling;
+mod slow_links;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -445,6 +446,7 @@ fn an_overdue_request_times_out_while_the_peer_answers_others() {
         assert_eq!(fixture.serve(7, &[&file], intact), 1);
         fixture.advance(10_000);
     }
+    fixture.advance(10_000);
     assert_eq!(fixture.metric_count("timeout"), 1);
     assert!(!fixture.has_file(&video) && fixture.has_file(&file));
 }

@@ -34,6 +34,7 @@ mod reconciling;
 mod rejected;
 mod replication;
 mod restoring;
+mod send_window;
 mod shallow;
 mod support;
 mod upstream_wire;

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
 use super::{Membership, SpaceAccount, Urgency};
+use crate::scheduling::PayerId;
 
 /// Each request for a file is charged as this many bytes of egress. The request causes reads from the
 /// bucket, and those reads cost the host about as much money as this much egress.
@@ -74,6 +75,11 @@ impl PeerMeter {
     /// Marks the peer as disconnected, which ends all of the peer's waits for the minimum rate.
     pub(crate) fn close(&self) {
         self.state.send_replace(PeerState::Disconnected);
+    }
+
+    /// The payer that is charged for the memory of the peer's downloads.
+    pub(crate) fn payer(&self) -> PayerId {
+        self.account.payer()
     }
 
     /// Whether the traffic of every payer of the space is limited by allowances.

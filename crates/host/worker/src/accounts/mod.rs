@@ -4,15 +4,15 @@
 //! - `meter` charges what is sent to one peer.
 //! - `usage` counts traffic against a payer's cluster-wide allowances.
 //! - `rate` slows the traffic that exceeds the allowances.
-//! - `memory`, `uploads` and `cpu` share this process's memory and CPU time. Idle capacity may be
-//!   borrowed, and under pressure the payer that uses the most is throttled or evicted.
+//! - `memory`, `file_memory` and `cpu` share this process's memory and CPU time. Idle capacity may
+//!   be borrowed, and under pressure the payer that uses the most is throttled or evicted.
 
 mod cpu;
+mod file_memory;
 mod memory;
 mod meter;
 mod rate;
 mod space;
-mod uploads;
 mod usage;
 
 use std::cmp::Reverse;
@@ -34,12 +34,12 @@ use crate::metrics::WorkerMetrics;
 use crate::parked::{ParkedShare, ParkedSockets};
 use crate::scheduling::{FairSemaphore, PayerId, PayerIndex, Submitter};
 use cpu::CpuMeter;
+pub(crate) use file_memory::{FileMemory, Reservation};
 use memory::SpaceMemory;
 pub(crate) use memory::{MemoryShare, MemoryUsage, Pressure};
 pub(crate) use meter::PeerMeter;
 pub(crate) use rate::Urgency;
 pub(crate) use space::SpaceAccount;
-pub(crate) use uploads::{FirstPartSlot, Reservation, UploadBudget};
 use usage::PayerUsage;
 pub(crate) use usage::UsageThreshold;
 

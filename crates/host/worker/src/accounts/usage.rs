@@ -8,7 +8,6 @@ use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
 use tokio::time::Duration;
 
-use super::FirstPartSlot;
 use super::rate::MinimumRate;
 use crate::scheduling::PayerId;
 
@@ -37,7 +36,6 @@ pub(super) struct PayerUsage {
     id: SubscriptionId,
     payer: PayerId,
     sockets: AtomicUsize,
-    first_part: FirstPartSlot,
     rate: MinimumRate,
     usage: Mutex<Counters>,
 }
@@ -54,7 +52,6 @@ impl PayerUsage {
             id,
             payer: PayerId::of(&id),
             sockets: AtomicUsize::new(0),
-            first_part: FirstPartSlot::default(),
             rate: MinimumRate::default(),
             usage: Mutex::default(),
         }
@@ -66,10 +63,6 @@ impl PayerUsage {
 
     pub(super) fn payer(&self) -> PayerId {
         self.payer
-    }
-
-    pub(super) fn first_part(&self) -> FirstPartSlot {
-        self.first_part.clone()
     }
 
     pub(super) fn sockets(&self) -> usize {

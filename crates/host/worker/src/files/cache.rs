@@ -1,7 +1,7 @@
 //! A cache of small files, which many devices request soon after the files are added. For a large
 //! file, only the chunk list is cached.
 
-use std::sync::Mutex;
+use std::sync::Arc;
 
 use backup::{FileLocation, HostBucket};
 use bucket::BucketError;
@@ -10,93 +10,95 @@ use futures::TryStreamExt;
 use limits::Cache;
 use minca_record::content_id::ContentId;
 use minca_record::files::{ChunkList, FileId};
-use store::StoredFile;
+use parking_lot::Mutex;
 
 /// The size of the largest file that is cached whole: four chunks.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The estimated memory that a cache entry uses in addition to its contents, in bytes.
-const ENTRY_OVERHEAD: usize = 256;
+const ENTRY_OVERHEAD: usize = 384;
+
+/// What the cache knows about a file. It has been verified against the file's id.
+#[derive(Clone, Debug)]
+pub(super) struct CachedFile {
+    pub(super) list: Arc<ChunkList>,
+    /// The whole file, if it is small and has been read.
+    pub(super) contents: Option<Bytes>,
+}
 
 /// Caches small files, and the chunk lists of large files, for all spaces. Entries are never
 /// invalidated, so callers must first check in the store that the space still has the file.
 #[derive(Debug)]
-pub(crate) struct FileCache(Mutex<Cache<(ContentId, FileId), Bytes>>);
+pub(crate) struct FileCache(Mutex<Cache<(ContentId, FileId), CachedFile>>);
 
 impl FileCache {
     pub(crate) fn new(bytes: usize) -> FileCache {
         FileCache(Mutex::new(Cache::new(bytes)))
     }
 
-    pub(crate) fn is_cacheable(size: u64) -> bool {
+    pub(super) fn is_cacheable(size: u64) -> bool {
         size <= MAX_FILE_BYTES
     }
 
-    /// Caches a file's contents or chunk list. The caller must have verified `bytes` against the
-    /// file's id.
-    pub(crate) fn put(&self, space: ContentId, file: FileId, bytes: Bytes) {
-        if let Ok(mut files) = self.0.lock() {
-            let weight = bytes.len() + ENTRY_OVERHEAD;
-            files.insert((space, file), bytes, weight);
+    pub(super) fn put(&self, space: ContentId, file: CachedFile) {
+        let contents = file.contents.as_ref().map_or(0, Bytes::len);
+        let weight = contents + file.list.as_bytes().len() + ENTRY_OVERHEAD;
+        self.0.lock().insert((space, file.list.id()), file, weight);
+    }
+
+    pub(super) fn get(&self, location: &FileLocation) -> Option<CachedFile> {
+        self.0.lock().get(&(location.space, location.file))
+    }
+
+    /// Reads a whole file of `size` bytes through the cache. `None` if it is missing or corrupt in
+    /// the bucket.
+    pub(super) async fn read_whole(
+        &self,
+        bucket: &HostBucket,
+        location: &FileLocation,
+        size: u64,
+    ) -> Result<Option<CachedFile>, BucketError> {
+        if let Some(file) = self.get(location).filter(|file| file.contents.is_some()) {
+            return Ok(Some(file));
         }
+
+        let Some(mut stream) = bucket.read_file(location, 0..size).await? else {
+            return Ok(None);
+        };
+        // The cache measures an entry by its length, so the buffer must have no spare capacity.
+        let mut buffer = BytesMut::with_capacity(size.min(MAX_FILE_BYTES) as usize);
+        while let Some(bytes) = stream.try_next().await? {
+            buffer.extend_from_slice(&bytes);
+        }
+
+        let list = ChunkList::from_file(&buffer).filter(|list| list.id() == location.file);
+        Ok(list.map(|list| self.remember(location, list, Some(buffer.freeze()))))
     }
 
-    fn get(&self, space: ContentId, file: FileId) -> Option<Bytes> {
-        self.0.lock().ok()?.get(&(space, file))
+    /// Reads the chunk list of a file of `size` bytes through the cache. `None` if the list is
+    /// missing or corrupt in the bucket.
+    pub(super) async fn read_list(
+        &self,
+        bucket: &HostBucket,
+        location: &FileLocation,
+        size: u64,
+    ) -> Result<Option<CachedFile>, BucketError> {
+        if let Some(file) = self.get(location) {
+            return Ok(Some(file));
+        }
+        let list = bucket.chunk_list(location, size).await?;
+        Ok(list.map(|list| self.remember(location, list, None)))
     }
-}
 
-/// Reads a whole file through the cache. `None` if it is missing or corrupt in the bucket.
-pub(super) async fn read_cached(
-    cache: &FileCache,
-    bucket: &HostBucket,
-    space: ContentId,
-    file: &StoredFile,
-) -> Result<Option<Bytes>, BucketError> {
-    let id = file.file_ref.id;
-    if let Some(bytes) = cache.get(space, id) {
-        return Ok(Some(bytes));
+    fn remember(
+        &self,
+        location: &FileLocation,
+        list: ChunkList,
+        contents: Option<Bytes>,
+    ) -> CachedFile {
+        let list = Arc::new(list);
+        let file = CachedFile { list, contents };
+        self.put(location.space, file.clone());
+        file
     }
-    let location = FileLocation {
-        space,
-        writer: file.writer,
-        file: id,
-    };
-    let Some(mut stream) = bucket.read_file(&location, 0..file.file_ref.size).await? else {
-        return Ok(None);
-    };
-    // Allocate exactly the file's size. The cache measures an entry by its length, so spare capacity in the
-    // buffer would be memory that the cache does not count.
-    let mut buffer = BytesMut::with_capacity(file.file_ref.size.min(MAX_FILE_BYTES) as usize);
-    while let Some(bytes) = stream.try_next().await? {
-        buffer.extend_from_slice(&bytes);
-    }
-    let bytes = buffer.freeze();
-    let is_intact = ChunkList::from_file(&bytes).is_some_and(|list| list.id() == id);
-    if is_intact {
-        cache.put(space, id, bytes.clone());
-    }
-    Ok(is_intact.then_some(bytes))
-}
-
-/// Reads, through the cache, the chunk list of a file that is too large to cache whole. Returns
-/// `None` if the list is missing or corrupt in the bucket.
-pub(super) async fn read_list_cached(
-    cache: &FileCache,
-    bucket: &HostBucket,
-    space: ContentId,
-    file: &StoredFile,
-) -> Result<Option<ChunkList>, BucketError> {
-    let id = file.file_ref.id;
-    let size = file.file_ref.size;
-    if let Some(bytes) = cache.get(space, id) {
-        return Ok(ChunkList::parse(&id, size, &bytes).ok());
-    }
-    let list = bucket
-        .chunk_list(&FileLocation::from_stored(&space, file), size)
-        .await?;
-    if let Some(list) = &list {
-        cache.put(space, id, Bytes::copy_from_slice(list.as_bytes()));
-    }
-    Ok(list)
 }

@@ -1,9 +1,12 @@
 //! File transfer between an engine and the bucket (05 §16.6).
 
+mod budgets;
 mod cache;
 mod download;
+mod reader;
 mod upload;
 
+pub(crate) use budgets::{DownloadBudget, UploadBudget};
 pub(crate) use cache::FileCache;
 pub(crate) use download::{Download, Downloader};
 pub(crate) use upload::{SpaceUploads, Uploader};

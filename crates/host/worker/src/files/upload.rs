@@ -20,11 +20,12 @@ use store::{FileUpload, Lease, Store, StoreError};
 use tokio::sync::Mutex;
 use tokio::time::Duration;
 
-use super::cache::FileCache;
+use super::cache::{CachedFile, FileCache};
 use crate::database::to_store_failure;
 use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::random::random_writer_id;
+use crate::scheduling::{FairSemaphore, Permit, Submitter};
 
 /// Stores the files of all spaces in the bucket.
 pub(crate) struct Uploader {
@@ -32,6 +33,9 @@ pub(crate) struct Uploader {
     bucket: HostBucket,
     cache: Arc<FileCache>,
     flush_queue: Arc<FlushQueue>,
+    /// Limits the store connections that record the start and the end of uploads. Each small file
+    /// takes several statements, and a burst of them must not delay commits.
+    store_turns: FairSemaphore,
     bytes_stored: IntCounter,
 }
 
@@ -41,6 +45,7 @@ impl Uploader {
         bucket: HostBucket,
         cache: Arc<FileCache>,
         flush_queue: Arc<FlushQueue>,
+        store_turns: FairSemaphore,
         metrics: &WorkerMetrics,
     ) -> Uploader {
         Uploader {
@@ -48,6 +53,7 @@ impl Uploader {
             bucket,
             cache,
             flush_queue,
+            store_turns,
             bytes_stored: metrics.file_bytes.with_label_values(&["in"]),
         }
     }
@@ -59,6 +65,7 @@ impl Uploader {
             space,
             lease,
             multiparts: Multiparts::default(),
+            writer_lock: Arc::default(),
         }
     }
 }
@@ -69,6 +76,8 @@ pub(crate) struct SpaceUploads {
     space: ContentId,
     lease: Lease,
     multiparts: Multiparts,
+    /// Held while the store writer is looked up, so that concurrent files announce a new one once.
+    writer_lock: Arc<Mutex<()>>,
 }
 
 impl SpaceUploads {
@@ -81,6 +90,7 @@ impl SpaceUploads {
             file,
             list,
             multipart: self.multiparts.slot(file),
+            writer_lock: Arc::clone(&self.writer_lock),
         }
     }
 
@@ -169,6 +179,7 @@ pub(crate) struct Upload {
     file: FileRef,
     list: Arc<ChunkList>,
     multipart: Arc<Mutex<Option<Multipart>>>,
+    writer_lock: Arc<Mutex<()>>,
 }
 
 impl Upload {
@@ -232,8 +243,11 @@ impl Upload {
         // Cache the file, because the peers that receive the version that names it will request it
         // next.
         if outcome == UploadOutcome::Stored && FileCache::is_cacheable(self.file.size) {
-            let bytes = pieces.concat().into();
-            self.uploader.cache.put(self.space, self.file.id, bytes);
+            let file = CachedFile {
+                list: Arc::clone(&self.list),
+                contents: Some(pieces.concat().into()),
+            };
+            self.uploader.cache.put(self.space, file);
         }
         Ok(outcome)
     }
@@ -310,6 +324,7 @@ impl Upload {
     }
 
     async fn mark_stored(&self, writer: [u8; 16]) -> Result<UploadOutcome, UploadError> {
+        let _turn = self.store_turn().await;
         let is_wanted =
             self.store()
                 .finish_file_upload(&self.lease, &self.space, &self.file, writer);
@@ -356,14 +371,20 @@ impl Upload {
     /// Returns `None` if no version references the file any more.
     async fn ensure_recorded(&self) -> Result<Option<FileUpload>, UploadError> {
         let store = self.store();
+        let turn = self.store_turn().await;
         if let Some(recorded) = store.file_upload(&self.space, &self.file).await? {
             return Ok(Some(recorded));
         }
+        // A new store writer waits for the bucket.
+        drop(turn);
+
         let writer = self.writer().await?;
         // Have the version that references the file flushed to the bucket without the usual delay. If the
         // version were only in the database, a database rollback could lose it, and the uploaded file would
         // then look unused.
         self.uploader.flush_queue.expedite(self.space);
+
+        let _turn = self.store_turn().await;
         let recorded = store.begin_file_upload(&self.lease, &self.space, &self.file, writer, None);
         Ok(recorded.await?.then(|| FileUpload {
             writer,
@@ -373,11 +394,17 @@ impl Upload {
     }
 
     async fn writer(&self) -> Result<[u8; 16], UploadError> {
+        let _looking_up = self.writer_lock.lock().await;
         let new_id = random_writer_id().map_err(|_| UploadError::NoRandomness)?;
         let store = self.store();
         let bucket = self.bucket();
         let now = unix_seconds();
         Ok(store_writer(store, bucket, &self.lease, &self.space, new_id, now).await?)
+    }
+
+    async fn store_turn(&self) -> Permit {
+        let from = Submitter::host(self.space);
+        self.uploader.store_turns.acquire(from, 1).await
     }
 
     fn location(&self, writer: [u8; 16]) -> FileLocation {

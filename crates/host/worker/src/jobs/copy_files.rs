@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use backup::{FILE_PART_BYTES, FileLocation, HostBucket, ListedFile};
 use bucket::BucketError;
-use engine::{StoreFailure, UploadOutcome};
+use engine::{SizeClass, StoreFailure, UploadOutcome};
 use jobs::{Error, Job, Next};
 use limits::Cache;
 use minca_record::content_id::ContentId;
@@ -22,9 +22,9 @@ use rows::{IngestMode, PendingFile, part_bytes};
 use store::{FetchingSpace, Lease, Shard, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
-use crate::accounts::{Accounts, FirstPartSlot, SpaceAccount, UploadBudget};
+use crate::accounts::{Accounts, SpaceAccount};
 use crate::connection::RouterHandle;
-use crate::files::Uploader;
+use crate::files::{UploadBudget, Uploader};
 
 /// The most pending files that one query reads from the store.
 const PAGE_SIZE: usize = 1_000;
@@ -268,12 +268,13 @@ impl FileCopier {
             .for_space(space, *lease)
             .file(file, Arc::clone(&list));
         let parts = u32::try_from(file.size.div_ceil(FILE_PART_BYTES))?;
+        let payer = SpaceAccount::open(&self.accounts, space).await?.payer();
         for part in (0..parts).filter(|part| !pending.stored_parts.contains(part)) {
             let start = u64::from(part) * FILE_PART_BYTES;
             let bytes = part_bytes(&file, part);
             let _memory = self
                 .budget
-                .reserve(bytes.try_into()?, FirstPartSlot::default())
+                .reserve(payer, SizeClass::of(file.size), bytes.try_into()?)
                 .await;
             let read = |copy| bucket.verified_chunks(copy, &list, start..start + bytes);
             let Some(chunks) = self.first_intact(copies, read).await? else {

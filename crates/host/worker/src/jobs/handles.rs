@@ -7,12 +7,12 @@ use store::{Holder, RetentionClock, Store};
 
 use super::pause::Pause;
 use super::queues::Queues;
-use crate::accounts::{Accounts, UploadBudget};
+use crate::accounts::Accounts;
 use crate::batcher::Batcher;
 use crate::config::WorkerConfig;
 use crate::connection::RouterHandle;
 use crate::database::StoreMonitor;
-use crate::files::Uploader;
+use crate::files::{UploadBudget, Uploader};
 use crate::history::HistoryLoader;
 use crate::hosting::{HostingContext, PassApplier, UserRecorder};
 use crate::last_connections::LastConnections;

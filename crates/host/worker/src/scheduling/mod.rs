@@ -8,6 +8,6 @@ mod payer_index;
 
 pub(crate) use cpu_pool::{CpuPool, estimate_micros};
 pub(crate) use fair_queue::Submitter;
-pub(crate) use fair_semaphore::FairSemaphore;
+pub(crate) use fair_semaphore::{FairSemaphore, Permit};
 pub(crate) use locks::SpaceLocks;
 pub(crate) use payer_index::{IndexEntry, PayerId, PayerIndex};

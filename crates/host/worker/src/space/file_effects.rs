@@ -9,9 +9,9 @@ use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::storage::SpaceStorage;
-use crate::accounts::{PeerMeter, Reservation, SpaceAccount, UploadBudget};
+use crate::accounts::{PeerMeter, Reservation, SpaceAccount};
 use crate::database::to_store_failure;
-use crate::files::{Download, Downloader, SpaceUploads};
+use crate::files::{Download, Downloader, SpaceUploads, UploadBudget};
 use crate::scheduling::Submitter;
 
 /// A space's file transfers in progress.
@@ -19,7 +19,8 @@ pub(super) struct FileEffects {
     account: Arc<SpaceAccount>,
     storage: Arc<SpaceStorage>,
     downloader: Arc<Downloader>,
-    downloads: HashMap<JobId, Arc<Mutex<Download>>>,
+    /// The open downloads. Dropping a guard cancels that download's read.
+    downloads: HashMap<JobId, (Arc<Mutex<Download>>, DropGuard)>,
     uploads: SpaceUploads,
     budget: Arc<UploadBudget>,
     /// The memory that is reserved for each file part. It is held until the part is uploaded.
@@ -101,9 +102,9 @@ impl FileEffects {
                 let list = self.uploads.chunk_list(file);
                 Box::pin(list.map(move |list| FileEvent::ChunkListRead { job, list }))
             }
-            FileEffect::ReserveBudget { job, bytes } => {
+            FileEffect::ReserveBudget { job, class, bytes } => {
                 let budget = Arc::clone(&self.budget);
-                let first_part = account.first_part();
+                let payer = account.payer();
                 let reservations = Arc::clone(&self.reservations);
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());
@@ -112,7 +113,7 @@ impl FileEffects {
                     // its allowance holds no memory while it waits.
                     let wait = released.run_until_cancelled(account.wait_for_part(bytes as u64));
                     if wait.await.is_some()
-                        && let Some(reservation) = budget.reserve(bytes, first_part).await
+                        && let Some(reservation) = budget.reserve(payer, class, bytes).await
                     {
                         reservations.lock().insert(job, reservation);
                     }
@@ -165,8 +166,10 @@ impl FileEffects {
                 want,
             } => {
                 let from = Submitter::bulk(space, principal, peer);
-                let download = self.downloader.open(from, want, meter?);
-                self.downloads.insert(job, Arc::new(Mutex::new(download)));
+                let closed = CancellationToken::new();
+                let download = self.downloader.open(from, want, meter?, closed.clone());
+                let download = Arc::new(Mutex::new(download));
+                self.downloads.insert(job, (download, closed.drop_guard()));
                 self.read(peer, job)?
             }
             FileEffect::Read { peer, job } => self.read(peer, job)?,
@@ -180,7 +183,8 @@ impl FileEffects {
     /// Returns a future that reads the next frames of a download, or `None` if the download is
     /// closed.
     fn read(&self, peer: PeerId, job: JobId) -> Option<BoxFuture<'static, FileEvent>> {
-        let download = Arc::clone(self.downloads.get(&job)?);
+        let (download, _) = self.downloads.get(&job)?;
+        let download = Arc::clone(download);
         Some(Box::pin(async move {
             let read = download.lock().await.next().await;
             FileEvent::Read { peer, job, read }

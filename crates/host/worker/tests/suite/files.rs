@@ -1,6 +1,8 @@
 //! File uploads and downloads under faults and crashes.
 
+mod download_memory;
 mod other_writers;
+mod upload_memory;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -372,8 +374,8 @@ async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
     fixture.provider.enable_faults();
     fixture.reference("a", &names[..10]).await;
     fixture.reference("b", &names[10..]).await;
-    // Half of the budget, plus this space's first part.
-    let max = 3 << 20;
+    // This payer's first part, and its share of the half that is open to further parts.
+    let max = 2 << 20;
     let is_full = async |source: &FileSource| source.bytes == max;
     let front = &mut fixture.host.front;
     fixture.source.serve_until(front, 1, is_full).await;

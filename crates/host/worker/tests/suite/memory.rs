@@ -185,7 +185,7 @@ async fn a_worker_stops_while_a_space_waits_for_memory() {
     assert!(flushed);
 }
 
-fn heap_bytes() -> i64 {
+pub fn heap_bytes() -> i64 {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated as i64 - stats.bytes_deallocated as i64
 }

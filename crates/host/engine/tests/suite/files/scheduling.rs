@@ -10,7 +10,7 @@ use testkit::signer::{Draft, key};
 
 impl Fixture {
     /// Pushes a version that names `files` from the given peer.
-    fn push_from(&mut self, peer: u64, name: &str, files: &[FileRef]) {
+    pub(super) fn push_from(&mut self, peer: u64, name: &str, files: &[FileRef]) {
         let version = write_with_files(&mut self.signer, &Draft::first(name, "one"), files);
         self.host.receive_versions(peer, &[version]);
         self.run();
@@ -104,7 +104,7 @@ fn a_part_stalled_by_successive_peers_is_evicted_under_contention() {
     fixture.send(7, &want, Part::List, &list);
     fixture.send_done(7, &want, Vec::new());
     want = fixture.take_requests(7).remove(0);
-    for next in 10..80 {
+    for next in 10..100 {
         assert!(!fixture.host.files.is_idle());
         fixture.host.join(next, key(next).did());
         fixture.advance(28_000);

@@ -9,7 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef};
 use minca_record::json::{Object, Value};
-use minca_sync::message::{Part, WantFile};
+use minca_sync::message::{MAX_FILE_BYTES, Part, WantFile};
 use rows::{Batch, PendingFile, PendingFiles, part_bytes};
 
 use super::host::Host;
@@ -17,6 +17,9 @@ use testkit::signer::{Draft, VersionSigner};
 
 /// Size of one upload part, in bytes.
 const PART_BYTES: usize = 20 * CHUNK_SIZE as usize;
+
+/// The file bytes of one read for a download, as in the worker.
+const BATCH_BYTES: usize = 4 * MAX_FILE_BYTES;
 
 /// The files that a space's versions name, and the bucket's contents.
 #[derive(Debug, Default)]
@@ -33,10 +36,12 @@ pub struct FakeFileStore {
     pub peak_reserved: usize,
     /// Whether the engine asked to be notified of budget contention.
     pub is_watching_budget: bool,
-    /// Open downloads: the request and the index of its next part.
-    downloads: HashMap<JobId, (WantFile, usize)>,
+    /// Open downloads: the request, the index of its next part and the offset in that part.
+    downloads: HashMap<JobId, (WantFile, usize, usize)>,
     /// Reads started, each of which is one request to a real bucket.
     pub opened: usize,
+    /// Whether downloads get no memory reserved.
+    pub is_unbuffered: bool,
     /// Remaining storage quota, in bytes.
     pub remaining_quota: Option<u64>,
     /// Number of upcoming part uploads that fail.
@@ -145,7 +150,7 @@ impl FakeFileStore {
                 let list = self.lists.get(&file.id).cloned();
                 FileEvent::ChunkListRead { job, list }
             }
-            FileEffect::ReserveBudget { job, bytes } => {
+            FileEffect::ReserveBudget { job, bytes, .. } => {
                 self.reservations.insert(job, bytes);
                 self.peak_reserved = self.peak_reserved.max(self.reservations.values().sum());
                 FileEvent::BudgetReserved { job }
@@ -188,8 +193,15 @@ impl FakeFileStore {
                 peer, job, want, ..
             } => {
                 self.opened += 1;
-                self.downloads.insert(job, (want, 0));
-                let read = self.read_next(node, job);
+                self.downloads.insert(job, (want, 0, 0));
+                let read = if self.is_unbuffered {
+                    FileRead {
+                        is_unbuffered: true,
+                        ..FileRead::default()
+                    }
+                } else {
+                    self.read_next(node, job)
+                };
                 FileEvent::Read { peer, job, read }
             }
             FileEffect::Read { peer, job } => {
@@ -265,9 +277,9 @@ impl FakeFileStore {
         Ok(UploadOutcome::Stored)
     }
 
-    /// Reads the next part of a download.
+    /// Reads the next batch of a download.
     fn read_next(&mut self, node: &Did, job: JobId) -> FileRead {
-        let Some((want, next)) = self.downloads.get_mut(&job) else {
+        let Some((want, next, offset)) = self.downloads.get_mut(&job) else {
             return FileRead::default();
         };
         let parts: Vec<Part> = want.selection.parts().collect();
@@ -288,14 +300,20 @@ impl FakeFileStore {
             self.downloads.remove(&job);
             return FileRead {
                 is_slowed: false,
+                is_unbuffered: self.is_unbuffered,
                 messages: Vec::new(),
                 missing: Some(missing),
             };
         };
-        *next += 1;
+
+        let start = *offset;
+        let end = bytes.len().min(start + BATCH_BYTES);
+        *offset = end % bytes.len();
+        *next += usize::from(end == bytes.len());
         FileRead {
             is_slowed: false,
-            messages: file_frames(node, want, part, 0, &bytes),
+            is_unbuffered: self.is_unbuffered,
+            messages: file_frames(node, want, part, start as u64, &bytes[start..end]),
             missing: None,
         }
     }

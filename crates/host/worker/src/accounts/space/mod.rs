@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 
 use super::cpu::Consumer;
 use super::usage::PayerUsage;
-use super::{Accounts, FirstPartSlot, Membership, MemoryShare, Payer};
+use super::{Accounts, Membership, MemoryShare, Payer};
 use crate::scheduling::{IndexEntry, PayerId};
 use storage::{ReservationRequest, Reservations};
 
@@ -184,12 +184,6 @@ impl SpaceAccount {
     /// Requests `bytes` of memory in which to open the space.
     pub(crate) fn request_memory(&self, bytes: usize) -> MemoryShare {
         self.accounts.memory.share(self.space, self.payer(), bytes)
-    }
-
-    /// Returns the upload slot of the space's payer. Half of the upload memory budget is reserved for the
-    /// file parts that hold such a slot, and each payer's slot admits one part at a time.
-    pub(crate) fn first_part(&self) -> FirstPartSlot {
-        self.primary.first_part()
     }
 
     /// Records the space's number of sockets, and the total bytes of the messages that the space is

@@ -4,7 +4,7 @@ pub mod file_source;
 pub mod socket;
 pub mod store;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -233,6 +233,8 @@ pub struct Front {
     /// The last connection id that [`Front::join_with_redial`] used. These ids start above those that
     /// tests choose.
     last_dialed: u64,
+    /// The connections whose messages are not credited.
+    stalled: BTreeSet<ConnectionId>,
 }
 
 impl Front {
@@ -241,7 +243,13 @@ impl Front {
             end,
             buffered: BTreeMap::new(),
             last_dialed: socket::IDS.end,
+            stalled: BTreeSet::new(),
         }
+    }
+
+    /// Returns no further credit for a connection, as if its socket had stopped reading.
+    pub fn stop_reading(&mut self, connection: ConnectionId) {
+        self.stalled.insert(connection);
     }
 
     pub async fn admit(&mut self, connection: u64, space: ContentId, peer: Did) {
@@ -404,7 +412,9 @@ impl Front {
                 | ToFront::SendPriority { connection, bytes } => {
                     let connection = *connection;
                     let bytes = bytes.len() as u32;
-                    self.send(ToWorker::Credit { connection, bytes }).await;
+                    if !self.stalled.contains(&connection) {
+                        self.send(ToWorker::Credit { connection, bytes }).await;
+                    }
                     connection
                 }
             };
