@@ -264,7 +264,10 @@ fn the_output_of_config_check_loads_to_the_same_configuration() {
     ] {
         let mut loaded = load_all(flags, &[]).unwrap();
         let _ = loaded.fit(Resources::detect());
-        assert_eq!(load_file(&loaded.to_toml()).unwrap().config, loaded.config);
+        let mut reloaded = load_file(&loaded.to_toml()).unwrap().config;
+        // This budget is no setting, and follows from the memory limit alone.
+        reloaded.files.download_memory = loaded.config.files.download_memory;
+        assert_eq!(reloaded, loaded.config);
     }
     // Without its redacted URL, the file must not fall back to SQLite.
     let loaded = load_all(&["--store-url=postgres://db"], &[]).unwrap();

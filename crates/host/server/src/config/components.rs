@@ -67,6 +67,7 @@ impl Config {
             pull_interval: self.bucket.pull_interval(),
             peers_per_space: count(self.sync.peers_per_space),
             file_memory: count(self.files.upload_memory),
+            download_memory: count(self.files.download_memory - self.files.cache_bytes()),
             file_cache_bytes: count(self.files.cache_bytes()),
             engine: Arc::new(self.engine()),
             ..WorkerConfig::default()

@@ -16,7 +16,13 @@ const BASE_MEMORY: u64 = 50 * MIB;
 /// A smaller message budget would never admit a message of the maximum size.
 pub(super) const MIN_MESSAGE_MEMORY: u64 = link::MAX_MESSAGE_BYTES as u64 + MIB;
 
-/// Spare memory up to this size is divided by [`Budget::percent`], and the rest by
+/// The smallest memory limit into which a single server's default budgets fit.
+const MIN_MEMORY_LIMIT: u64 = 192 * MIB;
+
+/// Four unbuffered reads, and a cache.
+const MIN_DOWNLOAD_MEMORY: u64 = 2 * MIB + 3 * MIB / 4;
+
+/// Spare memory up to this size is divided by [`Budget::weight`], and the rest by
 /// [`Budget::per_device_group`].
 const SMALL_HOST_MEMORY: u64 = 1_024 * MIB;
 
@@ -110,8 +116,8 @@ struct Budget {
     link_bytes: u64,
     /// Lowest derived value.
     floor: u64,
-    /// Its share of the memory that remains after the floors and the explicit settings.
-    percent: u64,
+    /// Its relative share of the memory that remains after the floors and the explicit settings.
+    weight: u64,
     /// What [`DEVICE_GROUP`] further devices need, in units of the setting.
     per_device_group: u64,
     /// Whether the derived value may exceed the documented default.
@@ -129,8 +135,8 @@ const BUDGETS: [Budget; 6] = [
         // A front-end holds a message and its encoding; a worker has its outbound queues.
         link_bytes: 2,
         floor: MIN_MESSAGE_MEMORY,
-        percent: 40,
-        per_device_group: 1_400 * DEVICE_GROUP,
+        weight: 40,
+        per_device_group: 800 * DEVICE_GROUP,
         is_unbounded: false,
         get: |config| config.limits.message_memory,
         set: |config, value| config.limits.message_memory = value,
@@ -141,7 +147,7 @@ const BUDGETS: [Budget; 6] = [
         front_bytes: 0,
         link_bytes: 0,
         floor: 8 * MIB,
-        percent: 22,
+        weight: 30,
         per_device_group: 36_000 * DEVICE_GROUP,
         is_unbounded: true,
         get: |config| config.space_memory,
@@ -152,18 +158,13 @@ const BUDGETS: [Budget; 6] = [
         worker_bytes: 1,
         front_bytes: 0,
         link_bytes: 0,
-        floor: 10 * MIB + 10 * MIB / 4,
-        percent: 8,
-        per_device_group: 10 * MIB,
-        is_unbounded: false,
-        // Includes the cache.
-        get: |config| {
-            config
-                .files
-                .upload_memory
-                .saturating_add(config.files.cache_bytes())
-        },
-        set: |config, value| config.files.upload_memory = value / 5 * 4,
+        // Two whole parts, and one file of one chunk.
+        floor: 10 * MIB + MIB / 4,
+        weight: 20,
+        per_device_group: 52_000_000,
+        is_unbounded: true,
+        get: |config| config.files.upload_memory,
+        set: |config, value| config.files.upload_memory = value,
     },
     Budget {
         key: "limits.sockets",
@@ -172,7 +173,7 @@ const BUDGETS: [Budget; 6] = [
         front_bytes: 25_000,
         link_bytes: 0,
         floor: 256,
-        percent: 20,
+        weight: 20,
         per_device_group: DEVICE_GROUP,
         is_unbounded: true,
         get: |config| config.limits.sockets.into(),
@@ -184,7 +185,7 @@ const BUDGETS: [Budget; 6] = [
         front_bytes: 40_000,
         link_bytes: 0,
         floor: 128,
-        percent: 4,
+        weight: 4,
         per_device_group: DEVICE_GROUP / 16,
         is_unbounded: false,
         get: |config| config.limits.http_connections.into(),
@@ -197,7 +198,7 @@ const BUDGETS: [Budget; 6] = [
         front_bytes: 0,
         link_bytes: 0,
         floor: 1,
-        percent: 6,
+        weight: 6,
         per_device_group: 1,
         is_unbounded: false,
         get: |config| config.verify_threads().into(),
@@ -228,7 +229,20 @@ fn budgets(config: &Config) -> impl Iterator<Item = (&'static Budget, u64)> + us
 /// Bytes needed when every budget has the given value and is fully used.
 fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
     let bytes = budgets(config).map(|(budget, unit)| value(budget).saturating_mul(unit));
-    bytes.fold(BASE_MEMORY, u64::saturating_add)
+    let downloads = if config.role.has_worker() {
+        config.files.download_memory
+    } else {
+        0
+    };
+    bytes.fold(BASE_MEMORY + downloads, u64::saturating_add)
+}
+
+/// The budget for downloads under a memory limit of `limit` bytes. The operator cannot set it, so it
+/// does not depend on what the settings leave over.
+fn download_memory(limit: u64) -> u64 {
+    let spare = limit.saturating_sub(MIN_MEMORY_LIMIT);
+    let small = spare.min(SMALL_HOST_MEMORY);
+    MIN_DOWNLOAD_MEMORY + small / 10 + (spare - small) / 128
 }
 
 impl LoadedConfig {
@@ -256,6 +270,8 @@ impl LoadedConfig {
     }
 
     fn fit_memory(&mut self, limit: u64) {
+        self.config.files.download_memory = download_memory(limit);
+
         let spare = limit.saturating_sub(memory_needed(&self.config, |budget| {
             if self.is_default(budget.key) {
                 budget.floor
@@ -263,9 +279,7 @@ impl LoadedConfig {
                 (budget.get)(&self.config)
             }
         }));
-        let shares: u64 = budgets(&self.config)
-            .map(|(budget, _)| budget.percent)
-            .sum();
+        let shares: u64 = budgets(&self.config).map(|(budget, _)| budget.weight).sum();
         let small = spare.min(SMALL_HOST_MEMORY);
         let group_bytes: u64 = budgets(&self.config)
             .map(|(budget, unit_bytes)| budget.per_device_group * unit_bytes)
@@ -273,7 +287,7 @@ impl LoadedConfig {
         let devices = (spare - small) / (group_bytes / DEVICE_GROUP + 1);
         for (budget, unit_bytes) in budgets(&self.config) {
             let growth = devices.saturating_mul(budget.per_device_group) / DEVICE_GROUP;
-            let derived = budget.floor + small / shares * budget.percent / unit_bytes + growth;
+            let derived = budget.floor + small / shares * budget.weight / unit_bytes + growth;
             let is_allowed = budget.is_unbounded || derived < (budget.get)(&self.config);
             if self.is_default(budget.key) && is_allowed {
                 (budget.set)(&mut self.config, derived);
@@ -438,13 +452,14 @@ mod tests {
     }
 
     #[test]
-    fn sockets_and_spaces_grow_with_the_machine_and_the_other_budgets_do_not() {
+    fn sockets_spaces_and_files_grow_with_the_machine_and_the_other_budgets_do_not() {
         let (config, problems) = fit(&[], 131_072, u64::MAX, 16);
         let defaults = Config::default();
         assert_eq!((config.verify_threads(), &problems[..]), (16, ""));
         assert!(config.limits.sockets > 1_000_000 && config.space_memory > 50 << 30);
         assert_eq!(config.limits.message_memory, defaults.limits.message_memory);
-        assert_eq!((config.files, config.sync), (defaults.files, defaults.sync));
+        assert!(config.files.upload_memory > 4 << 30 && config.files.download_memory > 512 << 20);
+        assert_eq!(config.sync, defaults.sync);
         // The usual limit on descriptors is no fault of a large machine.
         assert_eq!(fit(&[], 131_072, 20_000, 16).1, "");
     }
@@ -459,6 +474,19 @@ mod tests {
             "{}",
             config.space_memory
         );
+    }
+
+    #[test]
+    fn a_worker_receives_20_large_uploads_with_1_gib_and_60_with_4_gib() {
+        for role in ["worker", "all"] {
+            for (mib, uploads) in [(1_024, 20), (4_096, 60)] {
+                let flags = ["--role", role, "--store-url=postgres://db"];
+                let (config, problems) = fit(&flags, mib, 1 << 20, 16);
+                let parts = config.files.upload_memory / 8 * 7 / (5 * MIB);
+                assert_eq!(problems, "");
+                assert!(parts >= uploads, "{role} with {mib} MiB: {parts}");
+            }
+        }
     }
 
     #[test]

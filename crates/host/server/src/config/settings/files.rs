@@ -7,8 +7,9 @@ table! {
     /// Budgets and quotas for files.
     #[derive(Eq)]
     FilesConfig in "files." {
-        /// Memory budget for file uploads to the bucket. Each part in flight takes 5MiB; further
-        /// uploads wait. The cache of small files takes a quarter as much again
+        /// Memory budget for file uploads to the bucket. Each device that uploads a large file takes
+        /// 5MiB, and further uploads wait. An eighth is kept for files of up to 256KiB. The cache of
+        /// small files takes at most a quarter as much again
         #[arg(
             value_name = "SIZE",
             default_value = format_size(WorkerConfig::default().file_memory as u64),
@@ -21,11 +22,21 @@ table! {
         #[arg(value_name = "SIZE", value_parser = units::budget())]
         pub quota_per_space: Option<u64>,
     }
+    derived {
+        /// The bytes of memory for downloads, including the cache of small files. It follows the
+        /// memory limit, and is no setting.
+        download_memory: u64 = default_download_memory(),
+    }
 }
 
 impl FilesConfig {
     /// The size of the in-memory cache of small files.
     pub(crate) fn cache_bytes(&self) -> u64 {
-        self.upload_memory / 4
+        self.download_memory.min(self.upload_memory) / 4
     }
+}
+
+fn default_download_memory() -> u64 {
+    let defaults = WorkerConfig::default();
+    (defaults.download_memory + defaults.file_cache_bytes) as u64
 }

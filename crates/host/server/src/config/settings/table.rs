@@ -2,13 +2,15 @@
 
 /// Defines a struct with one setting per field. With the prefix `"sync."`, the field
 /// `peers_per_space` has the key `sync.peers-per-space` and the flag `--sync-peers-per-space`. Doc
-/// comments are the help texts. `tables` lists nested tables.
+/// comments are the help texts. `derived` lists fields that are no settings, each with its value
+/// until the host derives one. `tables` lists nested tables.
 macro_rules! table {
     (
         $(#[$($attribute:tt)*])*
         $name:ident in $prefix:literal {
             $($(#[$($field_attribute:tt)*])* $visibility:vis $field:ident: $type:ty,)*
         }
+        $(derived { $($(#[$($derived_attribute:tt)*])* $derived:ident: $derived_type:ty = $default:expr,)* })?
         $(tables { $($table:ident: $table_type:ty,)* })?
     ) => {
         $(#[$($attribute)*])*
@@ -20,6 +22,12 @@ macro_rules! table {
                 $(#[$($field_attribute)*])*
                 $visibility $field: $type,
             )*
+            $($(
+                $(#[$($derived_attribute)*])*
+                #[arg(skip = $default)]
+                #[serde(skip)]
+                pub $derived: $derived_type,
+            )*)?
             $($(
                 #[command(flatten)]
                 pub $table: $table_type,
