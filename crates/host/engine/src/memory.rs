@@ -19,6 +19,8 @@ pub(crate) const NAME: usize = 48;
 pub(crate) const COLLECTION: usize = 240;
 /// An access change, excluding its bytes.
 pub(crate) const ACCESS_CHANGE: usize = 2 << 10;
+/// A valid DID that the access history names, with its text.
+pub(crate) const VALID_DID: usize = 192;
 /// A cached refusal.
 pub(crate) const REFUSAL: usize = 320;
 /// Memory per byte of a parsed message. Above average, since short values expand many times.

@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 
-use minca_access::record_keys;
+use minca_access::{join_body, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
+use minca_record::derive::invite_key;
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
@@ -18,6 +19,16 @@ pub fn key(number: u64) -> SigningKey {
     let mut uniform = [0x5a; 48];
     uniform[..32].copy_from_slice(&sha256(&number.to_be_bytes()));
     SigningKey::from_uniform(&uniform)
+}
+
+/// A well-formed DID whose point is not on the curve.
+pub fn invalid_did() -> Did {
+    let valid = key(1).did().to_string();
+    let prefix = &valid[..valid.len() - 1];
+    // About half of all coordinates have no point.
+    let mut texts = ('a'..='k').map(|last| format!("{prefix}{last}"));
+    let invalid = texts.find(|text| Did::parse(text).is_err());
+    Did::parse_trusted(&invalid.expect("an invalid point")).expect("a well-formed DID")
 }
 
 /// A public space with these founders. `guests` get the role `guest`, which may only create records
@@ -240,6 +251,25 @@ impl VersionSigner {
             ("role", role.into()),
             ("assigned", assigned.into()),
         ]);
+        self.change("sys.assign", &key, body, seen)
+    }
+
+    /// Opens an invite, with which anyone who has `secret` can join in `role`.
+    pub fn open_invite(&mut self, secret: &[u8; 32], role: &str, seen: &[ContentId]) -> Object {
+        let invite = invite_key(secret).did().to_string();
+        let key = record_keys::invite(&invite.as_str().into());
+        let body = Object::from([
+            ("key", Value::from(invite)),
+            ("role", role.into()),
+            ("open", true.into()),
+        ]);
+        self.change("sys.invite", &key, body, seen)
+    }
+
+    /// Joins with the invite that has this secret.
+    pub fn join(&mut self, secret: &[u8; 32], role: &str, seen: &[ContentId]) -> Object {
+        let key = record_keys::assign(&self.did.to_string().into(), &role.into());
+        let body = join_body(self.space, &self.did, role, secret);
         self.change("sys.assign", &key, body, seen)
     }
 

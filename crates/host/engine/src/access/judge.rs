@@ -18,6 +18,7 @@ use minca_record::rules::{BodyAccess, FirstVersion};
 use minca_record::topics::TagKey;
 use minca_record::version::{VerifiedVersion, Version};
 
+use super::valid_dids::ValidDids;
 use crate::validator::{ValidatedVersion, parse_definition};
 use crate::{event, memory};
 use rows::{StoredVersion, WaitingRow};
@@ -91,6 +92,8 @@ pub struct Judge {
     fixed: HashSet<Box<str>>,
     /// The read keys of all key changes in the history, applied or not, each with its first change.
     known_read_keys: HashMap<Text, ContentId>,
+    /// A rollback keeps these, because its access changes are judged again.
+    dids: ValidDids,
     /// Total size of the committed access versions.
     stored_bytes: usize,
     /// The named accounts that [`Judge::check_member`] last found not to be members.
@@ -115,6 +118,7 @@ impl Judge {
                 BodyAccess::Public(TagKey::for_public_space(constitution.id()))
             },
             history: History::new(&constitution),
+            dids: ValidDids::new(&constitution),
             constitution,
             committed: BTreeMap::new(),
             definitions: HashMap::new(),
@@ -163,7 +167,9 @@ impl Judge {
     }
 
     fn add(&mut self, event: &Arc<Event>, definition: Option<&DefinitionStatus>) {
-        self.history.add(Arc::clone(event));
+        if self.history.add(Arc::clone(event)) {
+            self.dids.add(event);
+        }
         if let Kind::Key { read_key, .. } = &event.kind {
             self.known_read_keys
                 .entry(read_key.clone())
@@ -230,18 +236,18 @@ impl Judge {
         }
     }
 
-    /// Lists the accounts and read keys as of the replayed changes.
+    /// Lists the accounts and read keys as of the replayed changes. The readers exclude invalid
+    /// DIDs.
     pub fn roster(&mut self) -> Roster {
-        let parse = |text: &Text| Did::parse(text.as_str()?).ok();
         let mut keys = self.history.read_keys();
         let current = keys.pop();
         keys.retain(|key| Some(key) != current.as_ref());
-        let replaced = keys.iter().filter_map(parse);
+        let replaced = keys.iter().filter_map(|key| self.dids.get(key));
         let mut readers: BTreeMap<Did, bool> = replaced.map(|key| (key, true)).collect();
         let has_replaced_keys = !readers.is_empty();
         let accounts = self.history.accounts();
         for (account, is_member) in &accounts {
-            if let Some(did) = parse(account)
+            if let Some(did) = self.dids.get(account)
                 && (*is_member || self.is_former_member(&did))
             {
                 // A key change can name a member's DID as the replaced read key. The account's entry prevails.
@@ -327,9 +333,9 @@ impl Judge {
         }
     }
 
-    /// Approximate memory use in bytes, including cached views of the history.
+    /// Approximate memory use in bytes, including cached views of the history and its valid DIDs.
     pub(crate) fn memory(&self) -> usize {
-        self.resident_memory() + self.history.cache_bytes()
+        self.resident_memory() + self.history.cache_bytes() + self.dids.memory()
     }
 
     /// The part of [`Judge::memory`] that the space needs whenever it is open.
@@ -382,7 +388,7 @@ impl Judge {
             .known_read_keys
             .iter()
             .filter(|(_, change)| !self.committed.contains_key(change))
-            .filter_map(|(key, _)| Did::parse(key.as_str()?).ok())
+            .filter_map(|(key, _)| self.dids.get(key))
             .collect();
         if !keys.is_empty() {
             keys.extend(self.constitution.read_key());
@@ -401,7 +407,7 @@ impl Judge {
         let current = self.history.read_keys().pop();
         let current = current.filter(|current| is_known && *current != known_text);
         current
-            .and_then(|current| Did::parse(current.as_str()?).ok())
+            .and_then(|current| self.dids.get(&current))
             .unwrap_or(*known)
     }
 
@@ -543,4 +549,96 @@ pub(crate) fn decode_stored(
 ) -> Option<VerifiedVersion> {
     let value = json::from_slice(&stored.encode(), json::MAX_MESSAGE_DEPTH).ok()?;
     VerifiedVersion::from_stored(Version::from_json(value).ok()?, dids)
+}
+
+#[cfg(test)]
+mod tests {
+    use minca_record::json::Object;
+    use testkit::signer::{VersionSigner, invalid_did, key, private_space, version_id};
+
+    use super::*;
+
+    const SECRET: [u8; 32] = [7; 32];
+
+    /// A private space, whose founder is key 1 and whose read key is key 50.
+    fn found() -> (Judge, VersionSigner) {
+        let space = private_space(&[&key(1)], &[], &key(50).did());
+        let founder = VersionSigner::new(key(1), &space);
+        (Judge::new(space), founder)
+    }
+
+    fn to_event(judge: &Judge, change: &Object) -> Event {
+        let version = Version::from_json(change.clone().into()).unwrap();
+        let checked = VerifiedVersion::from_stored(version, &mut DidCache::default()).unwrap();
+        parse_stored_event(&checked, judge.space()).unwrap()
+    }
+
+    /// Adds an access change, and returns the `seen` of the next one.
+    fn apply(judge: &mut Judge, change: &Object) -> [ContentId; 1] {
+        judge.add(&Arc::new(to_event(judge, change)), None);
+        assert_eq!(judge.withdrawal_reason(&version_id(change)), None);
+        [version_id(change)]
+    }
+
+    #[test]
+    fn each_account_and_read_key_is_validated_at_most_once() {
+        let (mut judge, mut founder) = found();
+        let mut seen = apply(&mut judge, &founder.open_invite(&SECRET, "guest", &[]));
+        for account in [key(2).did(), key(3).did(), key(2).did(), invalid_did()] {
+            seen = apply(&mut judge, &founder.assign(&account, "guest", true, &seen));
+        }
+        seen = apply(&mut judge, &founder.change_key(&key(51).did(), &seen));
+        // The founder, three other accounts and the new read key.
+        assert_eq!(judge.dids.validations, 5);
+
+        for number in 10..20 {
+            let mut member = VersionSigner::new(key(number), &judge.constitution);
+            let readers = judge.roster().readers.len();
+            seen = apply(&mut judge, &member.join(&SECRET, "guest", &seen));
+            assert_eq!(judge.roster().readers.len(), readers + 1);
+        }
+        assert_eq!(judge.dids.validations, 5);
+
+        // The invalid DID is not kept, and the first read key is.
+        let cached = judge.memory() - judge.resident_memory() - judge.history.cache_bytes();
+        assert_eq!(cached, 15 * memory::VALID_DID);
+    }
+
+    /// No valid version has an invalid root. Here such a root shows any further validation,
+    /// because that would drop it.
+    #[test]
+    fn the_roster_does_not_validate_a_joined_member_again() {
+        let (mut judge, mut founder) = found();
+        let seen = apply(&mut judge, &founder.open_invite(&SECRET, "guest", &[]));
+        let mut member = VersionSigner::new(key(2), &judge.constitution);
+        let mut join = to_event(&judge, &member.join(&SECRET, "guest", &seen));
+        let Kind::Assign { did, .. } = &mut join.kind else {
+            panic!("a join is an assignment");
+        };
+        *did = invalid_did().to_string().into();
+        join.root = invalid_did();
+
+        judge.add(&Arc::new(join), None);
+        assert_eq!(judge.roster().readers.get(&invalid_did()), Some(&false));
+    }
+
+    #[test]
+    fn the_readers_exclude_invalid_points() {
+        let (mut judge, mut founder) = found();
+        let invalid = invalid_did();
+        let seen = apply(&mut judge, &founder.assign(&invalid, "guest", true, &[]));
+        let seen = apply(&mut judge, &founder.change_key(&invalid, &seen));
+        assert_eq!(judge.read_key(&key(50).did()), key(50).did());
+        assert_eq!(judge.uncommitted_read_keys(), []);
+        apply(&mut judge, &founder.change_key(&key(51).did(), &seen));
+
+        let roster = judge.roster();
+        let expected = [(key(1).did(), false), (key(50).did(), true)];
+        assert_eq!(roster.readers, expected.into());
+        assert!(
+            roster
+                .accounts
+                .contains(&(invalid.to_string().into(), true))
+        );
+    }
 }

@@ -17,6 +17,7 @@
 
 mod judge;
 mod presence;
+mod valid_dids;
 
 use std::collections::BTreeSet;
 
