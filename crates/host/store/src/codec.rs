@@ -106,6 +106,11 @@ pub(crate) fn did(text: &str) -> StoreResult<Did> {
     Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }
 
+/// Like [`did`], but does not validate the curve point.
+pub(crate) fn trusted_did(text: &str) -> StoreResult<Did> {
+    Did::parse_trusted(text).map_err(|_| corrupt("a DID is malformed"))
+}
+
 /// Decodes a file's id and size.
 pub(crate) fn file_ref(id: &[u8], size: i64) -> StoreResult<FileRef> {
     Ok(FileRef {

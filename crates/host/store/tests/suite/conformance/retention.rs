@@ -177,6 +177,17 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
     assert!(!is_removed().await);
 }
 
+/// A validation of the curve point would report the row as corrupt.
+pub(crate) async fn recorded_readers_are_not_validated_again(store: &Store) {
+    let damaged = BTreeSet::from([(testkit::signer::invalid_did(), false)]);
+    let valid = BTreeSet::from([(account_of(&space(1)), false)]);
+    for readers in [damaged, valid] {
+        store.set_readers(&space(7), &readers).await.unwrap();
+        let recorded = store.recorded_readers(&[space(7)]).await.unwrap();
+        assert_eq!(recorded, [readers]);
+    }
+}
+
 pub(crate) async fn a_sync_postpones_the_idle_deadlines_of_the_accounts_that_host_the_space(
     store: &Store,
 ) {

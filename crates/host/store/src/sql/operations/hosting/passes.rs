@@ -562,11 +562,11 @@ impl Store {
     ) -> StoreFuture<'a, Vec<BTreeSet<(Did, bool)>>> {
         let op = Operation::new("recorded_readers", "subscriptions");
         self.run(op, async move {
-            let sql = "SELECT space, did, is_removed FROM readers WHERE space = ANY ($1)";
+            let sql = "SELECT did, is_removed, space FROM readers WHERE space = ANY ($1)";
             let mut lists: HashMap<ContentId, BTreeSet<(Did, bool)>> = HashMap::new();
             for row in self.read_all::<Row>(sql, &[&spaces]).await? {
-                let reader = (row.get(1)?, row.get(2)?);
-                lists.entry(row.get(0)?).or_default().insert(reader);
+                let reader = decode_reader(&row)?;
+                lists.entry(row.get(2)?).or_default().insert(reader);
             }
             let lists = in_request_order(spaces, lists).into_iter();
             Ok(lists.map(Option::unwrap_or_default).collect())
@@ -586,11 +586,9 @@ impl Store {
         let op = Operation::new("set_readers", "subscriptions");
         self.run(op, async move {
             let sql = "SELECT did, is_removed FROM readers WHERE space = $1";
-            let stored: BTreeSet<_> = self
-                .read_all::<(Did, bool)>(sql, &[space])
-                .await?
-                .into_iter()
-                .collect();
+            let rows = self.read_all::<Row>(sql, &[space]).await?;
+            let stored = rows.iter().map(decode_reader);
+            let stored: BTreeSet<_> = stored.collect::<StoreResult<_>>()?;
             if stored == *readers {
                 return Ok(());
             }
@@ -657,6 +655,13 @@ impl Store {
             self.read_all(VERSIONS_BY_KEYS, params).await
         })
     }
+}
+
+/// Decodes the columns `did` and `is_removed` of `readers`. The curve point is not validated,
+/// because each join reads every member's row. These DIDs are only compared with a valid list, so a
+/// damaged point differs from that list and is deleted.
+fn decode_reader(row: &Row) -> StoreResult<(Did, bool)> {
+    Ok((codec::trusted_did(row.get(0)?)?, row.get(1)?))
 }
 
 /// Finds the space of a pass that was deleted before the database was restored, and so has no row. Returns
