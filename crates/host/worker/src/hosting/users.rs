@@ -45,6 +45,15 @@ const MAX_EXCESS_USERS: u64 = 1_000;
 /// replaced read key, and `false` for a current member. See [`Store::set_readers`].
 type Readers = BTreeSet<(Did, bool)>;
 
+/// Why a space reports its readers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    /// The space has opened, so the store probably has the same list.
+    Opening,
+    /// An access change was committed, so the list has probably changed.
+    AccessChange,
+}
+
 /// Queues the events that report who reads or writes each open space, and writes them to the store in the
 /// background.
 pub(crate) struct UserRecorder {
@@ -54,7 +63,7 @@ pub(crate) struct UserRecorder {
     events: Mutex<Events>,
     job: Queue<()>,
     /// The latest readers of the spaces for which `reader_checks` has yet to compare them with the store.
-    unchecked: Mutex<BTreeMap<ContentId, Arc<Readers>>>,
+    unchecked: Mutex<BTreeMap<ContentId, (Arc<Readers>, Occasion)>>,
     reader_checks: Queue<()>,
     /// For each space that is queued in `removals`, the DIDs to write to the store: its members, its
     /// removed accounts and its replaced read keys.
@@ -134,8 +143,9 @@ impl UserRecorder {
     }
 
     /// Queues a write of a space's readers, which is skipped if the store already has the same list.
-    fn push_readers(&self, space: ContentId, readers: Readers) {
-        self.unchecked.lock().insert(space, Arc::new(readers));
+    fn push_readers(&self, space: ContentId, readers: Readers, occasion: Occasion) {
+        let report = (Arc::new(readers), occasion);
+        self.unchecked.lock().insert(space, report);
         self.reader_checks.schedule((), BATCH_DELAY);
     }
 
@@ -146,11 +156,12 @@ impl UserRecorder {
         let mut lists = Vec::new();
         let mut count = 0;
         while spaces.len() < SPACES_PER_BATCH && count < READERS_PER_BATCH {
-            let Some((space, readers)) = self.unchecked.lock().pop_first() else {
+            let Some((space, (readers, occasion))) = self.unchecked.lock().pop_first() else {
                 break;
             };
-            if self.removed.lock().contains_key(&space) {
-                // An earlier list is being written, so a comparison with the store would prove nothing.
+            // A comparison proves nothing while an earlier list is being written. After an access
+            // change, it would only read the rows that the write reads again.
+            if occasion == Occasion::AccessChange || self.removed.lock().contains_key(&space) {
                 self.queue_removal(space, readers);
             } else {
                 count += readers.len();
@@ -299,7 +310,8 @@ pub(crate) struct UserTracker {
     /// The accounts that have written to the space and whose membership is not yet checked. The flag is
     /// `true` if the account's version is dated before the period in which the free tier counts writers.
     writers: HashSet<(Did, bool)>,
-    has_access_changes: bool,
+    /// Why the roster has yet to be reported, if it has.
+    roster_due: Option<Occasion>,
     /// Whether the space's access history names more than one account.
     is_shared: bool,
     /// The last day on which a peer was connected to the space, as the day number that `day_of` returns.
@@ -320,7 +332,7 @@ impl UserTracker {
             term: lease.term,
             committing: None,
             writers: HashSet::new(),
-            has_access_changes: true,
+            roster_due: Some(Occasion::Opening),
             is_shared: false,
             synced_on: 0,
         };
@@ -363,7 +375,9 @@ impl UserTracker {
         let tier = self.recorder.policy.get().free_tier.filter(|_| is_counted);
         let first_day = tier.map(|tier| first_day(&tier, unix_seconds()));
         for row in &batch.inserts {
-            self.has_access_changes |= row.is_access_change();
+            if row.is_access_change() {
+                self.roster_due = Some(Occasion::AccessChange);
+            }
             if let Some(first_day) = first_day {
                 let is_history = day_of(row.timestamp) < first_day;
                 self.writers.insert((row.root, is_history));
@@ -375,13 +389,13 @@ impl UserTracker {
     /// lost their membership. The check is postponed while the engine has uncommitted access changes, so
     /// call this after each engine event.
     pub(crate) fn check_membership(&mut self, engine: &mut Engine) {
-        if self.writers.is_empty() && !self.has_access_changes {
+        if self.writers.is_empty() && self.roster_due.is_none() {
             return;
         }
         if engine.committed_access_changes().is_none() {
             return;
         }
-        if std::mem::take(&mut self.has_access_changes)
+        if let Some(occasion) = self.roster_due.take()
             && let Some(roster) = engine.committed_roster()
         {
             self.is_shared = roster.accounts.len() > 1;
@@ -392,7 +406,7 @@ impl UserTracker {
             }
             if self.is_shared || roster.has_replaced_keys {
                 let readers = roster.readers.into_iter().collect();
-                self.recorder.push_readers(self.space, readers);
+                self.recorder.push_readers(self.space, readers, occasion);
             }
         }
         for (account, is_history) in std::mem::take(&mut self.writers) {
