@@ -106,6 +106,8 @@ struct Shared {
 #[derive(Clone, Copy, Debug, Default)]
 struct Control {
     latency: Duration,
+    /// Added to the latency of an HTTP request that writes.
+    write_delay: Duration,
     fault: Option<Fault>,
     /// Connections with lower ids are cut.
     cut_below: u64,
@@ -191,6 +193,13 @@ impl TcpProxy {
         self.shared
             .control
             .send_modify(|control| control.latency = latency);
+    }
+
+    /// In front of a bucket: delays each request that writes by `delay`, in addition to the latency.
+    pub fn delay_writes(&self, delay: Duration) {
+        self.shared
+            .control
+            .send_modify(|control| control.write_delay = delay);
     }
 
     /// Cuts all current connections. In-flight data is lost.
@@ -501,9 +510,13 @@ async fn receive(
     {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
+    let mut deliver_at = Instant::now() + control.latency;
+    if side == Side::Client && is_write(&bytes) {
+        deliver_at += control.write_delay;
+    }
     Ok(Some(Packet {
         bytes,
-        deliver_at: Instant::now() + control.latency,
+        deliver_at,
         trip: shared.next_trip(side),
     }))
 }
@@ -522,6 +535,12 @@ async fn deliver(
         return Err(io::ErrorKind::ConnectionAborted.into());
     }
     Ok(())
+}
+
+/// Whether `bytes` begin an HTTP request that writes.
+fn is_write(bytes: &[u8]) -> bool {
+    let mut starts = ["PUT /", "POST /", "DELETE /"].into_iter();
+    starts.any(|start| bytes.starts_with(start.as_bytes()))
 }
 
 /// Whether `bytes` begin an HTTP request that writes an object outside `host/`.
