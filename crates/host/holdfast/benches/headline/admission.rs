@@ -3,14 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use minca_record::constitution::Visibility;
-use testkit::tcp_proxy::TcpProxy;
-use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::client::TIMEOUT;
 use crate::cpu_limit::CpuLimit;
 use crate::deployment::Deployment;
 use crate::fleet::{Arrival, Fleet, Pair, until, until_delivered, warm_up};
+use crate::network::Network;
 use crate::report::Report;
 use crate::report::Target::{AtLeast, AtMost};
 use crate::tenant::Tenant;
@@ -211,34 +210,4 @@ fn dial_at_once(tenants: Vec<Tenant>, deployment: &Deployment) -> Fleet {
 fn report_connected(fleet: &Fleet, report: &mut Report) {
     let target = AtLeast(fleet.size() as f64);
     report.add("connected devices", fleet.connected() as f64, target);
-}
-
-/// A proxy on its own thread. On the devices' thread, their signing would add to its latency.
-struct Network {
-    proxy: TcpProxy,
-    runtime: Option<Runtime>,
-}
-
-impl Network {
-    fn start(server: SocketAddr) -> Network {
-        let mut builder = Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).enable_all().build().unwrap();
-        let proxy = {
-            let _context = runtime.enter();
-            TcpProxy::start(server)
-        };
-        Network {
-            proxy,
-            runtime: Some(runtime),
-        }
-    }
-}
-
-impl Drop for Network {
-    fn drop(&mut self) {
-        // Dropping a runtime blocks, which Tokio forbids inside another runtime.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
 }

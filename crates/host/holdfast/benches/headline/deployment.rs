@@ -10,6 +10,9 @@ use crate::Run;
 use crate::host::{self, Backend};
 use crate::tenant::Tenant;
 
+/// Replaces the short lease of the tests' clusters.
+pub(crate) const DEFAULT_LEASE: &str = "--lease-ttl=15s";
+
 /// Hosts the spaces that a file lists, as if they had been added and backed up. The admin API would take
 /// longer than the measurement. The number of shards is a power of two.
 const HOST_SPACES: &str = "INSERT INTO spaces (id, shard, read_key, is_hosted, revision)
@@ -52,7 +55,7 @@ impl Deployment {
 /// A cluster without nodes, which has the default lease instead of the tests' short one.
 pub(crate) fn new_cluster(run: Run) -> Cluster {
     assert!(run.backend == Backend::Postgres, "a cluster needs Postgres");
-    Cluster::direct(host::binary(), &["--lease-ttl=15s"])
+    Cluster::direct(host::binary(), &[DEFAULT_LEASE])
 }
 
 /// A tenant's line in the argument of [`host_spaces`].

@@ -15,7 +15,7 @@ use minca_record::url::NodeUrl;
 use minca_record::version::Version;
 
 use crate::client::TIMEOUT;
-use crate::host::Storage;
+use crate::host::{Host, Storage};
 use crate::report::Report;
 use crate::report::Target::AtLeast;
 use crate::tenant::{Tenant, enroll};
@@ -24,36 +24,56 @@ use crate::{Run, scaled};
 /// Several times the burst that the rate limits allow.
 const FILE_BYTES: usize = 256 << 20;
 
+/// The counter of the files that a host has stored.
+pub(crate) const STORED_FILES: &str = r#"file_fetches_total{result="stored"}"#;
+
+/// The throughput of a file in MB/s.
+pub(crate) struct Speeds {
+    pub(crate) upload: f64,
+    pub(crate) download: f64,
+}
+
 pub(crate) async fn file(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
     let host = storage.serve(&[]);
     let tenant = enroll(&host, 1).await.remove(0);
+
+    let bytes = scaled(FILE_BYTES, run.scale);
+    let speeds = transfer_speeds(&host, &host.url, &tenant, bytes).await;
+    report.add("upload, MB/s", speeds.upload, AtLeast(50.0));
+    report.add("download, MB/s", speeds.download, AtLeast(50.0));
+}
+
+/// Uploads the host's first file through `url`, and downloads it to another device.
+pub(crate) async fn transfer_speeds(
+    host: &Host,
+    url: &NodeUrl,
+    tenant: &Tenant,
+    bytes: usize,
+) -> Speeds {
     let before = host.metrics().await;
 
-    let mut writer = FullDevice::new(&tenant);
-    let (file, record) = writer.add_file(scaled(FILE_BYTES, run.scale));
+    let mut writer = FullDevice::new(tenant);
+    let (file, record) = writer.add_file(bytes);
     let speed = |started: Instant| file.size as f64 / 1e6 / started.elapsed().as_secs_f64();
     eprintln!("  measuring: pid {}", host.pid());
     let started = Instant::now();
     // The device itself checks only every two seconds whether the host has the file.
     let stored = async {
-        let counter = r#"file_fetches_total{result="stored"}"#;
-        while host.metrics().await.sum(counter) == 0.0 {
+        while host.metrics().await.sum(STORED_FILES) == 0.0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         speed(started)
     };
-    let upload = async { writer.upload(&host.url, file, &record).await.unwrap() };
-    let (upload_speed, ()) = tokio::join!(stored, upload);
-    report.add("upload, MB/s", upload_speed, AtLeast(50.0));
+    let served = async { writer.upload(url, file, &record).await.unwrap() };
+    let (upload, ()) = tokio::join!(stored, served);
 
     let started = Instant::now();
-    FullDevice::new(&tenant)
-        .download(&host.url, file)
-        .await
-        .unwrap();
-    report.add("download, MB/s", speed(started), AtLeast(50.0));
+    FullDevice::new(tenant).download(url, file).await.unwrap();
+    let download = speed(started);
+
     host.metrics().await.limit_hits(&before);
+    Speeds { upload, download }
 }
 
 /// A device that runs the whole client, with its versions and files in memory.

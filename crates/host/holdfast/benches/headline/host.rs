@@ -39,6 +39,7 @@ pub(crate) fn binary() -> String {
 
 /// A host's state: its data folder, which includes the bucket, and its Postgres server if any.
 pub(crate) struct Storage {
+    binary: String,
     folder: TempDir,
     pub(crate) postgres: Option<Server>,
 }
@@ -46,7 +47,13 @@ pub(crate) struct Storage {
 impl Storage {
     /// Creates storage with Holdfast's schema.
     pub(crate) fn new(backend: Backend) -> Storage {
+        Storage::with_binary(binary(), backend)
+    }
+
+    /// Like [`Storage::new`], for another host binary than the one under test.
+    pub(crate) fn with_binary(binary: String, backend: Backend) -> Storage {
         let storage = Storage {
+            binary,
             folder: tempfile::tempdir().unwrap(),
             postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
         };
@@ -85,7 +92,7 @@ impl Storage {
     }
 
     fn command(&self, name: &str) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.binary);
         command.args(name.split(' '));
         command.env("HOLDFAST_DATA", self.folder());
         if let Some(server) = &self.postgres {
@@ -98,6 +105,17 @@ impl Storage {
     pub(crate) fn query(&self, sql: &str) -> Option<f64> {
         let server = self.postgres.as_ref()?;
         Some(query(server, sql).parse().unwrap())
+    }
+
+    /// The number of rows in a table.
+    pub(crate) fn count_rows(&self, table: &str) -> usize {
+        let sql = format!("SELECT count(*) FROM {table}");
+        let sqlite = || {
+            let file = self.folder().join(store::DATABASE_FILE);
+            let connection = rusqlite::Connection::open(file).unwrap();
+            connection.query_row(&sql, [], |row| row.get(0)).unwrap()
+        };
+        self.query(&sql).unwrap_or_else(sqlite) as usize
     }
 
     fn server(&self) -> &Server {
@@ -240,8 +258,14 @@ impl Host {
 
     /// Starts hosting a space.
     pub(crate) async fn add(&self, space: &Space) {
+        self.add_constitution(&space.constitution_json().canonical())
+            .await;
+    }
+
+    /// Starts hosting the space whose constitution, with its id, is `json`.
+    pub(crate) async fn add_constitution(&self, json: &[u8]) {
         let request = CarryRequest {
-            space: String::from_utf8(space.constitution_json().canonical()).unwrap(),
+            space: str::from_utf8(json).unwrap().to_owned(),
             read_key: None,
         };
         let body = serde_json::to_vec(&request).unwrap();

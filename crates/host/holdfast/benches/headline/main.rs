@@ -17,11 +17,13 @@ mod cost;
 mod cpu_limit;
 mod deployment;
 mod disconnects;
+mod distance;
 mod file;
 mod fleet;
 mod host;
 mod large;
 mod library;
+mod network;
 mod quiet;
 mod reads;
 mod report;
@@ -67,6 +69,17 @@ macro_rules! cluster_part {
     };
 }
 
+/// A part of the scenario `distance`, which can also run on its own.
+macro_rules! distance_part {
+    ($module:ident::$name:ident, $backend:ident) => {
+        (
+            concat!("distance.", stringify!($name)),
+            &[$backend],
+            |run, report| Box::pin(distance::$module::$name(run, report)),
+        )
+    };
+}
+
 const HEADLINE: &[Scenario] = &[
     scenario!(writes::tenants, Sqlite, Postgres),
     scenario!(writes::hellos, Postgres),
@@ -96,6 +109,10 @@ const EXTENDED: &[Scenario] = &[
     cluster_part!(admission::opens),
     cluster_part!(admission::distant),
     cluster_part!(admission::readers),
+    distance_part!(files::uploads, Sqlite),
+    distance_part!(files::throughput, Sqlite),
+    distance_part!(files::downloads, Postgres),
+    distance_part!(members::join, Sqlite),
     scenario!(cluster::failover, Postgres),
     scenario!(cluster::rollback, Postgres),
     scenario!(cost::unused, Sqlite),
@@ -103,7 +120,8 @@ const EXTENDED: &[Scenario] = &[
 
 /// Runs benchmarks and prints one table. Exits with 1 if a target is missed.
 ///
-/// The variable HOLDFAST selects another host binary.
+/// The variable HOLDFAST selects another host binary. The variable BASELINE names the binary that
+/// `distance` compares it with.
 #[derive(Parser)]
 #[command(bin_name = "./bench", after_help = scenario_help())]
 struct Arguments {
@@ -132,7 +150,7 @@ fn scenario_help() -> String {
         names.join(", ")
     });
     format!(
-        "Run by default: {headline}\nRun if named: {extended}\nThe name `cluster` selects all of its parts."
+        "Run by default: {headline}\nRun if named: {extended}\nThe names `cluster` and `distance` select all of their parts."
     )
 }
 

@@ -75,7 +75,7 @@ impl Report {
 
     pub(crate) fn print(&self) {
         let line = |scenario: &str, measure: &str, result: &str, target: &str, verdict: &str| {
-            let line = format!("{scenario:25} {measure:50} {result:>8}  {target:8} {verdict}");
+            let line = format!("{scenario:28} {measure:50} {result:>8}  {target:8} {verdict}");
             println!("{}", line.trim_end());
         };
         line("Scenario", "Measure", "Result", "Target", "");

@@ -1,0 +1,148 @@
+//! The distant link, bucket and host that the parts of `distance` share.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use minca_client::{Client, HostInfo};
+use minca_record::url::NodeUrl;
+use tempfile::NamedTempFile;
+use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
+use testkit::tcp_proxy::Traffic;
+
+use crate::client::TIMEOUT;
+use crate::host::{Backend, Host, Storage};
+use crate::network::Network;
+
+const ROUND_TRIP: Duration = Duration::from_millis(100);
+const BUCKET_READ: Duration = Duration::from_millis(40);
+const BUCKET_WRITE: Duration = Duration::from_millis(80);
+
+/// The network between the devices and a host. It has latency only during a measurement, and no
+/// limit on its rate.
+pub(super) struct Link(Network);
+
+/// What one operation took on a [`Link`].
+pub(super) struct Timing {
+    pub(super) elapsed: Duration,
+    traffic: Traffic,
+}
+
+impl Timing {
+    /// The longest chain of round trips that the proxy counted.
+    pub(super) fn round_trips(&self) -> f64 {
+        f64::from(self.traffic.trips) / 2.0
+    }
+
+    /// The elapsed time in round-trip times. It includes the CPU time of both sides.
+    pub(super) fn elapsed_rtts(&self) -> f64 {
+        self.elapsed.div_duration_f64(ROUND_TRIP)
+    }
+}
+
+impl Link {
+    pub(super) fn start(host: SocketAddr) -> Link {
+        Link(Network::start(host))
+    }
+
+    /// The URL that reaches `host` through this link.
+    pub(super) fn url(&self, host: &NodeUrl) -> NodeUrl {
+        self.0.proxy.url(host)
+    }
+
+    /// Runs `work` with the link's latency.
+    pub(super) async fn measure<T>(&self, work: impl Future<Output = T>) -> (T, Timing) {
+        let proxy = &self.0.proxy;
+        proxy.set_latency(ROUND_TRIP / 2);
+        let before = proxy.traffic();
+        let started = Instant::now();
+
+        let output = work.await;
+
+        let elapsed = started.elapsed();
+        let traffic = proxy.traffic() - before;
+        proxy.set_latency(Duration::ZERO);
+        assert!(traffic.bytes() > 0, "the device bypassed the link");
+        (output, Timing { elapsed, traffic })
+    }
+}
+
+/// Where a host keeps its bucket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Bucket {
+    /// In the host's data folder.
+    Local,
+    /// On Garage, with a delay for each request.
+    Distant,
+}
+
+/// A new prefix on Garage, behind a proxy that delays each request.
+struct DistantBucket {
+    network: Network,
+    prefix: String,
+    secret: NamedTempFile,
+}
+
+impl DistantBucket {
+    fn start() -> DistantBucket {
+        let network = Network::start(garage().address());
+        network.proxy.set_latency(BUCKET_READ / 2);
+        network.proxy.delay_writes(BUCKET_WRITE - BUCKET_READ);
+
+        let secret = NamedTempFile::new().unwrap();
+        std::fs::write(&secret, OWNER.1).unwrap();
+        DistantBucket {
+            network,
+            prefix: fresh_prefix(),
+            secret,
+        }
+    }
+
+    /// The flags with which a host uses this bucket.
+    fn flags(&self) -> Vec<String> {
+        vec![
+            format!("--bucket-url=s3://{BUCKET}/{}", self.prefix),
+            format!("--bucket-endpoint=http://{}", self.network.proxy.address()),
+            format!("--bucket-region={REGION}"),
+            format!("--bucket-key-id={}", OWNER.0),
+            format!("--bucket-secret-file={}", self.secret.path().display()),
+            "--bucket-allow-http=true".to_owned(),
+        ]
+    }
+}
+
+/// A host in one process, behind a [`Link`].
+pub(super) struct DistantHost {
+    pub(super) link: Link,
+    pub(super) host: Host,
+    _storage: Storage,
+    _bucket: Option<DistantBucket>,
+}
+
+impl DistantHost {
+    pub(super) fn start(backend: Backend, bucket: Bucket) -> DistantHost {
+        let bucket = (bucket == Bucket::Distant).then(DistantBucket::start);
+        let flags: Vec<_> = bucket.iter().flat_map(DistantBucket::flags).collect();
+        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+
+        let storage = Storage::new(backend);
+        let host = storage.serve(&flags);
+        DistantHost {
+            link: Link::start(host.address),
+            host,
+            _storage: storage,
+            _bucket: bucket,
+        }
+    }
+
+    /// Creates an account in `directory`, which subscribes to the host through the link.
+    pub(super) async fn subscribe(&self, directory: &Path) -> Client {
+        let client = Client::open_or_create(directory, None).unwrap();
+        client.set_timeout(TIMEOUT);
+
+        let origin = format!("http://{}", self.link.0.proxy.address());
+        let info = HostInfo::fetch(&origin).await.unwrap();
+        Box::pin(client.hosts().subscribe(&info)).await.unwrap();
+        client
+    }
+}
