@@ -5,6 +5,7 @@
 
 mod attacks;
 mod peer;
+mod slow_readers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
