@@ -39,7 +39,7 @@ pub struct WorkerConfig {
     /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
     /// The most store connections that peers' downloads may occupy, at least 1. The loading of large spaces,
-    /// the reading of long lists of payers and the recording of uploads each have a separate limit of the
+    /// the reading of long lists of payers and the statements about files each have a separate limit of the
     /// same size. These limits leave connections free for commits, even when many peers reconnect at once.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays

@@ -20,7 +20,7 @@ use crate::config::WorkerConfig;
 use crate::connection::{Parser, Router, RouterHandle};
 use crate::damage::RepairHandle;
 use crate::database::{MonitorMiddleware, StoreMonitor};
-use crate::files::{DownloadBudget, Downloader, FileCache, UploadBudget, Uploader};
+use crate::files::{DownloadBudget, Downloader, FileStorage, UploadBudget, Uploader};
 use crate::flush_queue::FlushQueue;
 use crate::history::HistoryLoader;
 use crate::hosting::{Hosting, HostingContext, PassApplier, UserRecorder};
@@ -28,7 +28,7 @@ use crate::jobs::{CommonHandles, HostingHandles, Jobs, Pause, Queues, SyncHandle
 use crate::last_connections::LastConnections;
 use crate::metrics::WorkerMetrics;
 use crate::parked::ParkedSockets;
-use crate::scheduling::{CpuPool, FairSemaphore, PayerIndex, SpaceLocks};
+use crate::scheduling::{CpuPool, PayerIndex, SpaceLocks};
 use crate::shards::{LeaseManager, LeaseTable, LeaseWatch, ShutdownSteps};
 use crate::space::{BucketSource, EffectServices, OpenSpaces, SpaceOpener, SpaceStorage};
 use crate::verify::VersionVerifier;
@@ -372,7 +372,12 @@ fn build_sync(
         to_front.clone(),
         users.clone(),
     );
-    let cache = Arc::new(FileCache::new(config.file_cache_bytes));
+    let files = Arc::new(FileStorage::new(
+        store.clone(),
+        common.bucket.clone(),
+        common.accounts.index(),
+        config,
+    ));
     let services = EffectServices {
         storage: Arc::new(SpaceStorage::new(
             store.clone(),
@@ -387,9 +392,7 @@ fn build_sync(
         notes: Arc::default(),
         downloader: Arc::new(Downloader::new(
             node,
-            store.clone(),
-            common.bucket.clone(),
-            cache.clone(),
+            files.clone(),
             DownloadBudget::new(config.download_memory, common.accounts.index(), metrics),
             common.pool.clone(),
             RepairHandle {
@@ -398,14 +401,7 @@ fn build_sync(
             },
             metrics,
         )),
-        uploader: Arc::new(Uploader::new(
-            store.clone(),
-            common.bucket.clone(),
-            cache,
-            queues.flush.clone(),
-            FairSemaphore::new(config.max_concurrent_bulk_reads, common.accounts.index()),
-            metrics,
-        )),
+        uploader: Arc::new(Uploader::new(files, queues.flush.clone(), metrics)),
         upload_budget: Arc::new(UploadBudget::new(config.file_memory, metrics)),
         users,
         connections: connections.clone(),

@@ -29,10 +29,10 @@ pub(super) struct CachedFile {
 /// Caches small files, and the chunk lists of large files, for all spaces. Entries are never
 /// invalidated, so callers must first check in the store that the space still has the file.
 #[derive(Debug)]
-pub(crate) struct FileCache(Mutex<Cache<(ContentId, FileId), CachedFile>>);
+pub(super) struct FileCache(Mutex<Cache<(ContentId, FileId), CachedFile>>);
 
 impl FileCache {
-    pub(crate) fn new(bytes: usize) -> FileCache {
+    pub(super) fn new(bytes: usize) -> FileCache {
         FileCache(Mutex::new(Cache::new(bytes)))
     }
 

@@ -5,20 +5,19 @@
 
 use std::sync::Arc;
 
-use backup::{FileLocation, HostBucket};
+use backup::FileLocation;
 use engine::{FileFrame, FileRead, file_frames};
-use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_sync::message::{Part, PartSelection, WantFile};
 use prometheus::IntCounter;
-use store::{Store, StoredFile};
+use store::{StoreError, StoredFile};
 use tokio::time::{Duration, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::budgets::DownloadBudget;
-use super::cache::FileCache;
 use super::reader::{Batch, FileReader, FileSource};
+use super::storage::FileStorage;
 use crate::accounts::{PeerMeter, Reservation};
 use crate::damage::{Damage, DamageQueue, FileLookups, RepairHandle};
 use crate::metrics::WorkerMetrics;
@@ -28,13 +27,21 @@ use crate::scheduling::{CpuPool, Submitter, estimate_micros};
 /// bucket.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The store did not say whether it has a file: it failed, or the download was closed first.
+struct NoAnswer;
+
+impl From<StoreError> for NoAnswer {
+    /// The store's middleware has logged the error.
+    fn from(_: StoreError) -> NoAnswer {
+        NoAnswer
+    }
+}
+
 /// Serves files to the peers of all spaces.
 pub(crate) struct Downloader {
     /// The host's DID, which frames name as their sender.
     node: Did,
-    store: Arc<Store>,
-    bucket: HostBucket,
-    cache: Arc<FileCache>,
+    storage: Arc<FileStorage>,
     budget: DownloadBudget,
     pool: Arc<CpuPool>,
     damage: DamageQueue,
@@ -45,9 +52,7 @@ pub(crate) struct Downloader {
 impl Downloader {
     pub(crate) fn new(
         node: Did,
-        store: Arc<Store>,
-        bucket: HostBucket,
-        cache: Arc<FileCache>,
+        storage: Arc<FileStorage>,
         budget: DownloadBudget,
         pool: Arc<CpuPool>,
         repair: RepairHandle,
@@ -55,9 +60,7 @@ impl Downloader {
     ) -> Downloader {
         Downloader {
             node,
-            store,
-            bucket,
-            cache,
+            storage,
             budget,
             pool,
             damage: repair.queue,
@@ -67,21 +70,32 @@ impl Downloader {
     }
 
     /// Looks up a stored file. If the file is recorded as lost, the repair job first searches the
-    /// bucket for it again.
-    async fn find(&self, space: ContentId, id: FileId) -> Option<StoredFile> {
-        let stored = self.store.stored_file(&space, &id).await.ok()?;
+    /// bucket for it again. Cancelling `closed` ends the waits, but no statement.
+    async fn find(
+        &self,
+        from: Submitter,
+        id: FileId,
+        closed: &CancellationToken,
+    ) -> Result<Option<StoredFile>, NoAnswer> {
+        let space = from.space;
+        let store = self.storage.store();
+        let take_turn = || closed.run_until_cancelled(self.storage.store_turn(from));
+
+        let turn = take_turn().await.ok_or(NoAnswer)?;
+        let stored = store.stored_file(&space, &id).await?;
         if stored.is_some()
             || !self.lookups.is_allowed(&space)
-            || !self.store.may_file_reappear(&space, &id).await.ok()?
+            || !store.may_file_reappear(&space, &id).await?
         {
-            return stored;
+            return Ok(stored);
         }
-        let _ = timeout(
-            LOOKUP_TIMEOUT,
-            self.damage.run_now((space, Damage::File(id))),
-        )
-        .await;
-        self.store.stored_file(&space, &id).await.ok()?
+        drop(turn);
+
+        let search = self.damage.run_now((space, Damage::File(id)));
+        let _ = timeout(LOOKUP_TIMEOUT, search).await;
+
+        let _turn = take_turn().await.ok_or(NoAnswer)?;
+        Ok(store.stored_file(&space, &id).await?)
     }
 
     /// Creates the download that answers `want`. Nothing is read until [`Download::next`] is
@@ -136,8 +150,13 @@ impl Download {
     async fn start(&mut self) -> FileRead {
         let space = self.from.space;
         let selection = self.want.selection.clone();
-        let Some(file) = self.downloader.find(space, self.want.file).await else {
-            return end(selection.parts().collect());
+        let found = self
+            .downloader
+            .find(self.from, self.want.file, &self.closed);
+        let file = match found.await {
+            Ok(Some(file)) => file,
+            Ok(None) => return end(selection.parts().collect()),
+            Err(NoAnswer) => return end_slowed(selection.parts().collect()),
         };
         // In every sync, a client probes for each of its files. Reading them would use up the
         // payer's allowance.
@@ -148,7 +167,7 @@ impl Download {
         let location = FileLocation::from_stored(&space, &file);
         let reader = FileReader::new(location, file.file_ref.size, selection);
         if !self.meter.start_file(next_part_cost(&reader)).await {
-            return end_slowed(&reader);
+            return end_slowed(reader.unread_parts());
         }
         if reader.is_finished() {
             return end(reader.unread_parts());
@@ -167,7 +186,7 @@ impl Download {
     async fn resume(&mut self, reader: FileReader) -> FileRead {
         if reader.starts_further_chunk() {
             if !self.meter.continue_file(next_part_cost(&reader)).await {
-                return end_slowed(&reader);
+                return end_slowed(reader.unread_parts());
             }
             self.try_reserve(&reader);
         }
@@ -186,9 +205,9 @@ impl Download {
         let from = self.from;
         let damaged = (from.space, Damage::File(self.want.file));
         let source = FileSource {
-            bucket: &downloader.bucket,
-            cache: &downloader.cache,
-            on_damage: &|| _ = downloader.damage.trigger(damaged),
+            bucket: downloader.storage.bucket(),
+            cache: downloader.storage.cache(),
+            on_damage: &|| downloader.damage.trigger(damaged),
         };
 
         let is_buffered = self.memory.is_some();
@@ -242,12 +261,12 @@ fn end(missing: Vec<Part>) -> FileRead {
     }
 }
 
-/// Ends a reply because the payer's allowance is used up, and the minimum rate did not admit the
-/// next part in time. The peer must request the remaining parts again.
-fn end_slowed(reader: &FileReader) -> FileRead {
+/// The last result of a reply that cannot send the parts `remaining` now, although the host may
+/// have them. The peer must request them again.
+fn end_slowed(remaining: Vec<Part>) -> FileRead {
     FileRead {
         is_slowed: true,
-        ..end(reader.unread_parts())
+        ..end(remaining)
     }
 }
 

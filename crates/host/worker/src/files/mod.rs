@@ -4,9 +4,10 @@ mod budgets;
 mod cache;
 mod download;
 mod reader;
+mod storage;
 mod upload;
 
 pub(crate) use budgets::{DownloadBudget, UploadBudget};
-pub(crate) use cache::FileCache;
 pub(crate) use download::{Download, Downloader};
+pub(crate) use storage::FileStorage;
 pub(crate) use upload::{SpaceUploads, Uploader};

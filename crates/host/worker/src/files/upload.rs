@@ -21,39 +21,29 @@ use tokio::sync::Mutex;
 use tokio::time::Duration;
 
 use super::cache::{CachedFile, FileCache};
+use super::storage::FileStorage;
 use crate::database::to_store_failure;
 use crate::flush_queue::FlushQueue;
 use crate::metrics::WorkerMetrics;
 use crate::random::random_writer_id;
-use crate::scheduling::{FairSemaphore, Permit, Submitter};
+use crate::scheduling::{Permit, Submitter};
 
 /// Stores the files of all spaces in the bucket.
 pub(crate) struct Uploader {
-    store: Arc<Store>,
-    bucket: HostBucket,
-    cache: Arc<FileCache>,
+    storage: Arc<FileStorage>,
     flush_queue: Arc<FlushQueue>,
-    /// Limits the store connections that record the start and the end of uploads. Each small file
-    /// takes several statements, and a burst of them must not delay commits.
-    store_turns: FairSemaphore,
     bytes_stored: IntCounter,
 }
 
 impl Uploader {
     pub(crate) fn new(
-        store: Arc<Store>,
-        bucket: HostBucket,
-        cache: Arc<FileCache>,
+        storage: Arc<FileStorage>,
         flush_queue: Arc<FlushQueue>,
-        store_turns: FairSemaphore,
         metrics: &WorkerMetrics,
     ) -> Uploader {
         Uploader {
-            store,
-            bucket,
-            cache,
+            storage,
             flush_queue,
-            store_turns,
             bytes_stored: metrics.file_bytes.with_label_values(&["in"]),
         }
     }
@@ -103,14 +93,20 @@ impl SpaceUploads {
         let uploader = Arc::clone(&self.uploader);
         let space = self.space;
         async move {
-            let upload = uploader.store.file_upload(&space, &file).await.ok()??;
+            let upload = uploader
+                .storage
+                .store()
+                .file_upload(&space, &file)
+                .await
+                .ok()??;
             let location = FileLocation {
                 space,
                 writer: upload.writer,
                 file: file.id,
             };
             uploader
-                .bucket
+                .storage
+                .bucket()
                 .chunk_list(&location, file.size)
                 .await
                 .ok()?
@@ -247,7 +243,7 @@ impl Upload {
                 list: Arc::clone(&self.list),
                 contents: Some(pieces.concat().into()),
             };
-            self.uploader.cache.put(self.space, file);
+            self.uploader.storage.cache().put(self.space, file);
         }
         Ok(outcome)
     }
@@ -404,7 +400,7 @@ impl Upload {
 
     async fn store_turn(&self) -> Permit {
         let from = Submitter::host(self.space);
-        self.uploader.store_turns.acquire(from, 1).await
+        self.uploader.storage.store_turn(from).await
     }
 
     fn location(&self, writer: [u8; 16]) -> FileLocation {
@@ -416,11 +412,11 @@ impl Upload {
     }
 
     fn store(&self) -> &Store {
-        &self.uploader.store
+        self.uploader.storage.store()
     }
 
     fn bucket(&self) -> &HostBucket {
-        &self.uploader.bucket
+        self.uploader.storage.bucket()
     }
 }
 

@@ -93,7 +93,7 @@ impl Activity {
         self.memory.report(MemoryUsage {
             bytes: bytes + held + TASK_BYTES + engine.peer_count() * CONNECTION_BYTES,
             reclaimable,
-            resident: engine.resident_memory(),
+            resident: engine.resident_memory() + held,
             is_idle,
             last_active: self.last_active,
         });

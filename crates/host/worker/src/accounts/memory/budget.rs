@@ -24,7 +24,7 @@ pub(crate) struct MemoryUsage {
     pub(crate) bytes: usize,
     /// The part of `bytes` that can be dropped and reloaded.
     pub(crate) reclaimable: usize,
-    /// The part of `bytes` that only closing the space frees.
+    /// The part of `bytes` that the worker can free only by closing the space.
     pub(crate) resident: usize,
     /// Whether the space has no peers and no work in flight, and can therefore close.
     pub(crate) is_idle: bool,
