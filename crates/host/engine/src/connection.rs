@@ -149,6 +149,33 @@ impl Connection {
         }
     }
 
+    /// Like [`Connection::send`], but overtakes a backlog. Returns the bytes of that backlog, of
+    /// which one message may still be written first.
+    pub(crate) fn send_urgent(
+        &mut self,
+        write: impl FnOnce(&mut Vec<u8>),
+        out: &mut Outbox,
+    ) -> usize {
+        // Without a backlog, the message could overtake the `who` that opens the conversation.
+        if !self.window.is_behind() {
+            self.send(write, out);
+            return 0;
+        }
+        let backlog = self.window.backlog();
+        self.send_priority(encode(&self.host_text, write), out);
+        backlog
+    }
+
+    fn send_priority(&mut self, message: Bytes, out: &mut Outbox) -> u64 {
+        if !self.is_open() {
+            return 0;
+        }
+        let position = self.window.record_priority(message.len());
+        let peer = self.id;
+        out.push(Effect::SendPriority { peer, message });
+        position
+    }
+
     /// Sends an encoded message. The caller must have checked that the peer may receive it.
     pub(crate) fn send_unchecked(&mut self, message: Bytes, out: &mut Outbox) {
         self.window.record_ordinary(message.len());
@@ -225,12 +252,14 @@ impl PeerIo<'_> {
     }
 
     /// Like [`PeerIo::send`], but ahead of the ordinary messages queued for the socket.
-    pub(crate) fn send_priority(&mut self, message: Bytes) {
-        if self.connection.is_open() {
-            self.connection.window.record_priority(message.len());
-            let peer = self.id();
-            self.out.push(Effect::SendPriority { peer, message });
-        }
+    /// Returns the message's position for [`PeerIo::is_unsent`].
+    pub(crate) fn send_priority(&mut self, message: Bytes) -> u64 {
+        self.connection.send_priority(message, self.out)
+    }
+
+    /// Whether the priority message at `position` is certainly still queued.
+    pub(crate) fn is_unsent(&self, position: u64) -> bool {
+        self.connection.window.is_unsent(position)
     }
 
     pub(crate) fn charge(&mut self, micros: u64) {

@@ -31,6 +31,8 @@ pub(crate) struct SendWindow {
     /// The part of `backlog` in ordinary messages. Credit does not say which messages were written,
     /// so it counts for the priority messages first.
     ordinary: usize,
+    /// The bytes of all priority messages so far.
+    priority_sent: u64,
     /// `None` until the socket has accepted a message.
     rate: Option<DrainRate>,
 }
@@ -56,8 +58,23 @@ impl SendWindow {
         self.ordinary += bytes;
     }
 
-    pub(crate) fn record_priority(&mut self, bytes: usize) {
+    /// Records a priority message, and returns its position for [`SendWindow::is_unsent`].
+    pub(crate) fn record_priority(&mut self, bytes: usize) -> u64 {
         self.backlog += bytes;
+        self.priority_sent += bytes as u64;
+        self.priority_sent
+    }
+
+    /// Whether the priority message at `position` is certainly still queued.
+    pub(crate) fn is_unsent(&self, position: u64) -> bool {
+        let uncredited = (self.backlog - self.ordinary) as u64;
+        let behind_it = self.priority_sent - position;
+        uncredited >= behind_it + MIN_WINDOW as u64
+    }
+
+    /// Whether the socket is behind, beyond the credit that a front-end may withhold.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.backlog >= MIN_WINDOW
     }
 
     /// Records that the socket has accepted `bytes`.
@@ -72,7 +89,7 @@ impl SendWindow {
 
     /// Whether a file frame of `bytes` may be queued now.
     pub(crate) fn admits_frame(&self, bytes: usize, now: Millis) -> bool {
-        if self.backlog < MIN_WINDOW {
+        if !self.is_behind() {
             return true;
         }
         // An ordinary message is written only when no file frame is queued.

@@ -121,7 +121,8 @@ impl Engine {
             }
             PeerMessage::Sync(_) | PeerMessage::Who(_) => {
                 if matches!(message, PeerMessage::Sync(Message::Versions(_))) {
-                    self.fetcher.on_versions(id, bytes, now);
+                    // Another message of this size may follow.
+                    self.fetcher.allow_for_message(id, bytes, now);
                 }
                 peer.inbox.push(message, bytes);
                 return out.wake(id);

@@ -320,9 +320,10 @@ impl Engine {
         peer.is_some_and(|peer| peer.connection.check_member(&mut self.judge))
     }
 
-    /// The part of [`Engine::memory`] that only closing the space frees.
+    /// The part of [`Engine::memory`] that the driver can free only by closing the space. That
+    /// includes the file frames which wait for slow peers.
     pub fn resident_memory(&self) -> usize {
-        self.history_memory() + self.ingest.waiting().memory()
+        self.history_memory() + self.ingest.waiting().memory() + self.peers.download_memory()
     }
 
     /// The memory of the access history and of the list of collections, which never shrink.

@@ -32,8 +32,8 @@ const MAX_ACTIVE: usize = 4;
 /// large message that is already being written to the socket.
 const KEEPALIVE_AFTER: Millis = 1_000;
 
-/// Time after a request at which its reply stops starting new chunks. Also the timeout for a
-/// stalled chunk.
+/// Time after a request at which its reply stops starting new chunks. A started chunk is
+/// abandoned if its read takes this long, or if the peer takes no frame of any reply for this long.
 const REPLY_TIMEOUT: Millis = 20_000;
 
 /// Granularity of the two timers above.
@@ -69,6 +69,9 @@ struct Reply {
     requested_at: Millis,
     expires_at: Millis,
     last_frame_at: Millis,
+    /// The position of its last message among the socket's priority messages.
+    last_position: u64,
+    has_sent_data: bool,
     /// Part and byte offset that the peer expects next.
     next: (Part, u64),
     reader: Reader,
@@ -88,17 +91,29 @@ enum Reader {
 }
 
 impl Reply {
-    fn next_frame(&mut self, now: Millis) -> Option<Bytes> {
-        let frame = self.ready.pop_front()?;
-        self.next = frame.next;
-        self.last_frame_at = now;
-        let since = if self.is_between_chunks() {
-            self.requested_at
-        } else {
-            now
+    fn send_frame(&mut self, io: &mut PeerIo<'_>) {
+        let Some(frame) = self.ready.pop_front() else {
+            return;
         };
-        self.expires_at = since + REPLY_TIMEOUT;
-        Some(frame.message)
+        self.next = frame.next;
+        self.has_sent_data = true;
+        self.send(frame.message, io);
+
+        if self.is_between_chunks() {
+            self.expires_at = self.requested_at + REPLY_TIMEOUT;
+        }
+    }
+
+    fn send(&mut self, message: Bytes, io: &mut PeerIo<'_>) {
+        self.last_frame_at = io.now();
+        self.last_position = io.send_priority(message);
+    }
+
+    /// Records that the peer has taken a frame. A started chunk that waits for its turn stays alive.
+    fn on_peer_progress(&mut self, now: Millis) {
+        if !self.is_between_chunks() && self.reader != Reader::Reading {
+            self.expires_at = now + REPLY_TIMEOUT;
+        }
     }
 
     fn is_between_chunks(&self) -> bool {
@@ -215,6 +230,8 @@ impl Downloads {
             requested_at: now,
             expires_at: now + REPLY_TIMEOUT,
             last_frame_at: now,
+            last_position: 0,
+            has_sent_data: false,
             next: (first, 0),
             reader: Reader::Idle,
             is_slowed: false,
@@ -284,10 +301,11 @@ impl Downloads {
             && io.admits_file_frame(frame.message.len())
             && let Some(mut reply) = self.active.remove(index)
         {
-            if let Some(message) = reply.next_frame(now) {
-                io.send_priority(message);
-            }
+            reply.send_frame(io);
             self.active.push_back(reply);
+            for reply in &mut self.active {
+                reply.on_peer_progress(now);
+            }
         }
     }
 
@@ -345,25 +363,28 @@ impl Downloads {
         }
 
         let holds_the_batch = |reply: &Reply| reply.is_unbuffered && reply.has_batch();
-        if self.active.iter().any(holds_the_batch) {
+        // A batch that cannot be sent yet would only hold memory.
+        if self.active.iter().any(holds_the_batch) || !io.admits_file_frame(MAX_FILE_BYTES) {
             return;
         }
-        // A started chunk goes first. On a slow link, it would time out during the others' turns.
+        // The replies take turns. A new one goes first, because it may need only one batch.
         let waiting = self.active.iter_mut().filter(|reply| reply.needs_batch());
-        if let Some(reply) = waiting.min_by_key(|reply| reply.is_between_chunks()) {
+        if let Some(reply) = waiting.min_by_key(|reply| reply.has_sent_data) {
             reply.read(io);
         }
     }
 
     fn send_keepalives(&mut self, io: &mut PeerIo<'_>) {
         for reply in self.active.iter_mut().chain(&mut self.queued) {
-            if reply.last_frame_at + KEEPALIVE_AFTER <= io.now() {
-                reply.last_frame_at = io.now();
+            // A keepalive behind the reply's last message would only take bandwidth from data.
+            let is_due = reply.last_frame_at + KEEPALIVE_AFTER <= io.now();
+            if is_due && !io.is_unsent(reply.last_position) {
                 let want = &reply.want;
                 let (part, offset) = reply.next;
-                io.send_priority(io.encode(|buffer| {
+                let keepalive = io.encode(|buffer| {
                     write_file_bytes(buffer, want.id, &want.file, part, offset, &[]);
-                }));
+                });
+                reply.send(keepalive, io);
             }
         }
     }

@@ -232,8 +232,11 @@ impl Fetcher {
         now: Millis,
         out: &mut Outbox,
     ) {
-        if !self.is_dirty || !self.upload_backoff.is_ready() {
+        if !self.is_dirty {
             return;
+        }
+        if !self.upload_backoff.is_ready() {
+            return self.release_small_files(out);
         }
         self.is_dirty = false;
         self.hedge_at = None;
@@ -242,7 +245,7 @@ impl Fetcher {
             if had_pages.contains(&true) {
                 out.record_limit(limit);
             }
-            return;
+            return self.release_small_files(out);
         }
 
         // Parts that are already started go first.
@@ -269,6 +272,16 @@ impl Fetcher {
             }
         }
         self.rescan.schedule(now);
+    }
+
+    /// Removes the idle fetches of one chunk while nothing can be uploaded. The cause may concern
+    /// only this space, and other spaces' small files need the budget.
+    fn release_small_files(&mut self, out: &mut Outbox) {
+        let is_idle = |fetch: &Fetch| fetch.class() == SizeClass::SingleChunk && !fetch.is_busy();
+        while let Some(index) = self.fetches.iter().position(is_idle) {
+            self.remove(index, out);
+            self.listings[SizeClass::SingleChunk].restart();
+        }
     }
 
     /// Removes a fetch that has nothing in flight and nothing worth keeping. Returns whether it did.
@@ -523,16 +536,15 @@ impl Fetcher {
     ) {
         let id = out.next_request();
         let fetch = &mut self.fetches[index];
-        if let Some(connection) = peers.connection(peer) {
-            connection.send(
-                |buffer| write_want_file(buffer, id, &fetch.file().id, &parts),
-                out,
-            );
-        }
+        let write = |buffer: &mut Vec<u8>| write_want_file(buffer, id, &fetch.file().id, &parts);
+        let connection = peers.connection(peer);
+        let backlog = connection.map_or(0, |connection| connection.send_urgent(write, out));
+
         let bytes = fetch.request_bytes(&parts);
         self.sources
             .record_request(peer, id, fetch.class(), bytes, now);
         fetch.record_request(peer, id, parts, now);
+        self.allow_for_message(peer, backlog, now);
     }
 
     /// Releases the budget of one idle or slow part, and returns whether there was one.
@@ -608,10 +620,10 @@ impl Fetcher {
         }
     }
 
-    /// Records that a peer's link has carried a message of versions of `bytes` bytes.
-    pub(crate) fn on_versions(&mut self, peer: PeerId, bytes: usize, now: Millis) {
+    /// Gives a peer more time, because a message of up to `bytes` bytes may be blocking its link.
+    pub(crate) fn allow_for_message(&mut self, peer: PeerId, bytes: usize, now: Millis) {
         if let Some(requests) = self.sources.requests(peer) {
-            requests.on_versions(bytes as u64, now);
+            requests.allow_for_message(bytes as u64, now);
         }
     }
 

@@ -31,6 +31,10 @@ const REPLY_OVERHEAD_BYTES: u64 = 1 << 10;
 /// The size of a full message of versions.
 const MAX_BATCH_BYTES: u64 = 1 << 20;
 
+/// Other traffic delays a timeout to at most this long after the oldest request became overdue.
+/// That allows for two full messages of versions at 64 kbit/s.
+const MAX_EXTENSION: Millis = 220_000;
+
 /// A `want-file` whose reply has not ended.
 #[derive(Debug)]
 struct OpenRequest {
@@ -137,10 +141,13 @@ impl Requests {
         Some(self.open.remove(index).class)
     }
 
-    /// Records a message of versions. Another of that size may follow, and the host sees nothing of
-    /// the peer until it has arrived.
-    pub(super) fn on_versions(&mut self, bytes: u64, now: Millis) {
-        let next_at = now + bytes.min(MAX_BATCH_BYTES) / MIN_RATE;
+    /// Extends the timeouts by the time that a message of `bytes` may block the link, in either
+    /// direction. The host sees nothing of such a message until it has crossed.
+    pub(super) fn allow_for_message(&mut self, bytes: u64, now: Millis) {
+        let mut next_at = now + bytes.min(MAX_BATCH_BYTES) / MIN_RATE;
+        if !self.open.is_empty() {
+            next_at = next_at.min(self.overdue_at + MAX_EXTENSION);
+        }
         self.silent_at = self.silent_at.max(next_at);
         self.stalled_at = self.stalled_at.max(next_at);
     }

@@ -207,11 +207,13 @@ impl Sources {
         })
     }
 
-    /// Picks an idle peer that already delivered part of the file, for a hedged request.
+    /// Picks an idle peer that already delivered part of the file, for a hedged request. Nobody has
+    /// delivered part of a file of one chunk, so the peer that last named a file is tried instead.
     pub(super) fn select_hedge(&self, fetch: &Fetch) -> Option<PeerId> {
-        fetch
-            .sources()
-            .find(|peer| self.is_idle_source(*peer, fetch))
+        let last_sender = self.senders.back().map(|(_, peer)| *peer);
+        let last_sender = last_sender.filter(|_| fetch.class() == SizeClass::SingleChunk);
+        let mut candidates = fetch.sources().chain(last_sender);
+        candidates.find(|peer| self.is_idle_source(*peer, fetch))
     }
 
     fn is_idle_source(&self, peer: PeerId, fetch: &Fetch) -> bool {

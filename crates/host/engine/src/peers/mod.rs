@@ -173,6 +173,12 @@ impl Peers {
         self.len() * memory::PEER + heap.sum::<usize>()
     }
 
+    /// The part of [`Peers::memory`] that open file requests take.
+    pub(crate) fn download_memory(&self) -> usize {
+        let peers = self.peers.values();
+        peers.map(|peer| peer.downloads.memory()).sum()
+    }
+
     /// Charges a peer that may have disconnected since the work started.
     pub(crate) fn charge(&self, id: PeerId, micros: u64, judge: &Judge, cpu: &mut CpuLimiter) {
         let principal = match self.get(id) {

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use engine::{Event, Millis, PeerId, PeerMessage};
 use minca_record::files::{FileId, FileRef};
-use minca_sync::message::{Message, Part, PartSelection, RequestId, WantFile};
+use minca_sync::message::{FileBytes, Message, Part, PartSelection, RequestId, WantFile};
 use testkit::signer::{Draft, VersionSigner, key, space};
 
-use crate::support::files::{file_content, run_ready};
+use crate::support::files::{file_content, named_file, run_ready, write_with_files};
 use crate::support::host::{Host, parse_message};
 
 const READER: u64 = 7;
@@ -224,24 +224,72 @@ fn a_stalled_peer_holds_one_batch_for_all_its_unbuffered_replies() {
 
     let held = front.host.engine.memory().bytes - idle;
     assert!((2 * FRAME_BYTES..4 * FRAME_BYTES).contains(&held), "{held}");
+    assert!(front.host.engine.resident_memory() >= held);
 }
 
 #[test]
-fn unbuffered_replies_complete_a_chunk_at_64_kbit_and_say_slowed_for_the_rest() {
-    let mut front = Front::new(64, 1);
+#[ignore = "slow: ./test core"]
+fn started_chunks_complete_at_64_kbit_beside_many_waiting_requests() {
+    for is_unbuffered in [false, true] {
+        let mut front = Front::new(64, 1);
+        front.host.files.is_unbuffered = is_unbuffered;
+        let film = front.store(1 << 20);
+        let requests: Vec<RequestId> = (0..32).map(|_| front.request(film.id, 0)).collect();
+
+        front.wait_for_reply(requests[0]);
+
+        let Some(Message::FileDone(done)) = front.written.last() else {
+            panic!("the reply has ended");
+        };
+        assert!(done.is_slowed);
+        assert_eq!(done.missing, [1, 2, 3].map(Part::Chunk));
+    }
+}
+
+#[test]
+fn a_stalled_socket_gets_one_keepalive_for_each_request() {
+    let mut front = Front::new(0, 1);
+    let film = front.store(1 << 20);
+    for _ in 0..10 {
+        front.request(film.id, 0);
+    }
+
+    (0..10_000).for_each(|_| front.step());
+
+    assert_eq!(front.queue.len(), 10);
+}
+
+#[test]
+fn an_unbuffered_small_file_waits_for_one_batch_of_a_large_one() {
+    let mut front = Front::new(256, 1);
     front.host.files.is_unbuffered = true;
-    let film = front.store(4 << 20);
-    let requests = [0, 4, 8, 12].map(|first| front.request(film.id, first));
+    let film = front.store(2 << 20);
+    let thumbnail = front.store(20_000);
+    front.request(film.id, 0);
+    front.request(film.id, 4);
+    (0..4_500).for_each(|_| front.step());
 
-    front.wait_for_reply(requests[0]);
+    let request = front.request(thumbnail.id, 0);
 
-    let replies = front.written.iter().filter_map(|message| match message {
-        Message::FileDone(done) => Some((done.is_slowed, done.missing[0])),
-        _ => None,
-    });
-    let replies: Vec<(bool, Part)> = replies.collect();
-    assert_eq!(
-        replies,
-        [4, 8, 12, 1].map(|index| (true, Part::Chunk(index)))
-    );
+    let is_its_data = |frame: &FileBytes| frame.id == request && !frame.bytes.is_empty();
+    let delay =
+        front.wait_for(|message| matches!(message, Message::File(frame) if is_its_data(frame)));
+    assert!(delay < 5_500, "{delay}");
+}
+
+#[test]
+fn a_request_for_a_file_overtakes_a_backlog() {
+    let mut front = Front::new(0, 1);
+    let text = "x".repeat(20_000);
+    let record = front.signer.write(&Draft::first("a", &text));
+    front.host.push(WRITER, &record);
+    run_ready(&mut front.host);
+    let priority_messages = front.host.priority_messages;
+
+    let file = named_file(b"a file");
+    let version = write_with_files(&mut front.signer, &Draft::first("b", "one"), &[file]);
+    front.host.push(READER, &version);
+    run_ready(&mut front.host);
+
+    assert_eq!(front.host.priority_messages, priority_messages + 1);
 }

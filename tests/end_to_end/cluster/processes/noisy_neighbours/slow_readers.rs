@@ -4,8 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use futures::future::join_all;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::future::{join_all, try_join_all};
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 use minca_record::json::{Object, Value};
 use minca_sync::message::{
@@ -23,9 +22,6 @@ use crate::support::BINARY;
 const DEVICES: usize = 1_000;
 const PAYERS: usize = 4;
 const MIB: usize = 1 << 20;
-
-/// The most devices that wait for their first frame at once.
-const STARTING: usize = 50;
 
 /// Each payer has a file of 4 MiB, and this many of 1 MiB. The cache holds about half of the latter.
 const CACHEABLE_FILES: usize = 10;
@@ -143,6 +139,7 @@ impl Reader {
             match self.peer.receive(TIMEOUT).await?.ok_or("no message")? {
                 Message::File(frame) if !frame.bytes.is_empty() => return Ok(frame.bytes),
                 Message::FileDone(done) => {
+                    assert!(done.is_slowed || done.missing.is_empty(), "{done:?}");
                     let mut ids = self.requests.keys().copied();
                     let id = ids.find(|id| done.id == (*id).into()).unwrap();
                     let (file, first) = self.requests.remove(&id).unwrap();
@@ -231,8 +228,7 @@ async fn a_worker_serves_a_thousand_slow_or_stalled_downloads_as_root() {
         let (_, files) = &payers[device % PAYERS];
         reader.start(files, device / PAYERS)
     });
-    let starts = stream::iter(starts).buffer_unordered(STARTING);
-    let started = timeout(TIMEOUT, starts.try_collect::<()>()).await;
+    let started = timeout(TIMEOUT, try_join_all(starts)).await;
     cluster.assert_healthy();
     started.unwrap().unwrap();
     log("every device has data");

@@ -168,6 +168,22 @@ impl Upload {
         }
     }
 
+    /// Sends `count` full messages of versions, each of which takes two minutes to arrive.
+    fn send_batches(&mut self, count: usize) {
+        for _ in 0..count {
+            let versions = Versions {
+                id: None,
+                versions: Vec::new(),
+            };
+            self.fixture.host.event(Event::Message {
+                peer: PeerId(DEVICE),
+                message: PeerMessage::Sync(Message::Versions(versions)),
+                bytes: 960_000,
+            });
+            self.advance(120_000);
+        }
+    }
+
     fn timeouts(&self) -> usize {
         self.fixture.metric_count("timeout")
     }
@@ -362,22 +378,47 @@ fn an_unanswered_request_times_out_however_much_else_arrives() {
 fn a_device_that_sends_batches_of_versions_does_not_time_out() {
     let mut upload = Upload::new(Order::OldestFirst, 64);
     let files = upload.add(1, 100_000);
-    for _ in 0..3 {
-        let versions = Versions {
-            id: None,
-            versions: Vec::new(),
-        };
-        upload.fixture.host.event(Event::Message {
-            peer: PeerId(DEVICE),
-            message: PeerMessage::Sync(Message::Versions(versions)),
-            bytes: 960_000,
-        });
-        upload.advance(120_000);
-    }
+    upload.send_batches(2);
 
     upload.finish(&files);
 
     assert_eq!((upload.timeouts(), upload.sent_bytes), (0, 100_000));
+}
+
+#[test]
+fn batches_of_versions_do_not_keep_a_request_alive_for_ever() {
+    let mut upload = Upload::new(Order::OldestFirst, 64);
+    upload.add(1, 100_000);
+
+    upload.send_batches(3);
+
+    assert_eq!(upload.timeouts(), 1);
+    assert!(upload.fixture.host.files.is_idle());
+}
+
+#[test]
+fn a_silent_reader_does_not_delay_another_devices_small_files() {
+    let mut upload = Upload::new(Order::OldestFirst, 100_000);
+    upload.fixture.host.join(3, key(3).did());
+    // The host remembers the senders of fewer files than these.
+    upload.is_stalled = |effect| matches!(effect, Effect::File(FileEffect::ListPending { .. }));
+    let files = upload.add(330, 10);
+    upload.is_stalled = |_| false;
+
+    assert!(upload.finish(&files) < 10_000);
+    assert!(!upload.fixture.take_requests(3).is_empty());
+}
+
+#[test]
+fn small_files_hold_no_memory_while_uploads_fail() {
+    let mut upload = Upload::new(Order::OldestFirst, 2_000);
+    upload.fixture.host.files.failing_uploads = 1;
+    let files = upload.add(10, 20_000);
+
+    upload.run_for(5_000);
+
+    assert!(upload.fixture.host.files.is_idle());
+    upload.finish(&files);
 }
 
 #[test]

@@ -314,7 +314,7 @@ impl FakeFileStore {
             is_slowed: false,
             is_unbuffered: self.is_unbuffered,
             messages: file_frames(node, want, part, start as u64, &bytes[start..end]),
-            missing: None,
+            missing: (*next == parts.len()).then(Vec::new),
         }
     }
 }

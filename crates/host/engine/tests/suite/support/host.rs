@@ -42,6 +42,8 @@ pub struct Host {
     pub now: Millis,
     /// Messages sent to peers and not yet taken, in order.
     pub sent: Vec<(PeerId, Vec<u8>)>,
+    /// Number of messages that were sent ahead of the ordinary ones.
+    pub priority_messages: usize,
     pub closed: Vec<(PeerId, u16)>,
     pub throttled: Vec<PeerId>,
     /// CPU microseconds that the engine reported, by address. The payer has the address 0.
@@ -116,6 +118,7 @@ impl Host {
             space: space.clone(),
             now: 1_000,
             sent: Vec::new(),
+            priority_messages: 0,
             closed: Vec::new(),
             throttled: Vec::new(),
             cpu_micros: BTreeMap::new(),
@@ -170,7 +173,10 @@ impl Host {
                     self.check_sent(&message);
                     self.sent.push((peer, message.to_vec()));
                 }
-                Effect::SendPriority { peer, message } => self.sent.push((peer, message.to_vec())),
+                Effect::SendPriority { peer, message } => {
+                    self.priority_messages += 1;
+                    self.sent.push((peer, message.to_vec()));
+                }
                 Effect::Handled { peer, bytes } => {
                     self.handled_bytes += bytes;
                     *self.handled_by_peer.entry(peer).or_default() += bytes;
