@@ -11,7 +11,6 @@ use crate::event::{Effect, FileEffect, JobId, Metric, PeerId};
 pub(crate) struct Outbox {
     effects: Vec<Effect>,
     woken: BTreeSet<PeerId>,
-    has_new_timer: bool,
     last_job: u64,
     last_request: u32,
 }
@@ -76,19 +75,8 @@ impl Outbox {
         self.woken.pop_first()
     }
 
-    /// Must be called when polling changes a peer's timer without producing an effect.
-    pub(crate) fn timer_changed(&mut self) {
-        self.has_new_timer = true;
-    }
-
-    /// Whether the current event has produced an effect or changed a timer.
-    pub(crate) fn is_active(&self) -> bool {
-        self.has_new_timer || !self.effects.is_empty()
-    }
-
     /// Ends the current event, and moves its effects to `effects`.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
-        self.has_new_timer = false;
         effects.append(&mut self.effects);
     }
 }

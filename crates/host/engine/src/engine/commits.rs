@@ -142,7 +142,6 @@ impl Engine {
             let Some(state) = self.access.check(presence, &mut self.judge, now) else {
                 continue;
             };
-            self.out.timer_changed();
             if state == PeerState::Open {
                 let io = &mut peer
                     .connection

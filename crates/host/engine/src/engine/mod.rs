@@ -44,8 +44,6 @@ pub struct Engine {
     quiet: QuietTimer,
     /// Replaying or judging was interrupted to yield the thread.
     has_yielded: bool,
-    /// Caches [`Peers::next_wake`].
-    peers_wake: Option<Millis>,
 }
 
 impl Engine {
@@ -84,7 +82,6 @@ impl Engine {
             out,
             quiet: QuietTimer::new(options.quiet_period),
             has_yielded: false,
-            peers_wake: None,
             config,
         };
         if stored.has_pending_files {
@@ -105,20 +102,12 @@ impl Engine {
 
     /// Handles one event and appends the resulting effects to `effects`, in order.
     pub fn handle(&mut self, now: Millis, event: Event, effects: &mut Vec<Effect>) {
-        let is_credit = matches!(event, Event::Credit { .. });
         self.cpu.set_time(now);
         self.dispatch(event, now);
         self.make_progress(now);
         self.cpu.report(&mut self.out);
-        // All readers return credit at about the same time. If a credit caused nothing, the tickets and
-        // timers are unchanged and the scans over all peers can be skipped.
-        if self.out.is_active() || !is_credit {
-            self.update_tickets();
-            self.offer_parking(now);
-            self.peers_wake = self.peers.next_wake();
-        } else {
-            debug_assert_eq!(self.peers_wake, self.peers.next_wake());
-        }
+        self.update_tickets();
+        self.offer_parking(now);
         self.out.flush(effects);
     }
 
@@ -279,7 +268,7 @@ impl Engine {
     pub fn next_wake(&self) -> Option<Millis> {
         let timers = [
             self.has_yielded.then_some(0),
-            self.peers_wake,
+            self.peers.next_wake(),
             self.cpu.next_wake(),
             self.reads.next_wake(),
             self.ingest.next_wake(&self.reads),

@@ -57,7 +57,7 @@ impl Engine {
 
     /// Withdraws and issues tickets. Call at the end of an event.
     pub(super) fn update_tickets(&mut self) {
-        for (id, peer) in self.peers.iter_mut() {
+        self.peers.finish_event(|id, peer| {
             let presence = peer.connection.presence();
             let can_move = presence.is_settled()
                 && peer.sync.is_between_exchanges()
@@ -69,7 +69,7 @@ impl Engine {
                 last_request: out.last_request(),
             };
             peer.tickets.update(id, can_move, ticket, &mut self.out);
-        }
+        });
     }
 
     /// Offers to park all peers that may read, or none. A peer that stayed attached could write without warning,

@@ -268,7 +268,6 @@ impl Downloads {
 
     /// Advances the replies as far as the socket and the rate limits allow.
     pub(crate) fn poll(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
-        let next_wake = self.next_wake();
         let now = io.now();
         self.send_frames(io);
         self.finish_replies(io);
@@ -278,9 +277,6 @@ impl Downloads {
             self.send_keepalives(io);
         }
         self.sweep_at = (!self.is_empty()).then(|| (now + 1).next_multiple_of(SWEEP_INTERVAL));
-        if self.next_wake() != next_wake {
-            io.out().timer_changed();
-        }
     }
 
     /// Drops all requests, because the peer disconnected or lost read access.

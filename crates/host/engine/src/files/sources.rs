@@ -82,6 +82,8 @@ pub(super) struct Sources {
     sources: BTreeMap<PeerId, Box<FileSource>>,
     /// The peers that recently sent a version naming a file, oldest first.
     senders: VecDeque<(FileId, PeerId)>,
+    /// Includes every source with an open request or a cooldown, so that the others cost no time.
+    with_timers: BTreeSet<PeerId>,
     /// The number of times the scan was repeated for skipped files.
     scans: PerClass<u64>,
 }
@@ -111,6 +113,7 @@ impl Sources {
     pub(super) fn remove(&mut self, peer: PeerId) -> bool {
         let was_source = self.sources.remove(&peer).is_some();
         if was_source {
+            self.with_timers.remove(&peer);
             self.senders.retain(|(_, sender)| *sender != peer);
         }
         was_source
@@ -234,6 +237,7 @@ impl Sources {
     ) {
         if let Some(source) = self.mark_busy(peer, class) {
             source.requests.add(id, class, bytes, now);
+            self.with_timers.insert(peer);
         }
     }
 
@@ -286,7 +290,8 @@ impl Sources {
     }
 
     pub(super) fn next_wake(&self) -> Option<Millis> {
-        let sources = self.sources.values();
+        let peers = self.with_timers.iter();
+        let sources = peers.filter_map(|peer| self.sources.get(peer));
         let timers = sources.flat_map(|source| {
             let cooldown = source.cooldown.as_ref().map(|cooldown| cooldown.until);
             [source.requests.next_wake(), cooldown]
@@ -312,6 +317,9 @@ impl Sources {
                 let until = now + duration;
                 source.cooldown = Some(Cooldown { until, unanswered });
                 expired.push(*peer);
+            }
+            if source.requests.is_empty() && source.cooldown.is_none() {
+                self.with_timers.remove(peer);
             }
         }
         expired

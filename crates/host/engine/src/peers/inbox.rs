@@ -175,9 +175,6 @@ impl Inbox {
             (Throttled::Requests(_), Some(at)) if !self.awaits_budget() => Throttle::Requests(at),
             _ => Throttle::Cpu(retry_at),
         };
-        if retry_at != timer {
-            io.out().timer_changed();
-        }
         if before == Throttle::None {
             report_throttle(io.id(), true, io.out());
             io.out().record_limit(limit.label());

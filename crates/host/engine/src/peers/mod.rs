@@ -87,6 +87,29 @@ pub(crate) struct Peers {
     host: String,
     /// Boxed, because a B-tree node has eleven slots and most spaces have one peer.
     peers: BTreeMap<PeerId, Box<Peer>>,
+    changed: Changed,
+    /// The earliest timer as of the end of the last event, and its peer.
+    earliest: Option<(Millis, PeerId)>,
+}
+
+/// The peers that the current event may have changed. Most events concern one peer, and must not
+/// cost a scan over all: a thousand downloads cause thousands of events a second.
+#[derive(Clone, Copy, Debug, Default)]
+enum Changed {
+    #[default]
+    None,
+    One(PeerId),
+    Any,
+}
+
+impl Changed {
+    fn add(&mut self, id: PeerId) {
+        *self = match *self {
+            Changed::None => Changed::One(id),
+            Changed::One(only) if only == id => Changed::One(id),
+            Changed::One(_) | Changed::Any => Changed::Any,
+        };
+    }
 }
 
 impl Peers {
@@ -96,6 +119,8 @@ impl Peers {
             config,
             host: host.to_string(),
             peers,
+            changed: Changed::None,
+            earliest: None,
         }
     }
 
@@ -114,10 +139,12 @@ impl Peers {
             tickets,
             last_access_change: None,
         };
+        self.changed.add(id);
         self.peers.insert(id, Box::new(peer));
     }
 
     pub(crate) fn remove(&mut self, id: PeerId) -> Option<Box<Peer>> {
+        self.changed.add(id);
         self.peers.remove(&id)
     }
 
@@ -126,10 +153,12 @@ impl Peers {
     }
 
     pub(crate) fn get_mut(&mut self, id: PeerId) -> Option<&mut Peer> {
+        self.changed.add(id);
         self.peers.get_mut(&id).map(|peer| &mut **peer)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (PeerId, &mut Peer)> {
+        self.changed = Changed::Any;
         self.peers.iter_mut().map(|(id, peer)| (*id, &mut **peer))
     }
 
@@ -150,12 +179,44 @@ impl Peers {
         self.get(id).is_some_and(|peer| !peer.inbox.is_empty())
     }
 
-    /// The earliest timer of any peer.
+    /// The earliest timer of any peer, as of the last [`Peers::finish_event`].
     pub(crate) fn next_wake(&self) -> Option<Millis> {
-        self.peers
-            .values()
-            .filter_map(|peer| peer.next_wake())
-            .min()
+        self.earliest.map(|(at, _)| at)
+    }
+
+    /// Calls `update` for each peer that the current event may have changed, and brings
+    /// [`Peers::next_wake`] up to date.
+    pub(crate) fn finish_event(&mut self, mut update: impl FnMut(PeerId, &mut Peer)) {
+        match std::mem::take(&mut self.changed) {
+            Changed::None => {}
+            Changed::One(id) => {
+                let mut timer = None;
+                if let Some(peer) = self.peers.get_mut(&id) {
+                    update(id, peer);
+                    timer = peer.next_wake().map(|at| (at, id));
+                }
+                self.earliest = match self.earliest {
+                    Some((_, owner)) if owner == id && timer != self.earliest => {
+                        self.find_earliest()
+                    }
+                    earliest => earliest.into_iter().chain(timer).min(),
+                };
+            }
+            Changed::Any => {
+                for (id, peer) in &mut self.peers {
+                    update(*id, peer);
+                }
+                self.earliest = self.find_earliest();
+            }
+        }
+        // In a large space, this check would be the scan that it is meant to save.
+        debug_assert!(self.len() > 64 || self.earliest == self.find_earliest());
+    }
+
+    fn find_earliest(&self) -> Option<(Millis, PeerId)> {
+        let peers = self.peers.iter();
+        let timers = peers.filter_map(|(id, peer)| Some((peer.next_wake()?, *id)));
+        timers.min()
     }
 
     pub(crate) fn tracked_ids(&self) -> usize {
@@ -191,7 +252,7 @@ impl Peers {
     /// Schedules a hello to every peer for `time`, unless one is due earlier. A slowed peer gets
     /// its hello later, and then fetches only the last of many edits.
     pub(crate) fn hello_by(&mut self, time: Millis) {
-        for peer in self.peers.values_mut() {
+        for (_, peer) in self.iter_mut() {
             let delay = if peer.connection.is_slowed() {
                 SLOWED_HELLO_DELAY
             } else {
@@ -261,6 +322,7 @@ impl Peers {
             .filter(|row| !commit.batch().in_bucket.contains(&row.id))
         {
             has_new = true;
+            self.changed = Changed::Any;
             let senders = senders.get(&row.id);
             let mut message = None;
             for (id, peer) in &mut self.peers {
