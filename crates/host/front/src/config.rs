@@ -82,8 +82,8 @@ pub struct Limits {
     /// Maximum message size in bytes after admission, at most [`link::MAX_MESSAGE_BYTES`]. A larger
     /// one closes with `1009`.
     pub message: usize,
-    /// Minimum sustained rate, in bytes per second, at which a peer must read its output. See
-    /// [`Timeouts::send`].
+    /// Minimum sustained rate, in bytes per second, at which a peer must read its output and send
+    /// a message. See [`Timeouts::send`] and [`Timeouts::receive`].
     pub min_send_rate: u32,
     /// Budget in bytes for buffered messages. Above it, all but light addresses have their reading
     /// paused and their upgrades answered with `503`. The address
@@ -117,8 +117,8 @@ pub struct Timeouts {
     /// Silence in either direction after which the host pings. A peer that then stays silent for as
     /// long again is dropped.
     pub ping: Duration,
-    /// Timeout for receiving one message, extended by one second per 64 KiB received. The socket is
-    /// dropped when it expires.
+    /// Timeout for receiving one message. The socket is dropped when it expires. Every
+    /// [`Limits::min_send_rate`] bytes received restore one second, up to the full timeout.
     pub receive: Duration,
     /// Timeout for a peer to read its output. The socket is dropped when it expires. Every
     /// [`Limits::min_send_rate`] bytes read restore one second, up to the full timeout.

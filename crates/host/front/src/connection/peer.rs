@@ -3,8 +3,7 @@
 use crate::config::Timeouts;
 use crate::inbox::CloseCommand;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
-use crate::limits::receive_timer::ReceiveTimer;
-use crate::limits::send_timer::SendTimer;
+use crate::limits::rate_timer::RateTimer;
 use crate::limits::sockets::SocketPermit;
 use crate::shared::Shared;
 use crate::websocket::frame::{FrameError, Incoming};
@@ -135,9 +134,9 @@ pub(crate) struct Peer<S> {
     /// False once the connection is lost.
     can_send: bool,
     heartbeat: Heartbeat,
-    receive_timer: Option<(Instant, ReceiveTimer)>,
+    receive_timer: Option<(Instant, RateTimer)>,
     /// Set while output is queued.
-    send_timer: Option<SendTimer>,
+    send_timer: Option<RateTimer>,
     /// Set if the socket's last input overdrew its address's rate limit. Later input of other
     /// sockets does not extend it, so a busy neighbour cannot starve this one.
     throttled_until: Option<Instant>,
@@ -321,7 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         if !self.socket.decoder.is_partial() {
             self.receive_timer = None;
         } else if self.receive_timer.is_none() {
-            self.receive_timer = Some((now, ReceiveTimer::started(now)));
+            self.receive_timer = Some((now, RateTimer::started(now, self.shared.timeouts.receive)));
         }
     }
 
@@ -329,7 +328,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.heartbeat.record_read(now);
         self.charge(now, bytes);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
-            receive_timer.record_read(bytes);
+            let min_rate = self.shared.limits.min_send_rate;
+            receive_timer.record_transfer(now, bytes, self.shared.timeouts.receive, min_rate);
         }
     }
 
@@ -346,7 +346,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.heartbeat.record_write(now);
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
-            send_timer.record_write(now, sent.bytes, self.shared.timeouts.send, min_rate);
+            send_timer.record_transfer(now, sent.bytes, self.shared.timeouts.send, min_rate);
         }
         if let Some(bytes) = sent.message {
             self.permit.inbox.record_written(bytes);
@@ -364,12 +364,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     fn check_timeouts(&mut self, now: Instant) -> Result<(), Disconnect> {
-        let Timeouts {
-            ping,
-            receive,
-            send,
-            ..
-        } = self.shared.timeouts;
+        let Timeouts { ping, send, .. } = self.shared.timeouts;
         match self.heartbeat.tick(now, ping) {
             HeartbeatAction::Wait => {}
             HeartbeatAction::Ping => self.socket.queue_ping(),
@@ -378,7 +373,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             }
         }
         if let Some((_, timer)) = &self.receive_timer
-            && timer.deadline(receive) <= now
+            && timer.deadline() <= now
         {
             return Err(self.timed_out("receive_timeout", DropReason::ReceiveTimeout));
         }
@@ -386,7 +381,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             self.send_timer = None;
             return Ok(());
         }
-        let send_timer = self.send_timer.get_or_insert(SendTimer::started(now, send));
+        let send_timer = self.send_timer.get_or_insert(RateTimer::started(now, send));
         if send_timer.deadline() <= now {
             return Err(self.timed_out("send_timeout", DropReason::SendTimeout));
         }
@@ -405,7 +400,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         if let Some((_, timer)) = &self.receive_timer
             && may_read
         {
-            next = next.min(timer.deadline(timeouts.receive));
+            next = next.min(timer.deadline());
         }
         if let Some(send_timer) = &self.send_timer {
             next = next.min(send_timer.deadline());

@@ -6,7 +6,6 @@ mod drain;
 pub(crate) mod http;
 pub(crate) mod memory;
 pub(crate) mod rate;
-pub(crate) mod receive_timer;
-pub(crate) mod send_timer;
+pub(crate) mod rate_timer;
 pub(crate) mod sockets;
 pub(crate) mod suspended;

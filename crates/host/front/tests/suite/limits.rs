@@ -146,6 +146,18 @@ async fn exhausted_credit_applies_backpressure() {
 }
 
 #[tokio::test]
+async fn a_message_that_arrives_at_the_minimum_rate_outlasts_the_receive_timeout() {
+    let mut host = Host::start(|config| config.timeouts.receive = Duration::from_secs(1)).await;
+    let (mut client, _) = host.admitted(2).await;
+    let message = vec![1; 16_000];
+    for piece in frame(FIN | BINARY, &message).chunks(1_000) {
+        client.send_raw(piece).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(host.worker.message().await, message);
+}
+
+#[tokio::test]
 async fn backpressure_pauses_timeouts() {
     let behavior = Behavior {
         returns_credit: false,

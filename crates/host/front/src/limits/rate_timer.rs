@@ -1,15 +1,15 @@
-//! The deadline for a peer to read its output (04 §7.2).
+//! The deadline for a peer to read its output, or to send the rest of a message (04 §7.2).
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Enforces a minimum transfer rate while output is queued.
+/// Enforces a minimum transfer rate.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SendTimer {
+pub(crate) struct RateTimer {
     deadline: Instant,
 }
 
-impl SendTimer {
+impl RateTimer {
     pub(crate) fn started(now: Instant, timeout: Duration) -> Self {
         Self {
             deadline: now + timeout,
@@ -17,7 +17,7 @@ impl SendTimer {
     }
 
     /// Extends the deadline by one second per `min_rate` bytes, to at most `timeout` from now.
-    pub(crate) fn record_write(
+    pub(crate) fn record_transfer(
         &mut self,
         now: Instant,
         bytes: usize,
@@ -25,8 +25,13 @@ impl SendTimer {
         min_rate: u32,
     ) {
         let extension = Duration::from_secs(bytes as u64) / min_rate.max(1);
-        // A write after the deadline means that the host was late, not the peer.
+        // A transfer after the deadline means that the host was late, not the peer.
         self.deadline = (self.deadline.max(now) + extension).min(now + timeout);
+    }
+
+    /// Excludes time during which the host was not reading.
+    pub(crate) fn record_pause(&mut self, time: Duration) {
+        self.deadline += time;
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -44,14 +49,14 @@ mod tests {
     /// How long a peer that reads `bytes` per interval stays connected, up to a day.
     fn time_connected(bytes: usize, interval: Duration) -> Duration {
         let start = Instant::now();
-        let mut timer = SendTimer::started(start, TIMEOUT);
+        let mut timer = RateTimer::started(start, TIMEOUT);
         let mut now = start;
         while now < start + Duration::from_secs(86_400) {
             now += interval;
             if timer.deadline() <= now {
                 break;
             }
-            timer.record_write(now, bytes, TIMEOUT, MIN_RATE);
+            timer.record_transfer(now, bytes, TIMEOUT, MIN_RATE);
         }
         now - start
     }
@@ -78,17 +83,17 @@ mod tests {
     #[test]
     fn the_extension_is_capped_at_the_timeout() {
         let start = Instant::now();
-        let mut timer = SendTimer::started(start, TIMEOUT);
-        timer.record_write(start, 100 << 20, TIMEOUT, MIN_RATE);
+        let mut timer = RateTimer::started(start, TIMEOUT);
+        timer.record_transfer(start, 100 << 20, TIMEOUT, MIN_RATE);
         assert_eq!(timer.deadline(), start + TIMEOUT);
     }
 
     #[test]
     fn a_late_write_extends_from_the_current_time() {
         let start = Instant::now();
-        let mut timer = SendTimer::started(start, TIMEOUT);
+        let mut timer = RateTimer::started(start, TIMEOUT);
         let late = start + TIMEOUT * 5;
-        timer.record_write(late, 8192, TIMEOUT, MIN_RATE);
+        timer.record_transfer(late, 8192, TIMEOUT, MIN_RATE);
         assert_eq!(timer.deadline(), late + Duration::from_secs(2));
     }
 }
