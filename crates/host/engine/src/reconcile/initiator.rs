@@ -254,7 +254,7 @@ impl PeerSync {
             }
             return;
         }
-        self.wants.expire(cutoff);
+        self.wants.expire(cutoff, now);
         let is_expired =
             |session: &mut Session| session.awaited_since().is_some_and(|at| at <= cutoff);
         let expired: Vec<_> = self.sessions.active.extract_if(.., is_expired).collect();

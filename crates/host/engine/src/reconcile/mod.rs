@@ -151,6 +151,7 @@ impl PeerSync {
             .chain(self.wants.waiting_since());
         let timeouts = requests.map(|since| since + RESPONSE_TIMEOUT);
         let timers = timeouts.chain(self.offers.next_wake());
+        let timers = timers.chain(self.wants.late_until());
         let timers = timers.chain(self.hellos.level_at());
         let timers = timers.chain(self.first_downloads.idle_at());
         timers.fold(self.next_hello_wake(has_input), Millis::min)

@@ -26,9 +26,13 @@ const MAX_DEPENDENCIES: usize = 1_000;
 /// Missing dependencies requested at once. Few, since the peer is often sending them anyway.
 const DEPENDENCIES_IN_FLIGHT: usize = 32;
 
-/// Timed-out `want`s whose answers are still accepted: a large version on a slow link takes
-/// longer than the timeout on every attempt.
-const MAX_EXPIRED: usize = 16;
+/// The ids of the timed-out `want`s whose answers are still accepted: a large version on a slow
+/// link takes longer than the timeout on every attempt.
+const MAX_EXPIRED_IDS: usize = 16 * MAX_IDS;
+
+/// Timed-out `want`s still count as in flight for this long, which an answer of 1 MiB needs at
+/// 32 kbit/s. Further `want`s would only queue more answers than the host remembers requests.
+const LATE_ANSWER_TIME: Millis = 270_000;
 
 const MAX_OVERSIZED_SENDERS: usize = 64;
 
@@ -103,6 +107,8 @@ pub(super) struct WantQueue {
     next_position: u64,
     in_flight: Vec<Want>,
     expired: VecDeque<Want>,
+    /// Until when `expired` counts as in flight.
+    late_until: Option<Millis>,
     /// All ids queued or in flight.
     ids: IdSet,
     /// Ids that the peer's waiting versions lacked on arrival, oldest first.
@@ -118,6 +124,7 @@ impl WantQueue {
             next_position: 0,
             in_flight: Vec::new(),
             expired: VecDeque::new(),
+            late_until: None,
             ids: IdSet::default(),
             dependencies: VecDeque::new(),
             batch_size,
@@ -194,16 +201,25 @@ impl WantQueue {
         for want in &mut self.in_flight {
             want.since = now;
         }
+        self.late_until = self.late_until.map(|_| now + LATE_ANSWER_TIME);
+    }
+
+    /// When the timed-out `want`s stop delaying the queued ids.
+    pub(super) fn late_until(&self) -> Option<Millis> {
+        self.late_until.filter(|_| !self.queue.is_empty())
     }
 
     /// Stops waiting for `want`s unanswered since `before`. Reconciliation finds their ids again.
-    pub(super) fn expire(&mut self, before: Millis) {
+    pub(super) fn expire(&mut self, before: Millis, now: Millis) {
+        self.late_until.take_if(|until| *until <= now);
         for want in self.in_flight.extract_if(.., |want| want.since <= before) {
             for (_, id) in &want.ids {
                 self.ids.remove(id);
             }
             // Answers come in order, so the oldest requests are the ones to keep.
-            if self.expired.len() < MAX_EXPIRED {
+            let kept: usize = self.expired.iter().map(|want| want.ids.len()).sum();
+            if self.expired.len() < WANTS_IN_FLIGHT && kept < MAX_EXPIRED_IDS {
+                self.late_until = Some(now + LATE_ANSWER_TIME);
                 self.expired.push_back(want);
             }
         }
@@ -260,9 +276,11 @@ impl WantQueue {
     }
 
     fn can_send(&self, config: &EngineConfig) -> bool {
+        let late = self.expired.iter().filter(|_| self.late_until.is_some());
+        let late_ids: usize = late.clone().map(|want| want.ids.len()).sum();
         !self.queue.is_empty()
-            && self.in_flight.len() < WANTS_IN_FLIGHT
-            && self.ids.len() - self.queue.len() < config.ids_in_flight
+            && self.in_flight.len() + late.count() < WANTS_IN_FLIGHT
+            && self.ids.len() - self.queue.len() + late_ids < config.ids_in_flight
     }
 
     /// Moves the leading ids of one collection into a new `want`.

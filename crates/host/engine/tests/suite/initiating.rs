@@ -10,7 +10,7 @@ use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 use minca_sync::item::Item;
-use minca_sync::message::{Message, ReconcileReply, Reconciled, Versions};
+use minca_sync::message::{Message, ReconcileReply, Reconciled, Versions, Want};
 use minca_sync::negentropy::SortedItems;
 use testkit::signer::{Draft, VersionSigner, key, version_id};
 
@@ -337,8 +337,8 @@ fn level_collections_are_reported_while_others_still_sync() {
     assert_eq!(versions_sent, 1);
 }
 
-#[test]
-fn wants_fill_the_in_flight_limit_without_exceeding_it() {
+/// Returns a host that lacks 1,000 versions of peer 2, and its first `want`s for 600 of them.
+fn host_with_wants_in_flight() -> (Host, Vec<Want>) {
     let (mut host, _) = host_and_signer(EngineConfig {
         ids_in_flight: 600,
         ..EngineConfig::default()
@@ -365,6 +365,30 @@ fn wants_fill_the_in_flight_limit_without_exceeding_it() {
             _ => {}
         }
     }
+    (host, wants)
+}
+
+#[test]
+fn no_further_wants_are_sent_while_a_slow_answer_may_be_arriving() {
+    let (mut host, _) = host_with_wants_in_flight();
+    let mut wants_within = |seconds| {
+        for _ in 0..seconds {
+            host.now += 1_000;
+            host.event(Event::Tick);
+            while host.step() {}
+        }
+        let sent = host.take_sent(2).into_iter();
+        sent.filter(|message| matches!(message, PeerMessage::Sync(Message::Want(_))))
+            .count()
+    };
+
+    assert_eq!(wants_within(290), 0);
+    assert_eq!(wants_within(20), 2, "the peer may never answer");
+}
+
+#[test]
+fn wants_fill_the_in_flight_limit_without_exceeding_it() {
+    let (mut host, wants) = host_with_wants_in_flight();
     assert_eq!(wants.len(), 3);
     let empty_response = Versions {
         id: Some(wants[0].id),
