@@ -1,6 +1,5 @@
 //! Uploads file contents to the connected host, and finds out which current files that host lacks.
 
-use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -15,7 +14,7 @@ use crate::sync::{Repair, dispensable_packs, repack};
 /// continues after this time.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 
-/// An upload counts as refused once the host has requested no chunk for this long. `watch` also waits this
+/// An upload counts as refused once no transfer has advanced for this long. `watch` also waits this
 /// long for the rest of another device's change before it reports the folder as partly synced.
 const REFUSAL_DELAY: Duration = Duration::from_secs(10);
 
@@ -26,9 +25,7 @@ pub(super) struct Uploader {
     problems: Option<Vec<String>>,
     /// When this device last wrote or received a record, or else when the connection opened.
     changed_at: Instant,
-    /// The number of file chunks that the host has fetched.
-    chunks_served: usize,
-    /// When the host last requested a chunk, or this device last wrote a record.
+    /// When a transfer last advanced, or this device last wrote a record.
     progress_at: Instant,
     /// The backoff for waiting until the host confirms the contents.
     confirm_backoff: Backoff,
@@ -42,7 +39,6 @@ impl Uploader {
         Uploader {
             problems: None,
             changed_at: now,
-            chunks_served: 0,
             progress_at: now,
             confirm_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
             recheck_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
@@ -126,13 +122,7 @@ impl Uploader {
         if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
             stored?;
         } else {
-            let served = packs
-                .iter()
-                .map(|pack| replica.sync().chunks_served(&node, &pack.id))
-                .sum();
-            if replace(&mut self.chunks_served, served) != served {
-                self.progress_at = Instant::now();
-            }
+            self.progress_at = self.progress_at.max(connection.transfer_at().into_std());
             if self.progress_at.elapsed() < REFUSAL_DELAY {
                 return Ok(());
             }

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 
 use super::push_only::parse_sync_message;
 use super::{Connection, ConnectionError, ConnectionEvent, ReplicaAccess};
-use crate::replica::protocol::CONCLUSIVE_ANSWER_MS;
+use crate::replica::Replica;
+use crate::replica::protocol::{CONCLUSIVE_ANSWER_MS, MIN_PROGRESS_BYTES};
 
 /// Why a request proves nothing.
 #[derive(Debug, Error)]
@@ -70,7 +71,7 @@ impl Connection {
 }
 
 impl<'a> Audit<'a> {
-    /// Replaces the connection's observer. `timeout` applies to each request.
+    /// Replaces the connection's observer. `timeout` limits the time without progress.
     pub(crate) fn new(connection: &'a mut Connection, timeout: Duration) -> Audit<'a> {
         let received = Arc::new(Mutex::new(None));
         let slot = Arc::clone(&received);
@@ -125,17 +126,27 @@ impl<'a> Audit<'a> {
         );
         let sent_at = Instant::now();
         let mut parts = Vec::new();
-        let response = self.receive(replica, |message| match message {
-            Message::File(bytes) => {
-                if let FetchProgress::Complete { part, pieces, .. } = fetch.receive(bytes, list) {
-                    parts.push((part, pieces.concat()));
+        let done = loop {
+            // Each new piece ends one wait, which restarts the timeout.
+            let response = self.receive(replica, |message| match message {
+                Message::File(bytes) => {
+                    let is_progress = bytes.bytes.len() >= MIN_PROGRESS_BYTES;
+                    match fetch.receive(bytes, list) {
+                        FetchProgress::Dropped => return None,
+                        FetchProgress::Complete { part, pieces, .. } => {
+                            parts.push((part, pieces.concat()));
+                        }
+                        FetchProgress::Partial | FetchProgress::Corrupt(_) => {}
+                    }
+                    is_progress.then_some(None)
                 }
-                None
+                Message::FileDone(done) if done.id == id => Some(Some(done)),
+                _ => None,
+            });
+            if let Some(done) = response.await? {
+                break done;
             }
-            Message::FileDone(done) if done.id == id => Some(done),
-            _ => None,
-        });
-        let done = response.await?;
+        };
         if parts.is_empty() && (done.is_slowed || is_late(sent_at)) {
             return Err(Inconclusive::Slowed);
         }
@@ -189,14 +200,19 @@ impl<'a> Audit<'a> {
         mut handle: impl FnMut(Message) -> Option<T>,
     ) -> Result<T, Inconclusive> {
         let mut result = None;
-        let driven = self.connection.drive(replica, self.timeout, |_| {
+        let mut handle_message = |_: &Replica| {
             result = self.received.lock().take().and_then(&mut handle);
             result.is_some()
-        });
+        };
+        let connection = &mut *self.connection;
+        let driven = connection.drive_until_stalled(replica, self.timeout, &mut handle_message);
         match driven.await {
-            Ok(()) | Err(ConnectionError::TimedOut { .. }) => {
+            Ok(()) => {
+                // The state machine ignores these responses, so it does not count them.
+                connection.flow.note_progress(Instant::now());
                 result.ok_or(Inconclusive::Unanswered)
             }
+            Err(ConnectionError::TimedOut { .. }) => Err(Inconclusive::Unanswered),
             Err(error) => Err(error.into()),
         }
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{Connection, ConnectionError, ReplicaAccess};
 use crate::replica::Replica;
-use crate::replica::protocol::TransferError;
+use crate::replica::protocol::{MIN_PROGRESS_BYTES, TransferError};
 
 /// Intervals at which the host is asked whether it has stored a file.
 const POLL_INTERVALS: ExponentialBuilder = ExponentialBuilder::new()
@@ -35,8 +35,8 @@ pub enum FetchError {
 
 impl Connection {
     /// Fetches the missing chunks of a file from the host, limited to `chunks` if given.
-    /// `on_progress` is called after every message. `timeout` does not apply while the host
-    /// answers that it limits the rate.
+    /// `on_progress` is called after every message. `timeout` limits the time without progress.
+    /// It does not apply while the host answers that it limits the rate.
     ///
     /// # Errors
     /// [`FetchError`]. After [`ConnectionError::TimedOut`], the fetch continues whenever the
@@ -55,13 +55,17 @@ impl Connection {
             on_progress(replica);
             !replica.sync().is_fetching(&node, &reference.id)
         };
+        let fetched = |replica: &Replica| replica.sync().counts(&node).fetched_bytes;
         loop {
-            match self.drive(replica, timeout, &mut is_finished).await {
-                Err(ConnectionError::TimedOut { .. })
-                    if replica
-                        .replica()
-                        .sync()
-                        .is_fetch_slowed(&node, &reference.id) => {}
+            let enough = fetched(&replica.replica()) + MIN_PROGRESS_BYTES as u64;
+            let is_alive = |replica: &Replica| {
+                fetched(replica) >= enough || replica.sync().is_fetch_slowed(&node, &reference.id)
+            };
+            match self
+                .drive_until_stalled(replica, timeout, &mut is_finished)
+                .await
+            {
+                Err(ConnectionError::TimedOut { .. }) if is_alive(&replica.replica()) => {}
                 result => break result?,
             }
         }
@@ -90,8 +94,8 @@ impl Connection {
     /// confirmations. `on_progress` is called after every message.
     ///
     /// # Errors
-    /// The errors of [`drive`](Connection::drive). Returns [`ConnectionError::TimedOut`] if the
-    /// host requests no new chunk for `timeout`.
+    /// The errors of [`drive`](Connection::drive). Returns [`ConnectionError::TimedOut`] if no
+    /// [transfer](Connection::transfer_at) advances for `timeout`.
     pub async fn serve_until_stored(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -100,12 +104,6 @@ impl Connection {
         mut on_progress: impl FnMut(&Replica),
     ) -> Result<(), ConnectionError> {
         let node = self.node;
-        let served = |replica: &Replica| -> usize {
-            files
-                .iter()
-                .map(|file| replica.sync().chunks_served(&node, &file.id))
-                .sum()
-        };
         let is_stored =
             |replica: &Replica, file: &FileRef| replica.sync().peer_has_file(&node, &file.id);
         // The host never fetches the file of a record that was deleted meanwhile.
@@ -117,7 +115,7 @@ impl Connection {
         let mut by_size = files.to_vec();
         by_size.sort_by_key(|file| file.size);
         for window in by_size.chunks(PROBE_WINDOW) {
-            let mut idle = Duration::ZERO;
+            let started_at = Instant::now();
             loop {
                 for file in window {
                     if !is_stored(&replica.replica(), file) {
@@ -125,7 +123,6 @@ impl Connection {
                         self.apply_effects(effects);
                     }
                 }
-                let served_before = served(&replica.replica());
                 let interval = intervals.next().unwrap_or(timeout);
                 let is_done = |replica: &Replica| {
                     on_progress(replica);
@@ -140,13 +137,8 @@ impl Connection {
                     .collect();
                 replica.replica().files_mut().confirm_files(&stored, node)?;
                 match result {
-                    Err(ConnectionError::TimedOut { .. })
-                        if served(&replica.replica()) > served_before =>
-                    {
-                        idle = Duration::ZERO;
-                    }
                     Err(ConnectionError::TimedOut { status, .. }) => {
-                        idle += interval;
+                        let idle = self.transfer_at().max(started_at).elapsed();
                         if idle >= timeout {
                             return Err(ConnectionError::TimedOut {
                                 elapsed: idle,
@@ -166,7 +158,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`ConnectionError`] if the connection fails, or the host gives no conclusive answer about a
-    /// file within `timeout`.
+    /// file. `timeout` limits the time without progress.
     pub async fn missing_files(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -178,20 +170,25 @@ impl Connection {
         unknown.retain(|file| !replica.replica().sync().peer_has_file(&node, &file.id));
         let mut missing = Vec::new();
         for window in unknown.chunks(PROBE_WINDOW) {
-            let started = Instant::now();
-            for file in window {
-                let effects = replica.replica().sync_mut().probe_file(node, *file);
-                self.apply_effects(effects);
-            }
-            let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
-            self.drive(replica, timeout, is_answered).await?;
-            for file in window {
-                if replica.replica().sync().peer_lacks_file(&node, &file.id) {
-                    missing.push(*file);
-                } else if !replica.replica().sync().peer_has_file(&node, &file.id) {
+            let mut asked = window.to_vec();
+            while !asked.is_empty() {
+                let started = Instant::now();
+                for file in &asked {
+                    self.queue_probe(&mut replica.replica(), *file);
+                }
+                let is_answered = |replica: &Replica| !replica.sync().is_probing(&node);
+                self.drive_until_stalled(replica, timeout, is_answered)
+                    .await?;
+
+                let replica = replica.replica();
+                let sync = replica.sync();
+                missing.extend(asked.extract_if(.., |file| sync.peer_lacks_file(&node, &file.id)));
+                asked.retain(|file| !sync.peer_has_file(&node, &file.id));
+                // An answer that has waited behind a transfer is too late to be conclusive.
+                if !asked.is_empty() && self.transfer_at() <= started {
                     return Err(ConnectionError::TimedOut {
                         elapsed: started.elapsed(),
-                        status: replica.replica().sync().status(&node),
+                        status: sync.status(&node),
                     });
                 }
             }

@@ -5,6 +5,7 @@ pub(crate) mod audit;
 mod dial;
 mod error;
 mod files;
+mod flow;
 pub(crate) mod mailbox;
 mod polling;
 pub(crate) mod proxy;
@@ -12,6 +13,9 @@ pub(crate) mod push_only;
 pub(crate) mod reconnect;
 mod stream;
 mod sync_clock;
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -44,13 +48,17 @@ pub use files::FetchError;
 use crate::model::alarm::Alarm;
 use crate::model::identity::randomness::random_bytes;
 use crate::replica::Replica;
-use crate::replica::protocol::{Effect, Event, SyncStatus, TransferError};
+use crate::replica::protocol::{
+    Counts, Effect, Event, MIN_PROGRESS_BYTES, SyncStatus, TransferError,
+};
 use dial::Socket;
 use error::message_or_error;
+use flow::Flow;
 use polling::{Ping, Wait};
+use stream::SEND_BUFFER_BYTES;
 use sync_clock::{SyncClock, TICK_INTERVAL};
 
-/// While syncing, the hello is resent after this long without a message from the host.
+/// While syncing, the hello is resent after this long without a message or progress.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The client pings a host that has been silent for this long, and gives up after the second period. Only the time
@@ -58,8 +66,8 @@ const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PING_AFTER: Duration = Duration::from_secs(37);
 const MAX_SILENCE: Duration = Duration::from_secs(55);
 
-/// This many bytes of a message count as progress if it takes longer than [`HELLO_RETRY_INTERVAL`]. Pings have fewer.
-const MIN_PROGRESS_BYTES: u64 = 1024;
+/// The longest header of a WebSocket frame.
+const MAX_HEADER_BYTES: usize = 14;
 
 /// How long to wait for the host's close frame after sending ours (04 §4).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -119,10 +127,11 @@ pub struct Connection {
     opened_at: Instant,
     clock: SyncClock,
     last_received_at: Instant,
-    /// When versions last arrived or were acknowledged, or a part of a long message arrived.
-    progress_at: Instant,
-    /// The socket's count of received bytes at the last message or progress.
-    counted_bytes: u64,
+    flow: Flow,
+    /// [`Counts::sent`] when `flow` last learned of new data.
+    new_data_count: u64,
+    /// The length of the last message that was moved into the socket, which may not have written it.
+    writing_bytes: usize,
     /// The time spent waiting since the last byte from the host.
     silence: Duration,
     observer: Option<Observer>,
@@ -221,6 +230,8 @@ impl Connection {
             note,
         } = handshake;
         tracing::debug!("connected to a host");
+        let stream = socket.get_ref();
+        let flow = Flow::new(Instant::now(), stream.received, stream.sent);
         let mut connection = Connection {
             socket: *socket,
             node,
@@ -233,8 +244,9 @@ impl Connection {
             silence: Duration::ZERO,
             observer,
             fetch_results: HashMap::new(),
-            progress_at: Instant::now(),
-            counted_bytes: 0,
+            flow,
+            new_data_count: 0,
+            writing_bytes: 0,
             wait: None,
             ping: None,
             next_tick_at: Instant::now(),
@@ -328,9 +340,9 @@ impl Connection {
         timeout: Duration,
     ) -> Result<(), ConnectionError> {
         let node = self.node;
-        self.progress_at = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let remaining = timeout.saturating_sub(self.progress_at.elapsed());
+            let remaining = timeout.saturating_sub(self.idle_time(started_at));
             let has_ended = |replica: &Replica| {
                 let status = replica.sync().status(&node);
                 matches!(status, SyncStatus::Level | SyncStatus::NotHeld)
@@ -340,7 +352,7 @@ impl Connection {
                 .await
             {
                 Err(ConnectionError::TimedOut { status, .. }) => {
-                    if self.progress_at.elapsed() >= timeout {
+                    if self.idle_time(started_at) >= timeout {
                         return Err(ConnectionError::TimedOut {
                             elapsed: timeout,
                             status,
@@ -356,13 +368,53 @@ impl Connection {
         }
     }
 
-    /// Returns when the exchange of versions last advanced, or when the connection opened.
+    /// Like [`drive`](Connection::drive), but `timeout` limits the time without progress. Other
+    /// members' small writes do not count, because the caller waits for an answer of its own.
+    async fn drive_until_stalled(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        timeout: Duration,
+        mut done: impl FnMut(&Replica) -> bool,
+    ) -> Result<(), ConnectionError> {
+        let started_at = Instant::now();
+        let idle_time = |flow: &Flow| flow.transfer_at().max(started_at).elapsed();
+        loop {
+            let remaining = timeout.saturating_sub(idle_time(&self.flow));
+            match self.drive(replica, remaining, &mut done).await {
+                Err(ConnectionError::TimedOut { status, .. }) => {
+                    if idle_time(&self.flow) >= timeout {
+                        return Err(ConnectionError::TimedOut {
+                            elapsed: timeout,
+                            status,
+                        });
+                    }
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Returns when the connection last made progress of any kind, or when it opened.
     pub(crate) fn progress_at(&self) -> Instant {
-        self.progress_at
+        self.flow.progress_at()
+    }
+
+    /// Returns when a transfer last advanced, or when the connection opened. A transfer is an upload
+    /// of new file data, or any new data that is slow to cross the link in either direction.
+    ///
+    /// A host refuses a file by not requesting it. Only the time since this instant suggests a
+    /// refusal. Pings, repeated data and other members' small writes do not change it.
+    pub fn transfer_at(&self) -> Instant {
+        self.flow.transfer_at()
+    }
+
+    /// Returns the time without progress, counted from `started_at` at the earliest.
+    fn idle_time(&self, started_at: Instant) -> Duration {
+        self.progress_at().max(started_at).elapsed()
     }
 
     fn is_quiet(&self) -> bool {
-        self.last_received_at.elapsed() >= HELLO_RETRY_INTERVAL
+        self.last_received_at.max(self.transfer_at()).elapsed() >= HELLO_RETRY_INTERVAL
     }
 
     /// Fails with [`ConnectionError::NotHeld`] if the status is [`SyncStatus::NotHeld`].
@@ -438,6 +490,7 @@ impl Connection {
 
     /// Writes all queued messages to the socket.
     async fn flush(&mut self, replica: &mut Replica) -> Result<(), ConnectionError> {
+        self.note_new_data(replica);
         let error = loop {
             let sent = self.socket.get_ref().sent;
             let flushed = poll_fn(|context| match self.poll_send_queued(context) {
@@ -469,11 +522,13 @@ impl Connection {
         replica: &mut Replica,
     ) -> Poll<Result<Message, ConnectionError>> {
         loop {
+            self.note_new_data(replica);
             let is_writable = match self.poll_send_queued(context) {
                 Poll::Ready(Ok(())) => true,
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
                 Poll::Pending => false,
             };
+            let served_bytes = replica.sync().counts(&self.node).served_bytes;
             let file_message = if is_writable {
                 replica.sync_mut().next_file_message(self.node)
             } else {
@@ -482,22 +537,53 @@ impl Connection {
             let is_serving = file_message.is_some();
             if let Some(payload) = file_message {
                 self.enqueue_sync(&payload);
+                if replica.sync().counts(&self.node).served_bytes > served_bytes {
+                    self.flow.note_file_served(Instant::now());
+                }
             } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
                 return Poll::Ready(Err(error.into()));
             }
             let next = self.socket.poll_next_unpin(context);
-            let received = self.socket.get_ref().received;
-            if next.is_ready() {
-                self.counted_bytes = received;
-            } else if received >= self.counted_bytes + MIN_PROGRESS_BYTES && self.is_quiet() {
-                self.counted_bytes = received;
-                self.progress_at = Instant::now();
+            let stream = self.socket.get_ref();
+            if self.flow.on_sent(stream.sent, Instant::now()) && !is_writable {
+                // A full socket accepts more only because the other side has read.
+                self.wait = None;
+                self.silence = Duration::ZERO;
+            }
+            if next.is_pending() {
+                let received = stream.received;
+                self.update_flow(replica, |flow, now| flow.on_partial_message(received, now));
             }
             match next {
                 Poll::Pending if is_serving => {}
                 other => return other.map(message_or_error),
             }
         }
+    }
+
+    /// Tells the flow where the queued data ends, if the state machine has sent something new.
+    fn note_new_data(&mut self, replica: &Replica) {
+        let count = replica.sync().counts(&self.node).sent;
+        if std::mem::replace(&mut self.new_data_count, count) != count {
+            let queued = self.queued_bytes + self.queue.len() * MAX_HEADER_BYTES;
+            let buffered = self.writing_bytes as u64 + u64::from(SEND_BUFFER_BYTES);
+            let sent = self.socket.get_ref().sent;
+            self.flow.note_new_data(sent + buffered + queued as u64);
+        }
+    }
+
+    /// Calls `update`, and tells the state machine if that finds the connection busy.
+    fn update_flow<T>(
+        &mut self,
+        replica: &mut Replica,
+        update: impl FnOnce(&mut Flow, Instant) -> T,
+    ) -> T {
+        let busy_at = self.flow.busy_at();
+        let result = update(&mut self.flow, Instant::now());
+        if self.flow.busy_at() != busy_at {
+            replica.sync_mut().note_busy(self.node);
+        }
+        result
     }
 
     /// Moves queued messages into the socket. Ready once the queue is empty and the socket can
@@ -515,6 +601,7 @@ impl Connection {
                 return Poll::Ready(Ok(()));
             };
             self.queued_bytes = self.queued_bytes.saturating_sub(message.len());
+            self.writing_bytes = message.len();
             self.socket.start_send_unpin(message)?;
         }
     }
@@ -524,6 +611,8 @@ impl Connection {
         message: Message,
         replica: &mut Replica,
     ) -> Result<(), ConnectionError> {
+        let received = self.socket.get_ref().received;
+        let is_long = (self.flow).on_message(message.len(), received, Instant::now());
         let bytes = match message {
             Message::Binary(bytes) => {
                 self.last_received_at = Instant::now();
@@ -531,6 +620,10 @@ impl Connection {
             }
             Message::Text(text) => {
                 self.notify(ConnectionEvent::ReceivedText(text.to_string()));
+                return Ok(());
+            }
+            Message::Pong(payload) => {
+                self.flow.on_pong(&payload);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -547,8 +640,12 @@ impl Connection {
             self.check_replica(replica)?;
             let before = Progress::of(replica, &self.node);
             let effects = replica.on_message(self.node, payload)?;
-            if Progress::of(replica, &self.node).is_ahead_of(&before) {
-                self.progress_at = Instant::now();
+            if Progress::of(replica, &self.node).is_ahead_of(&before, is_long) {
+                if is_long {
+                    self.update_flow(replica, Flow::note_long_progress);
+                } else {
+                    self.flow.note_progress(Instant::now());
+                }
             }
             self.apply_effects(effects);
         }
@@ -612,21 +709,28 @@ impl Connection {
 /// The counts whose changes show that a sync advances.
 struct Progress {
     received: usize,
-    unacknowledged: usize,
+    counts: Counts,
+    awaits_acknowledgement: bool,
 }
 
 impl Progress {
     fn of(replica: &Replica, node: &Did) -> Progress {
         Progress {
             received: replica.store().len() + replica.sync().pending_count(),
-            unacknowledged: replica.sync().unacknowledged_count(node),
+            counts: replica.sync().counts(node),
+            awaits_acknowledgement: replica.sync().awaits_acknowledgement(node),
         }
     }
 
-    fn is_ahead_of(&self, earlier: &Progress) -> bool {
-        // Other members' single writes must not hide that the host refuses this device's.
-        let ignored = usize::from(self.unacknowledged > 0);
-        self.received > earlier.received + ignored || self.unacknowledged < earlier.unacknowledged
+    /// Compares the counts after a message with those before it.
+    fn is_ahead_of(&self, earlier: &Progress, is_long: bool) -> bool {
+        // Other members' single writes, and the rounds that they change, must not hide that the host
+        // refuses this device's.
+        let may_hide_refusal = self.awaits_acknowledgement && !is_long;
+        self.received > earlier.received + usize::from(may_hide_refusal)
+            || (self.counts.rounds > earlier.counts.rounds && !may_hide_refusal)
+            || self.counts.acknowledged > earlier.counts.acknowledged
+            || self.counts.fetched_bytes >= earlier.counts.fetched_bytes + MIN_PROGRESS_BYTES as u64
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::error::MAX_QUEUED_BYTES;
+use super::flow::Flow;
 use super::sync_clock::TICK_INTERVAL;
 use super::{Connection, ConnectionError, MAX_SILENCE, PING_AFTER};
 use crate::replica::Replica;
@@ -19,14 +20,10 @@ const MAX_PUSHED_VERSIONS: usize = 256;
 
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A socket that accepts this much after a ping is uploading, and the ping may be queued behind that data.
-const MIN_UPLOAD_BYTES: u64 = 64 << 10;
-
-/// A ping, with the socket's counts of bytes when it was queued.
+/// A ping, with the socket's count of received bytes when it was queued.
 pub(super) struct Ping {
     at: Instant,
     received: u64,
-    sent: u64,
 }
 
 /// A period in which the client waits for the host.
@@ -54,6 +51,10 @@ impl Connection {
             if self.needs_tick(replica) && now >= self.next_tick_at {
                 self.next_tick_at = now + TICK_INTERVAL;
                 self.has_message_since_tick = false;
+                if let Some(payload) = self.update_flow(replica, Flow::tick) {
+                    self.queued_bytes += payload.len();
+                    self.queue.push_back(Message::Ping(payload.into()));
+                }
                 let status = replica.sync().status(&self.node);
                 let ended_fetches = self.fetch_results.len();
                 let effects = replica.tick(self.clock.tick(now));
@@ -109,7 +110,6 @@ impl Connection {
             self.ping = Some(Ping {
                 at: Instant::now(),
                 received: stream.received,
-                sent: stream.sent,
             });
             self.queue.push_front(Message::Ping(Default::default()));
         }
@@ -119,10 +119,9 @@ impl Connection {
     /// [`ping`](Connection::ping). That does not end the connection, because a busy host reads nothing.
     pub(crate) fn unresponsive_at(&self) -> Option<Instant> {
         let ping = self.ping.as_ref()?;
-        let stream = self.socket.get_ref();
-        let is_alive =
-            stream.received > ping.received || stream.sent > ping.sent + MIN_UPLOAD_BYTES;
-        (!is_alive).then_some(ping.at + PING_TIMEOUT)
+        let is_alive = self.socket.get_ref().received > ping.received;
+        // The ping may be queued behind an upload.
+        (!is_alive).then_some(ping.at.max(self.transfer_at()) + PING_TIMEOUT)
     }
 
     /// Queues the question whether the host has a file.
@@ -132,7 +131,9 @@ impl Connection {
     }
 
     fn needs_tick(&self, replica: &Replica) -> bool {
-        self.has_message_since_tick || replica.sync().has_requests(&self.node)
+        self.has_message_since_tick
+            || self.flow.is_active()
+            || replica.sync().has_requests(&self.node)
     }
 
     /// Returns when the next tick, ping or timeout is due.

@@ -5,9 +5,11 @@ use minca_sync::message::{Holds, RequestId};
 
 use super::event::{Effect, Event};
 use super::pending::PendingBuffer;
+use super::progress::Progress;
 use crate::storage::files::FileStore;
 
-/// Timeout for a response to a session round, a `want` or a `want-file`.
+/// Timeout for a response to a session round, a `want` or a `want-file`. The time for which the
+/// response waits behind other transfers does not count.
 const RESPONSE_TIMEOUT_MS: u64 = 30_000;
 
 /// Collects effects until they are returned to the caller, and allocates request ids.
@@ -47,6 +49,7 @@ pub(super) struct Context<'a> {
     pub(super) max_batch_bytes: usize,
     pub(super) pending: &'a PendingBuffer,
     pub(super) files: &'a mut dyn FileStore,
+    pub(super) progress: &'a mut Progress,
     pub(super) outbox: &'a mut Outbox,
 }
 
@@ -66,6 +69,7 @@ impl Context<'_> {
 
     /// Returns whether a response that has been awaited since `since` has timed out.
     pub(super) fn is_expired(&self, since: u64) -> bool {
+        let since = since.max(self.progress.advanced_at());
         self.now.saturating_sub(since) >= RESPONSE_TIMEOUT_MS
     }
 }

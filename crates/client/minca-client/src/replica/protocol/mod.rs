@@ -16,6 +16,7 @@ pub(crate) mod gatekeeper;
 mod ingest;
 pub(crate) mod lost_edits;
 mod pending;
+mod progress;
 mod records;
 
 #[cfg(test)]
@@ -34,6 +35,7 @@ use minca_sync::message::{Holds, Message, RequestId, write_push_update};
 pub use event::{Effect, Event, SyncStatus, TransferError};
 pub(crate) use files::CONCLUSIVE_ANSWER_MS;
 pub use files::ServeMode;
+pub(crate) use progress::{Counts, MIN_PROGRESS_BYTES};
 
 use crate::model::space::Space;
 use crate::storage::files::{FileStore, MemoryFileStore};
@@ -43,6 +45,7 @@ use files::{Downloads, Probes, Uploads};
 use gatekeeper::Gatekeeper;
 use ingest::Ingest;
 use pending::PendingBuffer;
+use progress::Progress;
 use records::RecordSync;
 
 /// Lower bound for [`SyncMachine::reduce_message_size`].
@@ -64,6 +67,8 @@ pub struct SyncMachine {
     gatekeeper: Gatekeeper,
     holds: Holds,
     peers: BTreeMap<Did, Peer>,
+    /// Separate from `peers`, because all of a peer's components share it.
+    progress: BTreeMap<Did, Progress>,
     pending: PendingBuffer,
     now: u64,
     max_batch_bytes: usize,
@@ -81,6 +86,7 @@ impl SyncMachine {
             gatekeeper,
             holds,
             peers: BTreeMap::new(),
+            progress: BTreeMap::new(),
             pending: PendingBuffer::default(),
             now: 0,
             max_batch_bytes: records::MAX_BATCH_BYTES,
@@ -93,7 +99,7 @@ impl SyncMachine {
     /// Switches to a new session DID and discards all peers and pending versions.
     pub(crate) fn reset_session(&mut self, did: Did) {
         self.did = did;
-        self.peers.clear();
+        self.disconnect_all();
         self.pending = PendingBuffer::default();
         self.outbox.take();
     }
@@ -111,17 +117,20 @@ impl SyncMachine {
     /// Registers a peer by its session DID and sends it a hello.
     pub fn on_connected(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         self.peers.insert(peer, Peer::default());
+        self.progress.insert(peer, Progress::default());
         self.send_hello(peer, store)
     }
 
     /// Removes a peer and discards its in-flight requests.
     pub fn on_disconnected(&mut self, peer: Did) {
         self.peers.remove(&peer);
+        self.progress.remove(&peer);
     }
 
     /// Removes all peers.
     pub(crate) fn disconnect_all(&mut self) {
         self.peers.clear();
+        self.progress.clear();
     }
 
     /// Sends a periodic hello to a connected peer (05 §6.2).
@@ -185,12 +194,11 @@ impl SyncMachine {
     /// Pushes a committed local version to the peers that hold its collection (05 §7).
     pub fn push(&mut self, version: &Version) -> Vec<Effect> {
         let encoded = version.encode();
-        for (to, peer) in &mut self.peers {
-            if peer.records.track_push(version) {
-                self.outbox
-                    .send(*to, |out| write_push_update(out, &encoded));
+        self.for_each_peer(|peer, cx| {
+            if peer.records.track_push(version, cx) {
+                cx.send(|out| write_push_update(out, &encoded));
             }
-        }
+        });
         self.outbox.take()
     }
 
@@ -216,6 +224,23 @@ impl SyncMachine {
     /// Returns the time of the last [`tick`](SyncMachine::tick).
     pub(crate) fn now(&self) -> u64 {
         self.now
+    }
+
+    /// Records that a slow transfer occupies the connection to a peer. Open requests wait behind
+    /// that transfer, so their timeouts restart.
+    pub(crate) fn note_busy(&mut self, peer: Did) {
+        self.with_peer(peer, |_, cx| cx.progress.note_busy(cx.now));
+    }
+
+    /// Returns what was exchanged with a peer for the first time on this connection.
+    pub(crate) fn counts(&self, peer: &Did) -> Counts {
+        let progress = self.progress.get(peer);
+        progress.map(Progress::counts).unwrap_or_default()
+    }
+
+    /// Returns whether a peer has yet to acknowledge a version, including one that it requested.
+    pub(crate) fn awaits_acknowledgement(&self, peer: &Did) -> bool {
+        (self.progress.get(peer)).is_some_and(Progress::awaits_acknowledgement)
     }
 
     /// Halves the size of outgoing batches, as required after close code `1009` (04 §8).
@@ -357,13 +382,6 @@ impl SyncMachine {
         (self.peers.get(from)).is_some_and(|peer| peer.downloads.has_received_chunk())
     }
 
-    /// Returns the sum of [`chunks_served`](SyncMachine::chunks_served) over all files.
-    pub(crate) fn total_chunks_served(&self, to: &Did) -> usize {
-        self.peers
-            .get(to)
-            .map_or(0, |peer| peer.uploads.total_served())
-    }
-
     /// Returns the next message of file data for a peer. Call this only when no other message is
     /// queued for it.
     pub fn next_file_message(&mut self, to: Did) -> Option<Vec<u8>> {
@@ -375,6 +393,13 @@ impl SyncMachine {
     pub fn chunks_served(&self, to: &Did, file: &FileId) -> usize {
         let peer = self.peers.get(to);
         peer.map_or(0, |peer| peer.uploads.chunks_served(file))
+    }
+
+    /// Returns the bytes of a file's chunks sent to a peer on this connection, including those of
+    /// an incomplete chunk. A repeated chunk counts once.
+    pub(crate) fn bytes_served(&self, to: &Did, file: &FileId) -> u64 {
+        let peer = self.peers.get(to);
+        peer.map_or(0, |peer| peer.uploads.bytes_served(file))
     }
 
     /// Removes the files whose last referencing body was dropped, and cancels their downloads.
@@ -439,6 +464,7 @@ impl SyncMachine {
                 None => return Ok(()),
             }
         }
+        let known = store.len() + self.pending.len();
         let history_len = self.gatekeeper.history().len();
         let pending = &mut self.pending;
         let outbox = &mut self.outbox;
@@ -454,6 +480,9 @@ impl SyncMachine {
             let wanted = outcome.missing.into_iter().chain(unanswered);
             peer.records.request(wanted, cx);
             if request.is_some() {
+                if store.len() + cx.pending.len() > known {
+                    cx.progress.note_answer(cx.now);
+                }
                 peer.records.finish_collections(store, cx);
             }
         });
@@ -477,6 +506,7 @@ impl SyncMachine {
             max_batch_bytes: self.max_batch_bytes,
             pending: &self.pending,
             files: &mut *self.files,
+            progress: self.progress.get_mut(&did)?,
             outbox: &mut self.outbox,
         };
         Some((self.peers.get_mut(&did)?, cx))

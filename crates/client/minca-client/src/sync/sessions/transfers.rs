@@ -9,10 +9,11 @@ use futures::FutureExt;
 use minca_hosting::retention::Cause;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
-use minca_record::files::{CHUNK_SIZE, FileRef};
+use minca_record::files::FileRef;
 use minca_sync::message::Holds;
 use parking_lot::Mutex;
 use tokio::sync::watch::{Receiver, Sender};
+use tokio::time::Instant;
 
 use super::session::{Session, SessionEvent};
 use super::warnings::{HostWarnings, has_same_time};
@@ -30,6 +31,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After this long without a request for a file, the sync asks the host whether it has room.
 pub(crate) const ROOM_CHECK_DELAY: Duration = Duration::from_secs(4);
+
+/// An upload is reported after each chunk, and at this interval while a chunk takes longer.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the sessions of one client.
 pub(crate) struct Transfers {
@@ -160,7 +164,7 @@ impl Transfers {
         UploadProgress {
             node,
             files,
-            reported_chunks: None,
+            reported: None,
             uploaded: &self.uploaded,
         }
     }
@@ -200,20 +204,24 @@ impl Transfers {
 pub(crate) struct UploadProgress<'a> {
     node: Did,
     files: Vec<FileRef>,
-    reported_chunks: Option<usize>,
+    /// The number of served chunks at the last report, and its time.
+    reported: Option<(u64, Instant)>,
     uploaded: &'a Sender<(u64, u64)>,
 }
 
 impl UploadProgress<'_> {
     pub(crate) fn report(&mut self, replica: &Replica) {
-        let chunks = replica.sync().total_chunks_served(&self.node);
-        if self.reported_chunks.replace(chunks) == Some(chunks) {
+        let sync = replica.sync();
+        let chunks = sync.counts(&self.node).served_chunks;
+        let is_recent =
+            |(known, at): (u64, Instant)| known == chunks && at.elapsed() < REPORT_INTERVAL;
+        if self.reported.is_some_and(is_recent) {
             return;
         }
-        let sent = self.files.iter().map(|file| {
-            let chunks = replica.sync().chunks_served(&self.node, &file.id) as u64;
-            file.size.min(chunks * CHUNK_SIZE)
-        });
+        self.reported = Some((chunks, Instant::now()));
+
+        let sent =
+            (self.files.iter()).map(|file| file.size.min(sync.bytes_served(&self.node, &file.id)));
         let total = self.files.iter().map(|file| file.size).sum();
         self.uploaded.send_replace((sent.sum(), total));
     }

@@ -65,8 +65,8 @@ pub(super) struct Delivery {
 struct Goal {
     revision: u64,
     files: HashSet<FileId>,
-    /// The number of versions and files that remain, and of the chunks served, at the last check.
-    counts: (usize, usize),
+    /// The number of versions and files that remained at the last check.
+    remaining: usize,
 }
 
 impl Delivery {
@@ -107,17 +107,15 @@ impl Delivery {
             self.goal = Some(Goal {
                 revision,
                 files,
-                counts: (usize::MAX, 0),
+                remaining: usize::MAX,
             });
             self.advance_goal(&[], replica, now);
         }
-        if self.goal.is_none() {
-            let since = self
-                .waiting_since
-                .unwrap_or(now)
-                .max(connection.progress_at());
-            self.waiting_since = (status != SyncStatus::Level).then_some(since);
-        }
+        let since = self.waiting_since.unwrap_or(now);
+        self.waiting_since = match self.goal {
+            Some(_) => Some(since.max(connection.transfer_at())),
+            None => (status != SyncStatus::Level).then_some(since.max(connection.progress_at())),
+        };
         Ok(DeliveryStatus {
             delivered: self.delivered,
             waiting_since: self.waiting_since,
@@ -161,8 +159,7 @@ impl Delivery {
             goal.files.remove(file);
         }
         let remaining = replica.sync().marked_count(&self.node) + goal.files.len();
-        let counts = (remaining, replica.sync().total_chunks_served(&self.node));
-        if std::mem::replace(&mut goal.counts, counts) != counts {
+        if std::mem::replace(&mut goal.remaining, remaining) != remaining {
             self.waiting_since = Some(now);
         }
         if remaining == 0 {

@@ -169,6 +169,12 @@ impl Downloader {
             } else {
                 state = request.advance(session, replica);
             }
+            // On a slow link, a request may wait for its turn until a first chunk is complete.
+            if let Some(connection) = session.connection()
+                && request.failures.is_empty()
+            {
+                request.requested_at = request.requested_at.max(connection.progress_at());
+            }
             if request.is_for_app() && matches!(state, State::Receiving | State::Ended(Ok(()))) {
                 self.progress_at = now;
                 self.reserved_until = Some(now + RESERVATION);

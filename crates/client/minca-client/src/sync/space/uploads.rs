@@ -19,8 +19,6 @@ use crate::sync::sessions::Session;
 #[derive(Default)]
 pub(super) struct Uploads {
     requests: Vec<Request>,
-    /// The number of chunks that the connection had served at the last poll.
-    served: usize,
 }
 
 struct Request {
@@ -63,12 +61,11 @@ impl Uploads {
         must_stay: bool,
         now: Instant,
     ) -> Option<Instant> {
-        // The files compete for one connection, so a chunk of any file counts as progress.
-        let served = session.connection().map_or(0, |connection| {
-            replica.sync().total_chunks_served(&connection.node())
-        });
-        if std::mem::replace(&mut self.served, served) < served {
-            self.restart_timeout();
+        // The files compete for one connection, so the transfer of any file counts as progress.
+        if let Some(connection) = session.connection() {
+            for request in &mut self.requests {
+                request.progress_at = request.progress_at.max(connection.transfer_at());
+            }
         }
         let mut may_move = !must_stay;
         for mut request in std::mem::take(&mut self.requests) {

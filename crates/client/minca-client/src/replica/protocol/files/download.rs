@@ -33,6 +33,8 @@ pub(in crate::replica::protocol) struct Downloads {
     /// When the peer last made enough progress to reset the stall timer.
     last_progress_at: u64,
     bytes_since_progress: usize,
+    /// Whether a reply has timed out at the host since the last progress.
+    has_reply_timed_out: bool,
     has_received_chunk: bool,
     window: Window,
 }
@@ -152,7 +154,11 @@ impl Downloads {
         };
         self.window.bytes_in_this_tick += length;
         let download = &mut self.active[download];
-        let result = match download.in_flight[request].receive(message, download.list.as_ref()) {
+        let progress = download.in_flight[request].receive(message, download.list.as_ref());
+        if !matches!(progress, FetchProgress::Dropped) {
+            cx.progress.note_fetched(length);
+        }
+        let result = match progress {
             FetchProgress::Dropped => return,
             FetchProgress::Partial => return self.record_progress(length, cx.now),
             FetchProgress::Corrupt(_) => Err(TransferError::Corrupt),
@@ -190,11 +196,19 @@ impl Downloads {
                 }
             }
         }
-        download.is_slowed |= message.is_slowed;
-        if message.is_slowed && outcome.received.is_empty() {
-            download.retry_at = Some(cx.now + SLOWED_RETRY_MS);
+        // A host also says `slowed` when a reply times out. That is neither a limit nor progress.
+        let has_timed_out = message.is_slowed && cx.progress.is_overdue(message.id, cx.now);
+        if !has_timed_out {
+            download.is_slowed |= message.is_slowed;
+            if message.is_slowed && outcome.received.is_empty() {
+                download.retry_at = Some(cx.now + SLOWED_RETRY_MS);
+            }
+            self.reset_stall_timer(cx.now);
+        } else if !self.has_reply_timed_out {
+            // The repeated request gets one full timeout.
+            self.reset_stall_timer(cx.now);
+            self.has_reply_timed_out = true;
         }
-        self.reset_stall_timer(cx.now);
         // Stop if the peer had none of the requested parts.
         if outcome.received.is_empty() && !message.is_slowed {
             self.finish(&message.file, Err(TransferError::Missing), cx);
@@ -293,6 +307,7 @@ impl Downloads {
 
     fn reset_stall_timer(&mut self, now: u64) {
         self.bytes_since_progress = 0;
+        self.has_reply_timed_out = false;
         self.last_progress_at = now;
     }
 }

@@ -20,6 +20,7 @@ use super::context::Context;
 fn request_parts(reference: FileRef, selection: PartSelection, cx: &mut Context) -> FileFetch {
     let file = reference.id;
     let id = cx.request(|out, id| write_want_file(out, id, &file, &selection));
+    cx.progress.note_file_request(id, cx.now);
     FileFetch::new(
         WantFile {
             id,

@@ -31,11 +31,17 @@ pub enum ServeMode {
 #[derive(Debug, Default)]
 pub(in crate::replica::protocol) struct Uploads {
     responses: VecDeque<FileResponse>,
-    /// The chunks sent so far, by file.
-    served: BTreeMap<FileId, BTreeSet<u32>>,
-    total_served: usize,
+    served: BTreeMap<FileId, Served>,
     /// When the last byte was sent in [`ServeMode::Trickle`].
     last_byte_at: Option<u64>,
+}
+
+/// What was sent of one file.
+#[derive(Debug, Default)]
+struct Served {
+    parts: BTreeSet<Part>,
+    /// The bytes of the chunks, without repeats.
+    bytes: u64,
 }
 
 /// A response to a `want-file` in progress.
@@ -79,11 +85,19 @@ impl Uploads {
         let piece = bytes.get(*sent..end).unwrap_or_default();
         write_file_bytes(&mut payload, id, &file, *part, *sent as u64, piece);
         *sent = end;
-        if end == bytes.len() {
-            if let Part::Chunk(index) = part {
-                self.total_served +=
-                    usize::from(self.served.entry(file).or_default().insert(*index));
+
+        let served = self.served.entry(file).or_default();
+        if !served.parts.contains(part) {
+            let is_chunk = *part != Part::List;
+            cx.progress
+                .note_served(piece.len(), is_chunk && end == bytes.len());
+            if is_chunk {
+                served.bytes += piece.len() as u64;
             }
+        }
+
+        if end == bytes.len() {
+            served.parts.insert(*part);
             response.sending = None;
             // Round-robin by chunk, so that only one chunk is in memory.
             if !response.remaining.is_empty() {
@@ -95,11 +109,13 @@ impl Uploads {
 
     /// Returns the number of a file's chunks sent so far.
     pub(in crate::replica::protocol) fn chunks_served(&self, file: &FileId) -> usize {
-        self.served.get(file).map_or(0, BTreeSet::len)
+        self.served.get(file).map_or(0, |served| {
+            served.parts.len() - usize::from(served.parts.contains(&Part::List))
+        })
     }
 
-    pub(in crate::replica::protocol) fn total_served(&self) -> usize {
-        self.total_served
+    pub(in crate::replica::protocol) fn bytes_served(&self, file: &FileId) -> u64 {
+        self.served.get(file).map_or(0, |served| served.bytes)
     }
 
     /// Handles a `want-file`. Only complete files that a whole version references are served; all

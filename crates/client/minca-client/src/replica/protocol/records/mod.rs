@@ -113,7 +113,7 @@ impl RecordSync {
 
     /// Returns whether to push a version to the peer, and if so records it as unacknowledged.
     /// Before its first hello, the peer is assumed to hold every collection.
-    pub(super) fn track_push(&mut self, version: &Version) -> bool {
+    pub(super) fn track_push(&mut self, version: &Version, cx: &mut Context) -> bool {
         let collection = version.collection();
         let is_held = self
             .holds
@@ -121,6 +121,7 @@ impl RecordSync {
             .is_none_or(|holds| holds.includes(collection));
         if is_held {
             self.unacknowledged.insert(version.id(), collection.into());
+            cx.progress.note_sent(version.id());
         } else {
             self.not_held = Some(collection.into());
         }
@@ -129,7 +130,9 @@ impl RecordSync {
 
     /// Sends versions in batches, the access changes and keys first.
     pub(super) fn push_batches(&mut self, versions: &[Version], cx: &mut Context) {
-        let held = versions.iter().filter(|version| self.track_push(version));
+        let held = versions
+            .iter()
+            .filter(|version| self.track_push(version, cx));
         let (system, records): (Vec<&Version>, _) =
             held.partition(|version| is_system(version.collection()));
         for versions in [system, records] {
@@ -171,7 +174,10 @@ impl RecordSync {
             .find(|(name, sum)| sum.count() > 0 && !hello.holds.includes(name))
             .map(|(name, _)| Box::from(name));
         // The peer never acknowledges a version of a collection that it does not hold.
-        self.unacknowledged.retain(|_, collection| {
+        self.unacknowledged.retain(|id, collection| {
+            if level.contains(collection) {
+                cx.progress.note_acknowledged(id);
+            }
             hello.holds.includes(collection) && !level.contains(collection)
         });
         self.marked
@@ -240,6 +246,7 @@ impl RecordSync {
         for id in &ids {
             self.unacknowledged.remove(id);
             self.marked.remove(id);
+            cx.progress.note_acknowledged(id);
         }
         self.start_sessions(store, cx);
         confirm_own(ids, store, cx);
@@ -313,6 +320,9 @@ impl RecordSync {
         self.wants.send_queued(cx);
         self.finish_collections(store, cx);
         self.start_sessions(store, cx);
+        if self.status() == SyncStatus::Level {
+            cx.progress.on_level();
+        }
     }
 
     /// Marks collections as level once their session and requests have finished. After the last
@@ -357,12 +367,15 @@ impl RecordSync {
         if result.is_aborted {
             self.note_aborted(collection.clone(), cx);
         }
-        let have = result.have.iter().filter_map(|id| store.get(id));
-        let have: Vec<_> = have.collect();
+        let have = result.have.iter();
+        let have = have.filter(|id| !cx.progress.take_in_transit(id, cx.now));
+        let have: Vec<_> = have.filter_map(|id| store.get(id)).collect();
         for (ids, batch) in batches::split_newest_first(&have, cx.max_batch_bytes) {
             self.last_transfer_at = cx.now;
-            self.unacknowledged
-                .extend(ids.into_iter().map(|id| (id, collection.clone())));
+            for id in ids {
+                self.unacknowledged.insert(id, collection.clone());
+                cx.progress.note_sent(id);
+            }
             cx.send(|out| write_versions(out, None, batch.iter().map(Vec::as_slice)));
         }
         let pending = cx.pending;
@@ -397,9 +410,16 @@ pub(super) fn send_hello(reply: bool, store: &LocalStore, cx: &mut Context) {
     });
 }
 
-/// Responds to a `want` with the requested versions that are stored.
+/// Responds to a `want` with the requested versions that are stored and not in transit.
 pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context) {
-    let available = want.ids.iter().filter_map(|id| store.get(id));
+    let mut ids = Vec::new();
+    let available = (want.ids.iter())
+        .filter(|id| !cx.progress.take_in_transit(id, cx.now))
+        .filter_map(|id| store.get(id))
+        .inspect(|version| ids.push(version.id()));
     let batch = batches::want_response(available, cx.max_batch_bytes);
+    for id in ids.into_iter().take(batch.len()) {
+        cx.progress.note_sent(id);
+    }
     cx.send(|out| write_versions(out, Some(want.id), batch.iter().map(Vec::as_slice)));
 }

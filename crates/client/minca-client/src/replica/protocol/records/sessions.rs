@@ -188,7 +188,14 @@ impl Sessions {
         let round = match response.reply {
             ReconcileReply::NotHeld => return Some(session.found),
             ReconcileReply::Unreadable => None,
-            ReconcileReply::Message(message) => run_initiator(message, &session.items),
+            ReconcileReply::Message(message) => {
+                let round = run_initiator(message.clone(), &session.items);
+                let next = round.as_ref().and_then(|(_, next)| next.as_deref());
+                if cx.progress.note_round(&message, next.unwrap_or_default()) {
+                    cx.progress.note_answer(cx.now);
+                }
+                round
+            }
         };
         let Some((found, next)) = round else {
             return Some(session.abort());
@@ -236,9 +243,13 @@ pub(in crate::replica::protocol) fn respond_to_round(
     let Some(collection) = round.collection.filter(|name| cx.holds.includes(name)) else {
         return cx.send(|out| write_not_held(out, id));
     };
-    let respond = |message| run_responder(message, &store.items(&collection));
-    match round.message.and_then(respond) {
-        Some(response) => cx.send(|out| write_reconciled(out, id, &response)),
+    let respond = |message: &Vec<u8>| run_responder(message.clone(), &store.items(&collection));
+    let response = round.message.as_ref().and_then(respond);
+    match round.message.zip(response) {
+        Some((message, response)) => {
+            cx.progress.note_round(&message, &response);
+            cx.send(|out| write_reconciled(out, id, &response));
+        }
         None => cx.send(|out| write_unreadable(out, id)),
     }
 }

@@ -48,6 +48,9 @@ impl Request {
 pub(super) struct Wants {
     /// Each unanswered request, and the time it was sent.
     in_flight: HashMap<RequestId, (Request, u64)>,
+    /// The ids of the latest requests that have timed out. A late answer is accepted, because its
+    /// versions would otherwise cross the link again.
+    expired: VecDeque<(RequestId, Vec<ContentId>)>,
     queue: VecDeque<Request>,
     queued_bytes: usize,
     /// All ids in `in_flight` and `queue`.
@@ -127,16 +130,14 @@ impl Wants {
         id: RequestId,
         batch: &mut Vec<Value>,
     ) -> Option<Vec<Wanted>> {
-        let (request, _) = self.in_flight.remove(&id)?;
+        let Some((request, _)) = self.in_flight.remove(&id) else {
+            let index = self.expired.iter().position(|(late, _)| *late == id)?;
+            retain_requested(batch, &self.expired.remove(index)?.1);
+            // The request's collection is aborted, so the next session finds the rest.
+            return Some(Vec::new());
+        };
         self.forget(&request);
-        let requested: HashSet<ContentId> = request.ids.iter().copied().collect();
-        let mut received = HashSet::new();
-        batch.retain(|entry| {
-            let id = entry.as_object().and_then(claimed_id);
-            let id = id.filter(|id| requested.contains(id));
-            received.extend(id);
-            id.is_some()
-        });
+        let received = retain_requested(batch, &request.ids);
         // A response may be partial. Request the rest again as long as responses make progress.
         if received.is_empty() {
             return Some(Vec::new());
@@ -150,12 +151,17 @@ impl Wants {
         let expired = self
             .in_flight
             .extract_if(|_, (_, sent_at)| cx.is_expired(*sent_at));
-        let expired: Vec<Request> = expired.map(|(_, (request, _))| request).collect();
-        expired.iter().for_each(|request| self.forget(request));
-        expired
-            .iter()
-            .map(|request| Box::from(&*request.collection))
-            .collect()
+        let expired: Vec<_> = expired.collect();
+        let mut collections = Vec::new();
+        for (id, (request, _)) in expired {
+            self.forget(&request);
+            collections.push(Box::from(&*request.collection));
+            if self.expired.len() == MAX_IN_FLIGHT {
+                self.expired.pop_front();
+            }
+            self.expired.push_back((id, request.ids));
+        }
+        collections
     }
 
     fn requests_in_flight(&self) -> impl Iterator<Item = &Request> {
@@ -177,6 +183,19 @@ impl Wants {
     }
 }
 
+/// Removes the versions that are not among `ids` from `batch`, and returns the ids of the others.
+fn retain_requested(batch: &mut Vec<Value>, ids: &[ContentId]) -> HashSet<ContentId> {
+    let requested: HashSet<&ContentId> = ids.iter().collect();
+    let mut received = HashSet::new();
+    batch.retain(|entry| {
+        let id = entry.as_object().and_then(claimed_id);
+        let id = id.filter(|id| requested.contains(id));
+        received.extend(id);
+        id.is_some()
+    });
+    received
+}
+
 #[cfg(test)]
 mod tests {
     use minca_sync::message::Holds;
@@ -185,6 +204,7 @@ mod tests {
     use crate::model::identity::Account;
     use crate::replica::protocol::context::Outbox;
     use crate::replica::protocol::pending::PendingBuffer;
+    use crate::replica::protocol::progress::Progress;
     use crate::storage::files::MemoryFileStore;
 
     #[test]
@@ -198,6 +218,7 @@ mod tests {
             max_batch_bytes: 0,
             pending: &PendingBuffer::default(),
             files: &mut MemoryFileStore::default(),
+            progress: &mut Progress::default(),
             outbox: &mut Outbox::default(),
         };
         let collection: Arc<str> = "x".repeat(1 << 20).into();

@@ -559,6 +559,50 @@ fn an_empty_reply_of_a_slowed_host_is_requested_again_later() {
 }
 
 #[test]
+fn replies_that_time_out_are_no_limit_and_end_the_download() {
+    for (reply_secs, is_limit) in [(16, true), (20, false)] {
+        let (mut pair, mut link, reference) = pair_with_raw_file(&content(1_000));
+        let host = pair[0].device().did();
+        start_fetch(&mut pair, &mut link, reference);
+        let mut waited = 0;
+        let mut replies = 0;
+        for second in 1..=120 {
+            tick(&mut pair, &mut link, second);
+            if !pair[1].sync().is_fetching(&host, &reference.id) {
+                break;
+            } else if waited == reply_secs - 1 {
+                let request = link.inbox[0].pop_front().unwrap();
+                let request = from_slice(&request, MAX_MESSAGE_DEPTH).unwrap();
+                let Ok(Message::WantFile(want)) = Message::from_json(request) else {
+                    panic!("expected a want-file");
+                };
+                let effects = receive(&mut pair[1], host, |out| {
+                    write_file_slowed(out, want.id, &want.file, &[Part::Chunk(0)]);
+                });
+                link.apply_effects(1, effects);
+                assert_eq!(
+                    link.inbox[0].is_empty(),
+                    is_limit,
+                    "a limit delays the retry"
+                );
+                waited = 0;
+                replies += 1;
+            } else if !link.inbox[0].is_empty() {
+                waited += 1;
+            }
+        }
+
+        assert!(replies >= 2);
+        let is_slowed = pair[1].sync().is_fetch_slowed(&host, &reference.id);
+        assert_eq!(is_slowed, is_limit);
+        if !is_limit {
+            let result = fetch_result(&pair, &link, reference);
+            assert_eq!(result, Err(TransferError::Stalled));
+        }
+    }
+}
+
+#[test]
 fn probe_succeeds_only_for_a_complete_file() {
     let (mut pair, mut link, reference) = pair_with_raw_file(&content(600_000));
     let dids = [pair[0].device().did(), pair[1].device().did()];

@@ -425,6 +425,20 @@ fn a_request_that_times_out_does_not_make_the_peers_level() {
 }
 
 #[test]
+fn a_late_answer_to_a_want_is_accepted() {
+    let mut pair = two_devices(Visibility::Public);
+    let version = pair[1].create(NOTES, text("late"), at(1)).unwrap();
+    let mut link = TestLink::connect(&mut pair);
+    while link.count("want") == 0 {
+        assert!(link.deliver(&mut pair, 1) || link.deliver(&mut pair, 0));
+    }
+
+    pair[0].tick(30_000);
+    while link.deliver(&mut pair, 0) {}
+    assert!(pair[0].store().contains(&version.id()));
+}
+
+#[test]
 fn partial_replica_syncs_its_collections_and_system_collections() {
     let [full, _] = two_devices(Visibility::Public);
     let device = account()
