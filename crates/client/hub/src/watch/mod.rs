@@ -429,7 +429,12 @@ impl<'a> Watcher<'a> {
             return Ok(false);
         }
         self.uploader
-            .step(&mut self.session, repository, &mut self.exchanges)
+            .step(
+                &mut self.session,
+                repository,
+                &mut self.exchanges,
+                &mut self.reporter,
+            )
             .await
     }
 

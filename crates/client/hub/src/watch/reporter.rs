@@ -14,8 +14,8 @@ use crate::repository::{ConflictReport, Location, Lock, Login, Recording};
 
 pub(super) const PROBLEMS_FILE: &str = "watch-problems";
 
-/// The shortest interval between two reports of a download's progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest interval between two reports of a transfer's progress.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The parts of the work of `watch` that can fail on their own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -183,16 +183,25 @@ impl<'a> Reporter<'a> {
 
     /// Reports that `done` of `total` bytes are downloaded, unless the last such report is recent.
     pub(super) fn downloading(&mut self, done: u64, total: u64) {
+        self.progress("downloading", "Downloading", done, total);
+    }
+
+    /// Like [`downloading`](Reporter::downloading), for an upload.
+    pub(super) fn uploading(&mut self, done: u64, total: u64) {
+        self.progress("uploading", "Uploading", done, total);
+    }
+
+    fn progress(&mut self, kind: &'static str, label: &str, done: u64, total: u64) {
         let now = Instant::now();
         if now >= self.progress_due_at {
             self.progress_due_at = now + PROGRESS_INTERVAL;
             self.outcome = None;
             let message = format!(
-                "Downloading: {} of {}",
+                "{label}: {} of {}",
                 describe_size(done),
                 describe_size(total)
             );
-            self.print(Event::new("downloading", message));
+            self.print(Event::new(kind, message));
         }
     }
 

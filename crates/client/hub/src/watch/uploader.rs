@@ -4,9 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use minca_client::advanced::Session;
+use minca_record::files::FileRef;
 
 use super::backoff::Backoff;
 use super::exchanges::Exchanges;
+use super::reporter::{PROGRESS_INTERVAL, Reporter};
 use crate::repository::{Repository, unsent_report};
 use crate::sync::{Repair, dispensable_packs, repack};
 
@@ -27,6 +29,8 @@ pub(super) struct Uploader {
     changed_at: Instant,
     /// When a transfer last advanced, or this device last wrote a record.
     progress_at: Instant,
+    /// When the running upload began, and its sent bytes at the last step.
+    running: Option<(Instant, u64)>,
     /// The backoff for waiting until the host confirms the contents.
     confirm_backoff: Backoff,
     /// The backoff for asking the host again which files it lacks.
@@ -40,6 +44,7 @@ impl Uploader {
             problems: None,
             changed_at: now,
             progress_at: now,
+            running: None,
             confirm_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
             recheck_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
         }
@@ -81,6 +86,7 @@ impl Uploader {
         session: &mut Session,
         repository: &mut Repository,
         exchanges: &mut Exchanges,
+        reporter: &mut Reporter<'_>,
     ) -> Result<bool> {
         let has_problems = self.problems().is_some_and(|all| !all.is_empty());
         if has_problems && self.recheck_backoff.start() {
@@ -89,8 +95,17 @@ impl Uploader {
         if self.problems().is_some() || !self.confirm_backoff.start() {
             return Ok(false);
         }
-        Box::pin(self.upload(session, repository, exchanges)).await?;
+        Box::pin(self.upload(session, repository, exchanges, reporter)).await?;
         Ok(true)
+    }
+
+    /// Reports an upload that has advanced, unless it has only just begun.
+    fn report_progress(&mut self, sent: u64, total: u64, reporter: &mut Reporter<'_>) {
+        let (began_at, earlier) = self.running.unwrap_or((Instant::now(), sent));
+        self.running = Some((began_at, sent));
+        if sent > earlier && began_at.elapsed() >= PROGRESS_INTERVAL {
+            reporter.uploading(sent, total);
+        }
     }
 
     /// Waits briefly for the host to confirm the packs (bundles of file contents) that this device uploads.
@@ -101,6 +116,7 @@ impl Uploader {
         session: &mut Session,
         repository: &mut Repository,
         exchanges: &mut Exchanges,
+        reporter: &mut Reporter<'_>,
     ) -> Result<()> {
         let url = session.url().unwrap_or_default().to_owned();
         let Some(connection) = session.connection() else {
@@ -122,6 +138,10 @@ impl Uploader {
         if let Ok(stored) = tokio::time::timeout(CONFIRM_WAIT, stored).await {
             stored?;
         } else {
+            let served = |pack: &FileRef| replica.sync().bytes_served(&node, &pack.id);
+            let total = packs.iter().map(|pack| pack.size).sum();
+            self.report_progress(packs.iter().map(served).sum(), total, reporter);
+
             self.progress_at = self.progress_at.max(connection.transfer_at().into_std());
             if self.progress_at.elapsed() < REFUSAL_DELAY {
                 return Ok(());
@@ -136,6 +156,7 @@ impl Uploader {
                 return Ok(());
             }
         }
+        self.running = None;
         let blobs = repository.head_contents()?;
         let packs = repository.store.packs_of(&blobs);
         let missing = connection.missing_files(&mut repository.replica, &packs, timeout);

@@ -224,6 +224,20 @@ async fn watch_notices_a_dead_connection_and_status_says_so() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow"]
+async fn watch_shows_a_slow_upload_as_progress() {
+    let host = Host::start(&[]);
+    let proxy = TcpProxy::start_with_bandwidth(host.address(), 24_000);
+    let bob = host.init_through("bob", proxy.address());
+    let watcher = bob.watch();
+    watcher.wait_for("synced");
+
+    bob.write("photo", noise("photo", 500_000));
+    watcher.wait_for("uploading");
+    watcher.wait_for("synced");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
 async fn a_large_download_delays_neither_saves_nor_small_files_under_watch() {
     let host = Host::start(&[]);
     let proxy = TcpProxy::start_with_bandwidth(host.address(), 1_000_000);

@@ -397,7 +397,7 @@ impl SyncMachine {
 
     /// Returns the bytes of a file's chunks sent to a peer on this connection, including those of
     /// an incomplete chunk. A repeated chunk counts once.
-    pub(crate) fn bytes_served(&self, to: &Did, file: &FileId) -> u64 {
+    pub fn bytes_served(&self, to: &Did, file: &FileId) -> u64 {
         let peer = self.peers.get(to);
         peer.map_or(0, |peer| peer.uploads.bytes_served(file))
     }

@@ -15,8 +15,9 @@ use crate::reports::Notice;
 use crate::storage::local_store::Gap;
 use crate::sync::sessions::Session;
 
-/// A writer uploads its newest versions first, so a host has gaps while an upload lasts.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// A writer uploads its newest versions first, so a host has gaps while an upload lasts. One batch
+/// takes over two minutes at 64 kbit/s.
+const GRACE_PERIOD: Duration = Duration::from_secs(300);
 
 /// Reports each gap once. Call this after the downloads from the hosts and the mirrors have ended.
 pub(crate) fn report_gaps(spaces: &Spaces, replica: &Replica) {
