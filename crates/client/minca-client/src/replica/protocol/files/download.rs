@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Range;
 
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_count};
-use minca_sync::files::{FetchProgress, FileFetch};
+use minca_sync::files::{FetchProgress, FileFetch, part_len};
 use minca_sync::message::{
     FileBytes, FileDone, MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Part, PartSelection, RequestId,
 };
@@ -16,8 +16,19 @@ use crate::replica::protocol::context::Context;
 use crate::replica::protocol::event::{Event, TransferError};
 use crate::storage::files::FileStore;
 
-/// Maximum concurrent `want-file` requests per peer.
-const MAX_IN_FLIGHT: usize = 4;
+/// Maximum concurrent `want-file` requests for one file.
+const MAX_REQUESTS_PER_FILE: usize = 4;
+
+/// Each [`Class`] may always have this many requests. A host serves four at a time, so on a slow
+/// link no request waits there.
+const MIN_REQUESTS_PER_CLASS: usize = 2;
+
+/// The [`Window`] admits no request while this many are in flight. A host sends a keep-alive per
+/// second for each request that waits.
+const MAX_REQUESTS: usize = 32;
+
+/// The largest [`Window`], in bytes. It bounds the memory for incomplete chunks.
+const MAX_WINDOW_BYTES: u64 = 4 << 20;
 
 /// The smallest [`Window`], in chunks. With one chunk, the link would be idle between requests.
 const MIN_WINDOW: usize = 2;
@@ -30,6 +41,8 @@ const SLOWED_RETRY_MS: u64 = 5_000;
 pub(in crate::replica::protocol) struct Downloads {
     /// Shortest first, so that a long download does not keep the request slots from a short one.
     active: Vec<Download>,
+    /// The number of downloads that have been started.
+    started: u64,
     /// When the peer last made enough progress to reset the stall timer.
     last_progress_at: u64,
     bytes_since_progress: usize,
@@ -39,8 +52,15 @@ pub(in crate::replica::protocol) struct Downloads {
     window: Window,
 }
 
-/// Limits what one download has requested to what has arrived in the last second or two. Every other message from
-/// the peer waits behind those chunks, which on a slow link would otherwise take a long time.
+/// The length of a download. Neither class can take all requests from the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Class {
+    SingleChunk,
+    MultiChunk,
+}
+
+/// Limits the requested bytes to what has arrived in the last second or two. Every other message
+/// from the peer waits behind those chunks, which on a slow link would otherwise take a long time.
 #[derive(Debug, Default)]
 struct Window {
     bytes_in_this_tick: usize,
@@ -52,9 +72,13 @@ impl Window {
         self.bytes_in_last_tick = std::mem::take(&mut self.bytes_in_this_tick);
     }
 
+    fn bytes(&self) -> u64 {
+        MAX_WINDOW_BYTES.min((self.bytes_in_this_tick + self.bytes_in_last_tick) as u64)
+    }
+
     /// Returns the number of concurrent requests for one file.
     fn requests(&self) -> usize {
-        self.chunks().min(MAX_IN_FLIGHT)
+        self.chunks().min(MAX_REQUESTS_PER_FILE)
     }
 
     fn chunks_per_request(&self) -> u32 {
@@ -63,8 +87,7 @@ impl Window {
     }
 
     fn chunks(&self) -> usize {
-        let bytes = self.bytes_in_this_tick + self.bytes_in_last_tick;
-        (bytes / CHUNK_SIZE as usize).max(MIN_WINDOW)
+        ((self.bytes() / CHUNK_SIZE) as usize).max(MIN_WINDOW)
     }
 }
 
@@ -72,6 +95,9 @@ impl Window {
 #[derive(Debug)]
 struct Download {
     reference: FileRef,
+    /// The position in the order in which the downloads were started.
+    number: u64,
+    class: Class,
     /// `None` until the chunk list arrives. For a single-chunk file, it is computed from the chunk.
     list: Option<ChunkList>,
     /// The chunks that the caller wants.
@@ -128,10 +154,17 @@ impl Downloads {
             .position(&reference.id)
             .map(|index| self.active.remove(index));
         let running = running.filter(|running| running.reference == reference);
-        match running.map_or_else(|| Download::new(reference, cx.files), Ok) {
+        self.started += 1;
+        match running.map_or_else(|| Download::new(reference, self.started, cx.files), Ok) {
             Ok(mut download) => {
                 let count = chunk_count(reference.size).and_then(|count| u32::try_from(count).ok());
                 download.range = chunks.unwrap_or(0..count.unwrap_or_default());
+                download.class = match download.range.len() {
+                    // The requests of a paused download still count for its class.
+                    0 => download.class,
+                    1 => Class::SingleChunk,
+                    _ => Class::MultiChunk,
+                };
                 let is_new = |index: &u32| !download.in_transit.contains(index);
                 download.chunks = download.range.clone().filter(is_new).collect();
                 let length = |download: &Download| (download.range.len(), download.reference.size);
@@ -246,36 +279,79 @@ impl Downloads {
         }
     }
 
-    /// Sends requests up to the in-flight limit and finishes the downloads that are complete.
+    /// Sends the requests that the window admits, and finishes the downloads that are complete.
     fn advance(&mut self, cx: &mut Context) {
-        let mut free_slots = MAX_IN_FLIGHT.saturating_sub(self.in_flight());
         let mut finished = Vec::new();
-        for download in &mut self.active {
-            let file = download.reference.id;
-            while free_slots > 0
-                && download.retry_at.is_none()
-                && download.in_flight.len() < self.window.requests()
-            {
-                let parts = match download.next_request(self.window.chunks_per_request(), cx.files)
-                {
-                    Ok(Some(parts)) => parts,
-                    Ok(None) => break,
-                    Err(error) => {
-                        finished.push((file, Err(error.into())));
-                        break;
-                    }
-                };
-                free_slots -= 1;
-                let request = request_parts(download.reference, parts, cx);
-                download.in_flight.push(request);
+        for class in [Class::SingleChunk, Class::MultiChunk] {
+            for (index, max_requests) in self.turns(class) {
+                if !self.has_room(class) {
+                    break;
+                }
+                if let Err(error) = self.send_requests(index, max_requests, cx) {
+                    finished.push((self.active[index].reference.id, Err(error.into())));
+                }
             }
+        }
+
+        for download in &self.active {
             if download.in_flight.is_empty() && download.chunks.is_empty() {
-                finished.push((file, Ok(())));
+                finished.push((download.reference.id, Ok(())));
             }
         }
         for (file, result) in finished {
             self.finish(&file, result, cx);
         }
+    }
+
+    /// Returns the order in which the downloads of `class` may send requests, as pairs of an index
+    /// and a limit on the download's requests. The oldest download gets one request first, so that
+    /// a stream of shorter ones cannot starve it.
+    fn turns(&self, class: Class) -> Vec<(usize, usize)> {
+        let ready = self.active.iter().enumerate().filter(|(_, download)| {
+            download.class == class && download.retry_at.is_none() && !download.chunks.is_empty()
+        });
+        let oldest = ready.clone().min_by_key(|(_, download)| download.number);
+        let first = oldest.map(|(index, _)| (index, 1));
+        let by_length = ready.map(|(index, _)| (index, self.window.requests()));
+        first.into_iter().chain(by_length).collect()
+    }
+
+    /// Sends requests for one download, until it has `max_requests` or the window is full.
+    fn send_requests(
+        &mut self,
+        index: usize,
+        max_requests: usize,
+        cx: &mut Context,
+    ) -> io::Result<()> {
+        let class = self.active[index].class;
+        while self.active[index].in_flight.len() < max_requests && self.has_room(class) {
+            let download = &mut self.active[index];
+            let max_chunks = self.window.chunks_per_request();
+            let Some(parts) = download.next_request(max_chunks, cx.files)? else {
+                break;
+            };
+            let request = request_parts(download.reference, parts, cx);
+            download.in_flight.push(request);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a download of `class` may send a request. The answer does not depend on the
+    /// request's size, because small requests would otherwise take all room from a large one.
+    fn has_room(&self, class: Class) -> bool {
+        let mut requests_of_class = 0;
+        let mut bytes = 0;
+        for download in &self.active {
+            if download.class == class {
+                requests_of_class += download.in_flight.len();
+            }
+            // A long download fills the window, and single chunks must not wait for that room.
+            if download.class == class || class == Class::MultiChunk {
+                bytes += download.requested_bytes();
+            }
+        }
+        requests_of_class < MIN_REQUESTS_PER_CLASS
+            || (self.in_flight() < MAX_REQUESTS && bytes <= self.window.bytes())
     }
 
     fn in_flight(&self) -> usize {
@@ -323,7 +399,11 @@ fn report(file: FileId, result: Result<(), TransferError>, cx: &mut Context) {
 
 impl Download {
     /// Creates a download that wants no chunks yet.
-    fn new(reference: FileRef, files: &dyn FileStore) -> Result<Download, TransferError> {
+    fn new(
+        reference: FileRef,
+        number: u64,
+        files: &dyn FileStore,
+    ) -> Result<Download, TransferError> {
         let list = files.chunk_list(&reference.id)?;
         // A file id determines the size, so no peer can serve this file with a different size.
         if list
@@ -334,6 +414,8 @@ impl Download {
         }
         Ok(Download {
             reference,
+            number,
+            class: Class::MultiChunk,
             list,
             range: 0..0,
             chunks: BTreeSet::new(),
@@ -343,6 +425,15 @@ impl Download {
             retry_at: None,
             is_slowed: false,
         })
+    }
+
+    /// Returns the total size of the requests in flight.
+    fn requested_bytes(&self) -> u64 {
+        let requests = self.in_flight.iter();
+        let parts = requests.flat_map(|request| request.selection().parts());
+        parts
+            .filter_map(|part| part_len(self.reference.size, part))
+            .sum()
     }
 
     /// Returns the next request, for at most `max_chunks` chunks, if one can be sent now.

@@ -48,7 +48,7 @@ fn own_key(replica: &Replica, name: &str) -> String {
 }
 
 /// Writes a version that references a file.
-fn reference_file(replica: &mut Replica, key: &str, reference: FileRef) {
+pub(super) fn reference_file(replica: &mut Replica, key: &str, reference: FileRef) {
     let write = Write {
         collection: NOTES.to_owned(),
         key: Some(own_key(replica, key)),
@@ -59,7 +59,7 @@ fn reference_file(replica: &mut Replica, key: &str, reference: FileRef) {
     replica.write(write, at(1)).unwrap();
 }
 
-fn start_fetch(pair: &mut [Replica; 2], link: &mut TestLink, reference: FileRef) {
+pub(super) fn start_fetch(pair: &mut [Replica; 2], link: &mut TestLink, reference: FileRef) {
     let from = pair[0].device().did();
     let effects = pair[1].files_mut().fetch_file(from, reference, None);
     link.apply_effects(1, effects);
@@ -223,7 +223,7 @@ fn chunks_left_out_of_a_reply_are_requested_again() {
     assert!(stored_bytes(&mut pair[1], reference) == bytes);
 }
 
-fn parse(payload: &[u8]) -> Message {
+pub(super) fn parse(payload: &[u8]) -> Message {
     Message::from_json(from_slice(payload, MAX_MESSAGE_DEPTH).unwrap()).unwrap()
 }
 
@@ -448,7 +448,7 @@ fn reference_with_wrong_size_fails_without_affecting_the_file() {
 }
 
 /// Advances both clocks to `second`.
-fn tick(pair: &mut [Replica; 2], link: &mut TestLink, second: u64) {
+pub(super) fn tick(pair: &mut [Replica; 2], link: &mut TestLink, second: u64) {
     for (side, replica) in pair.iter_mut().enumerate() {
         let effects = replica.tick(second * 1000);
         link.apply_effects(side, effects);

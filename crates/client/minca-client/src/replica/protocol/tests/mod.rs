@@ -3,6 +3,7 @@
 mod collections;
 mod files;
 mod limits;
+mod window;
 
 use std::collections::VecDeque;
 
