@@ -11,6 +11,7 @@ use hub_core::BlobId;
 use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::TransferError;
+use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, FileRef};
 
 use super::pack::Block;
@@ -35,6 +36,10 @@ const MAX_RESTORED_CHUNKS: usize = 64;
 
 /// A content of up to this many bytes is downloaded before the larger ones, even if they share a pack.
 const SMALL_BLOB_BYTES: u64 = 1 << 20;
+
+/// The number of ranges of several chunks that are fetched at once. The other fetches stay free for
+/// single chunks.
+const MAX_LONG_RANGES: usize = Connection::MAX_FETCHES / 2;
 
 /// A pack that this device downloads completely only in order to upload it to another host.
 pub struct BorrowedPack {
@@ -188,7 +193,12 @@ type Ranges = VecDeque<(FileRef, Range<u32>)>;
 /// A download from one host. It skips whatever the host lacks.
 #[derive(Default)]
 pub struct Download {
+    /// The ranges that have not been started.
     ranges: Ranges,
+    /// The ranges that are being fetched, at most one of each pack.
+    running: Ranges,
+    /// The ranges that the host has not delivered.
+    skipped: Ranges,
     /// The blobs that are fetched after `ranges`, as far as they are still missing.
     blobs: Vec<BlobId>,
     /// The position of the stored copy of `blobs` that is tried next.
@@ -227,16 +237,27 @@ impl Download {
         timeout: Duration,
         mut on_progress: impl FnMut(u64, u64),
     ) -> Result<(), SpaceError> {
-        let size = |chunks: &Range<u32>| chunks.len() as u64 * CHUNK_SIZE;
-        loop {
-            let left: u64 = self.ranges.iter().map(|(_, chunks)| size(chunks)).sum();
-            let total = self.done_bytes + left;
-            while let Some((pack, chunks)) = self.ranges.front() {
-                let report = |bytes| on_progress(self.done_bytes + bytes, total);
-                fetch_chunks(connection, replica, *pack, chunks, timeout, report).await?;
-                self.done_bytes += size(chunks);
-                self.ranges.pop_front();
+        // These fetches have ended since the last call, or belong to an earlier connection.
+        for (pack, chunks) in &self.running {
+            if !replica.sync().is_fetching(&connection.node(), &pack.id) {
+                connection.queue_fetch(replica, *pack, Some(chunks.clone()));
             }
+        }
+
+        loop {
+            let left = self.ranges.iter().chain(&self.running);
+            let total = self.done_bytes + left.map(|(_, chunks)| size(chunks)).sum::<u64>();
+            while !(self.ranges.is_empty() && self.running.is_empty()) {
+                while let Some((pack, chunks)) = self.next_range() {
+                    connection.queue_fetch(replica, pack, Some(chunks.clone()));
+                    self.running.push_back((pack, chunks));
+                }
+                let report = |bytes| on_progress(total.min(self.done_bytes + bytes), total);
+                wait_for_fetch(connection, replica, &self.running, timeout, report).await?;
+                self.finish_ranges(connection, replica)?;
+            }
+            self.skipped.clear();
+
             let copy_of = |id: &BlobId| store.state.index.locations(id).nth(self.copy);
             self.blobs.retain(|id| copy_of(id).is_some());
             self.blobs = store.missing_ids(replica, self.blobs.drain(..))?;
@@ -257,40 +278,106 @@ impl Download {
             self.copy += 1;
         }
     }
+
+    /// Returns the packs that are being fetched. Their fetches outlive this download.
+    pub fn running_packs(&self) -> impl Iterator<Item = FileRef> {
+        self.running.iter().map(|(pack, _)| *pack)
+    }
+
+    /// Returns whether the host has failed to deliver a range, and is still delivering another.
+    pub fn can_retry(&self, connection: &Connection, replica: &Replica) -> bool {
+        !self.skipped.is_empty() && fetched_bytes(connection.node(), replica, &self.running) > 0
+    }
+
+    /// Makes the download ask again for the ranges that the host has not delivered.
+    pub fn retry(&mut self) {
+        self.ranges.append(&mut self.skipped);
+    }
+
+    /// Takes the first range that can be started now.
+    fn next_range(&mut self) -> Option<(FileRef, Range<u32>)> {
+        if self.running.len() >= Connection::MAX_FETCHES {
+            return None;
+        }
+        let long = self.running.iter().filter(|(_, chunks)| chunks.len() > 1);
+        let has_room_for_long = long.count() < MAX_LONG_RANGES;
+        let position = self.ranges.iter().position(|(pack, chunks)| {
+            (has_room_for_long || chunks.len() <= 1)
+                && self.running_packs().all(|running| running.id != pack.id)
+        });
+        self.ranges.remove(position?)
+    }
+
+    /// Takes the results of the fetches that have ended.
+    fn finish_ranges(
+        &mut self,
+        connection: &mut Connection,
+        replica: &Replica,
+    ) -> Result<(), FetchError> {
+        let node = connection.node();
+        let has_ended = |(pack, _): &(FileRef, _)| !replica.sync().is_fetching(&node, &pack.id);
+        while let Some(position) = self.running.iter().position(has_ended) {
+            let (pack, chunks) = self.running[position].clone();
+            match connection.take_fetch_result(&pack.id) {
+                // Skip the pack instead of failing the whole download. Another member can cause
+                // either error, by not uploading the pack or by stating a wrong size.
+                Some(Err(TransferError::Missing | TransferError::Corrupt)) => {
+                    self.skipped.push_back((pack, chunks.clone()));
+                }
+                result => result.unwrap_or(Ok(()))?,
+            }
+            self.done_bytes += size(&chunks);
+            self.running.remove(position);
+        }
+        Ok(())
+    }
 }
 
 fn all_chunks(pack: FileRef) -> Range<u32> {
     0..pack.size.div_ceil(CHUNK_SIZE) as u32
 }
 
-/// Fetches chunks of one pack. Times out only if no new chunk arrives during a whole period of `timeout`.
-async fn fetch_chunks(
+fn size(chunks: &Range<u32>) -> u64 {
+    chunks.len() as u64 * CHUNK_SIZE
+}
+
+/// Returns the bytes of the complete chunks that the fetches of `ranges` have received.
+fn fetched_bytes(node: Did, replica: &Replica, ranges: &Ranges) -> u64 {
+    let chunks = |pack: &FileRef| replica.sync().chunks_fetched(&node, &pack.id) as u64;
+    ranges
+        .iter()
+        .map(|(pack, _)| chunks(pack) * CHUNK_SIZE)
+        .sum()
+}
+
+/// Waits until the fetch of one of `ranges` ends. Times out only if no new chunk arrives during a
+/// whole period of `timeout`.
+async fn wait_for_fetch(
     connection: &mut Connection,
     replica: &mut Replica,
-    pack: FileRef,
-    chunks: &Range<u32>,
+    ranges: &Ranges,
     timeout: Duration,
     mut on_progress: impl FnMut(u64),
 ) -> Result<(), FetchError> {
     let node = connection.node();
-    let fetched = |replica: &Replica| replica.sync().chunks_fetched(&node, &pack.id) as u64;
+    let packs: Vec<_> = ranges.iter().map(|(pack, _)| pack.id).collect();
+    let fetched = |replica: &Replica| fetched_bytes(node, replica, ranges);
     loop {
         let before = fetched(replica);
         let report = |replica: &Replica| {
-            if replica.sync().is_fetching(&node, &pack.id) {
-                on_progress(pack.size.min(fetched(replica) * CHUNK_SIZE));
+            if packs
+                .iter()
+                .all(|pack| replica.sync().is_fetching(&node, pack))
+            {
+                on_progress(fetched(replica));
             }
         };
-        let fetch = connection.fetch_file(replica, pack, Some(chunks.clone()), timeout, report);
-        match fetch.await {
-            Err(FetchError::Connection(ConnectionError::TimedOut { .. }))
-                if fetched(replica) > before => {}
-            // Skip the pack instead of failing the whole download. Another member can cause either
-            // error, by not uploading the pack or by stating a wrong size.
-            Err(FetchError::Transfer(TransferError::Missing | TransferError::Corrupt)) => {
-                return Ok(());
-            }
-            result => return result,
+        match connection
+            .wait_for_fetch(replica, &packs, timeout, report)
+            .await
+        {
+            Err(ConnectionError::TimedOut { .. }) if fetched(replica) > before => {}
+            result => return Ok(result?),
         }
     }
 }

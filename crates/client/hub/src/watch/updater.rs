@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use hub_core::BlobId;
 use minca_client::advanced::connection::Connection;
+use minca_record::files::FileRef;
 use minca_record::version::Version;
 
 use super::backoff::Backoff;
@@ -41,6 +42,8 @@ pub(super) struct Downloader {
     done_bytes: u64,
     backoff: Backoff,
     paused: Option<PausedDownload>,
+    /// The packs that the connection may still be fetching for a paused or a discarded download.
+    started_packs: Vec<FileRef>,
 }
 
 /// A download that has outlasted a step.
@@ -57,6 +60,7 @@ impl Downloader {
             done_bytes: 0,
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(5)),
             paused: None,
+            started_packs: Vec::new(),
         }
     }
 
@@ -103,6 +107,23 @@ impl Downloader {
         Ok(())
     }
 
+    /// Stops the fetches that no missing content needs. No disk space is reserved for them.
+    fn stop_needless_fetches(&mut self, connection: &mut Connection, repository: &mut Repository) {
+        let Repository { store, replica, .. } = repository;
+        let node = connection.node();
+        self.started_packs
+            .retain(|pack| replica.sync().is_fetching(&node, &pack.id));
+        if self.started_packs.is_empty() {
+            return;
+        }
+
+        let needed = store.packs_of(&self.missing);
+        let is_needless = |pack: &mut FileRef| !needed.contains(pack);
+        for pack in self.started_packs.extract_if(.., is_needless) {
+            connection.queue_fetch(replica, pack, Some(0..0));
+        }
+    }
+
     /// Does the next step of the download if that is due, and returns whether it was.
     pub(super) async fn download(
         &mut self,
@@ -111,6 +132,10 @@ impl Downloader {
         recorder: &Recorder,
         reporter: &mut Reporter<'_>,
     ) -> Result<bool> {
+        if self.paused.is_none() {
+            self.stop_needless_fetches(connection, repository);
+        }
+
         // The first step is never shortened, so that a checkout waits for a short download.
         let now = Instant::now();
         let timers = recorder.timers().into_iter();
@@ -128,6 +153,11 @@ impl Downloader {
                 since: Instant::now(),
             },
         };
+        // A record arrives before its content is at the host. That content must not wait for the
+        // end of a large download.
+        if download.can_retry(connection, &repository.replica) && self.backoff.start() {
+            download.retry();
+        }
         let step = (since.elapsed() * STEP_PER_PAUSE).clamp(MIN_STEP, MAX_STEP);
         let step = recording_at.map_or(step, |time| step.min(time - now));
         let timeout = repository.client.timeout();
@@ -137,6 +167,11 @@ impl Downloader {
         if let Ok(result) = tokio::time::timeout(step, running).await {
             result?;
         } else {
+            for pack in download.running_packs() {
+                if !self.started_packs.contains(&pack) {
+                    self.started_packs.push(pack);
+                }
+            }
             self.paused = Some(PausedDownload {
                 download,
                 since: Instant::now(),

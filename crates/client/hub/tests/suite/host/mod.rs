@@ -18,4 +18,5 @@ mod prune_safety;
 mod random;
 mod replay;
 mod setup;
+mod small_files;
 mod sync;

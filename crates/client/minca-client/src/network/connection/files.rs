@@ -34,6 +34,10 @@ pub enum FetchError {
 }
 
 impl Connection {
+    /// The number of [queued](Connection::queue_fetch) fetches that keeps a connection busy with
+    /// small files. The connection itself limits the bytes in flight.
+    pub const MAX_FETCHES: usize = 32;
+
     /// Fetches the missing chunks of a file from the host, limited to `chunks` if given.
     /// `on_progress` is called after every message. `timeout` limits the time without progress.
     /// It does not apply while the host answers that it limits the rate.
@@ -47,34 +51,58 @@ impl Connection {
         reference: FileRef,
         chunks: Option<Range<u32>>,
         timeout: Duration,
-        mut on_progress: impl FnMut(&Replica),
+        on_progress: impl FnMut(&Replica),
     ) -> Result<(), FetchError> {
-        let node = self.node;
         self.queue_fetch(&mut replica.replica(), reference, chunks);
+        self.wait_for_fetch(replica, &[reference.id], timeout, on_progress)
+            .await?;
+        let result = self.take_fetch_result(&reference.id).unwrap_or(Ok(()));
+        Ok(result?)
+    }
+
+    /// Drives the connection until one of `files` is no longer being fetched. `timeout` and
+    /// `on_progress` are those of [`fetch_file`](Connection::fetch_file).
+    ///
+    /// # Errors
+    /// The errors of [`drive`](Connection::drive).
+    pub async fn wait_for_fetch(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        files: &[FileId],
+        timeout: Duration,
+        mut on_progress: impl FnMut(&Replica),
+    ) -> Result<(), ConnectionError> {
+        let node = self.node;
         let mut is_finished = |replica: &Replica| {
             on_progress(replica);
-            !replica.sync().is_fetching(&node, &reference.id)
+            !files
+                .iter()
+                .all(|file| replica.sync().is_fetching(&node, file))
+        };
+        let is_slowed = |replica: &Replica| {
+            files
+                .iter()
+                .any(|file| replica.sync().is_fetch_slowed(&node, file))
         };
         let fetched = |replica: &Replica| replica.sync().counts(&node).fetched_bytes;
+
         loop {
             let enough = fetched(&replica.replica()) + MIN_PROGRESS_BYTES as u64;
-            let is_alive = |replica: &Replica| {
-                fetched(replica) >= enough || replica.sync().is_fetch_slowed(&node, &reference.id)
-            };
+            let is_alive = |replica: &Replica| fetched(replica) >= enough || is_slowed(replica);
             match self
                 .drive_until_stalled(replica, timeout, &mut is_finished)
                 .await
             {
                 Err(ConnectionError::TimedOut { .. }) if is_alive(&replica.replica()) => {}
-                result => break result?,
+                result => return result,
             }
         }
-        let result = self.take_fetch_result(&reference.id).unwrap_or(Ok(()));
-        Ok(result?)
     }
 
-    /// Starts a fetch, which proceeds while the connection is driven.
-    pub(crate) fn queue_fetch(
+    /// Starts to fetch the missing chunks of a file, limited to `chunks` if given. The fetch
+    /// proceeds while the connection is driven. If the file is already being fetched, `chunks`
+    /// replaces the earlier range, so an empty range stops the fetch.
+    pub fn queue_fetch(
         &mut self,
         replica: &mut Replica,
         reference: FileRef,
@@ -86,7 +114,7 @@ impl Connection {
     }
 
     /// Takes the result of a fetch that has ended.
-    pub(crate) fn take_fetch_result(&mut self, file: &FileId) -> Option<Result<(), TransferError>> {
+    pub fn take_fetch_result(&mut self, file: &FileId) -> Option<Result<(), TransferError>> {
         self.fetch_results.remove(file)
     }
 
