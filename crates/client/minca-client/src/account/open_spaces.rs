@@ -246,6 +246,11 @@ impl SharedReplica {
         self.space.claims.load(Ordering::SeqCst) > 0
     }
 
+    /// Returns whether one call waits for the connection while another has it.
+    pub(crate) fn has_waiting_claim(&self) -> bool {
+        self.space.claims.load(Ordering::SeqCst) > 1
+    }
+
     /// Takes the right to connect for the background session, unless a call has it.
     pub(crate) fn try_connect(&self) -> Option<OwnedMutexGuard<()>> {
         Arc::clone(&self.space.connection).try_lock_owned().ok()

@@ -1,6 +1,7 @@
 //! [`Downloader`], which fetches whole files and ranges for the app and for replication (05 §16.6).
 //!
 //! The app's requests come first, and a shorter request comes before a longer one. Requests for one file take turns.
+//! The oldest request for several chunks always has a turn, so that shorter ones cannot starve it.
 //! A request that loses its turn keeps the chunks that are in transit, so no chunk is downloaded twice.
 
 use std::collections::BTreeMap;
@@ -11,14 +12,12 @@ use minca_record::files::FileRef;
 use tokio::time::Instant;
 
 use super::requests::Reply;
+use crate::network::connection::Connection;
 use crate::replica::Replica;
 use crate::replica::protocol::TransferError;
 use crate::reports::ClientError;
 use crate::storage::files::chunks_for_range;
 use crate::sync::sessions::Session;
-
-/// The number of a space's files that are fetched at once.
-const MAX_ACTIVE: usize = 8;
 
 /// The delay before failed downloads are tried again. It doubles up to `MAX_RETRY_DELAY`.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -47,6 +46,8 @@ pub(super) enum Requester {
 pub(super) struct Downloader {
     /// In order of priority.
     requests: Vec<Request>,
+    /// The number of requests that have been added.
+    pushed: u64,
     /// When any of the app's downloads last made progress. They compete for one connection, so this counts for all.
     progress_at: Instant,
     /// Whether the connected host is being asked for one of the app's files.
@@ -60,6 +61,8 @@ pub(super) struct Downloader {
 }
 
 struct Request {
+    /// The position in the order in which the requests were added.
+    number: u64,
     file: FileRef,
     chunks: Range<u32>,
     requester: Requester,
@@ -89,6 +92,7 @@ impl Downloader {
     pub(super) fn new() -> Downloader {
         Downloader {
             requests: Vec::new(),
+            pushed: 0,
             progress_at: Instant::now(),
             is_fetching_for_app: false,
             reserved_until: None,
@@ -106,7 +110,9 @@ impl Downloader {
         requester: Requester,
         reply: Reply,
     ) {
+        self.pushed += 1;
         self.requests.push(Request {
+            number: self.pushed,
             file,
             chunks: chunks.unwrap_or_else(|| chunks_for_range(file.size, &(0..file.size))),
             requester,
@@ -123,6 +129,14 @@ impl Downloader {
 
     pub(super) fn len(&self) -> usize {
         self.requests.len()
+    }
+
+    /// Ends the oldest request with `error`, and drops the others without a result.
+    pub(super) fn fail_oldest(self, error: ClientError) {
+        let requests = self.requests.into_iter();
+        if let Some(oldest) = requests.min_by_key(|request| request.number) {
+            oldest.reply.finish(Err(error));
+        }
     }
 
     pub(super) fn has_app_requests(&self) -> bool {
@@ -158,13 +172,16 @@ impl Downloader {
         self.is_fetching_for_app = false;
         let mut active = Vec::new();
         let mut has_completed = false;
+        let oldest_long = self.oldest_long_request();
         for mut request in std::mem::take(&mut self.requests) {
+            let has_room =
+                active.len() < Connection::MAX_FETCHES || oldest_long == Some(request.number);
             let is_cancelled = request.reply.is_cancelled();
             let must_yield = self.is_reserved() && !request.is_for_app();
             let mut state = State::Waiting;
             if active.contains(&request.file.id) {
                 request.turn = None;
-            } else if is_cancelled || must_yield || active.len() == MAX_ACTIVE {
+            } else if is_cancelled || must_yield || !has_room {
                 request.pause(session, replica);
             } else {
                 state = request.advance(session, replica);
@@ -217,6 +234,15 @@ impl Downloader {
         let deadlines = deadlines.filter(|time| *time > now);
         let released_at = self.reserved_until.filter(|_| !self.is_fetching_for_app);
         deadlines.chain(self.retry_at).chain(released_at).min()
+    }
+
+    /// Returns the number of the oldest request for several chunks that can be sent to the host.
+    fn oldest_long_request(&self) -> Option<u64> {
+        self.requests
+            .iter()
+            .filter(|request| request.chunks.len() > 1 && request.failure.is_none())
+            .min_by_key(|request| (!request.is_for_app(), request.number))
+            .map(|request| request.number)
     }
 
     fn deadline(&self, request: &Request) -> Option<Instant> {

@@ -4,6 +4,7 @@
 //! end. `reducer` reads and uploads for a change that takes access away.
 
 mod delivery;
+mod download_visits;
 mod downloads;
 mod gaps;
 mod maintenance;

@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::delivery::FileScope;
-use super::downloads::{Downloader, Requester, needs_download};
+use super::download_visits::DownloadVisits;
+use super::downloads::needs_download;
 use super::gaps::report_gaps;
 use super::mirror_check::MirrorCheck;
 use super::requests::{FileRequest, PendingTransfer, Reply};
 use super::steps::SpaceSync;
-use crate::account::{Claim, Spaces, check_address_in, nodes_to_dial};
+use crate::account::{Claim, SharedReplica, Spaces, check_address_in, nodes_to_dial};
 use crate::folder::entry::is_same_node;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Notice, Result, SyncOutcome, SyncStats};
@@ -28,6 +29,7 @@ use crate::sync::sessions::{
 /// Syncs spaces for a call. It takes each space's connection from the background task meanwhile.
 pub(crate) struct SingleSync {
     scope: Mutex<FileScope>,
+    downloads: DownloadVisits,
     transfers: Arc<Transfers>,
     spaces: Arc<Spaces>,
 }
@@ -49,6 +51,7 @@ impl SingleSync {
     pub(crate) fn new(spaces: Arc<Spaces>, transfers: Arc<Transfers>) -> SingleSync {
         SingleSync {
             scope: Mutex::new(FileScope::All),
+            downloads: DownloadVisits::new(Arc::clone(&spaces), Arc::clone(&transfers)),
             transfers,
             spaces,
         }
@@ -123,31 +126,18 @@ impl SingleSync {
         chunks: Option<Range<u32>>,
         mut on_progress: impl FnMut(usize),
     ) -> Result<()> {
-        let replica = self
-            .spaces
-            .claim(&self.spaces.folder().space(space)?)
-            .await?;
+        let open = || self.spaces.open(&self.spaces.folder().space(space)?);
+        let replica = open()?;
         if !replica.write(|replica| needs_download(replica, file))? {
             return Ok(());
         }
         let mut failures = Vec::new();
         for url in self.nodes(&replica, &[])? {
-            let (reply, pending) = Reply::channel();
-            let mut downloader = Downloader::new();
-            downloader.push(file, chunks.clone(), Requester::Visit, reply);
-            let fetched = self.transfer(
-                &replica,
-                &url,
-                pending,
-                &mut on_progress,
-                |session, replica| {
-                    downloader.poll(session, replica, Instant::now());
-                    // The sync state machine ends a stalled fetch itself.
-                    session.send_changes(replica).map(|()| None)
-                },
-            );
+            let fetched =
+                self.downloads
+                    .download(space, &url, file, chunks.clone(), &mut on_progress);
             match fetched.await {
-                Ok(()) => return replica.write(Replica::sync_mirrors).map(drop),
+                Ok(()) => return open()?.write(Replica::sync_mirrors).map(drop),
                 Err(ClientError::Transfer(error)) if error.is_local() => return Err(error.into()),
                 Err(error @ ClientError::Database(_)) => return Err(error),
                 Err(error) => failures.push((url, error)),
@@ -210,7 +200,7 @@ impl SingleSync {
     }
 
     /// Returns the space's hosts, together with `new_nodes`.
-    fn nodes(&self, replica: &Claim, new_nodes: &[String]) -> Result<Vec<String>> {
+    fn nodes(&self, replica: &SharedReplica, new_nodes: &[String]) -> Result<Vec<String>> {
         let entry = self.spaces.folder().space(replica.id())?;
         let mut nodes = replica.read(|replica| nodes_to_dial(&entry, replica))?;
         for new in new_nodes {
