@@ -11,6 +11,7 @@ mod offline;
 mod random_devices;
 mod shallow;
 mod slow_links;
+mod small_files;
 mod streaming;
 mod version_limits;
 mod watch;
