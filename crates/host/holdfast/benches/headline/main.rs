@@ -110,6 +110,8 @@ const EXTENDED: &[Scenario] = &[
     cluster_part!(admission::distant),
     cluster_part!(admission::readers),
     distance_part!(files::uploads, Sqlite),
+    distance_part!(small_files::clone, Sqlite),
+    distance_part!(small_files::thumbnails, Sqlite),
     distance_part!(files::throughput, Sqlite),
     distance_part!(files::downloads, Postgres),
     distance_part!(members::join, Sqlite),

@@ -15,8 +15,8 @@ use crate::tenant::{Tenant, enroll};
 use crate::usage::cpu_seconds;
 use crate::{Run, scaled};
 
-const SMALL_FILES: usize = 500;
-const SMALL_FILE_BYTES: usize = 20_000;
+pub(super) const SMALL_FILES: usize = 500;
+pub(super) const SMALL_FILE_BYTES: usize = 20_000;
 const LARGE_FILE_BYTES: usize = 128 << 20;
 /// How often the large file is downloaded from a cluster.
 const DOWNLOADS: usize = 4;
@@ -59,7 +59,7 @@ async fn upload_small_files(backend: Backend, bucket: Bucket, count: usize) -> T
     timing
 }
 
-async fn sync(space: &SpaceHandle) {
+pub(super) async fn sync(space: &SpaceHandle) {
     for outcome in space.sync().await.unwrap() {
         outcome.result.unwrap();
     }

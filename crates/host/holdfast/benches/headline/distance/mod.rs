@@ -7,6 +7,7 @@
 pub(crate) mod files;
 pub(crate) mod members;
 mod setup;
+pub(crate) mod small_files;
 
 use crate::host;
 use crate::report::Report;

@@ -50,6 +50,11 @@ impl Link {
         self.0.proxy.url(host)
     }
 
+    /// The HTTP origin of the host behind this link.
+    pub(super) fn http_url(&self) -> String {
+        format!("http://{}", self.0.proxy.address())
+    }
+
     /// Runs `work` with the link's latency.
     pub(super) async fn measure<T>(&self, work: impl Future<Output = T>) -> (T, Timing) {
         let proxy = &self.0.proxy;
