@@ -108,7 +108,7 @@ pub mod connection {
     pub use crate::network::connection::reconnect::{DisconnectReason, ReconnectBackoff};
     pub use crate::network::connection::{
         BorrowedReplica, ConnectError, Connection, ConnectionError, ConnectionEvent, DialError,
-        DialParams, FetchError, Observer, Options, ReplicaAccess,
+        DialParams, FetchError, Observer, Options, Redial, ReplicaAccess,
     };
 
     /// A relay's mailbox.

@@ -8,6 +8,7 @@ use super::subscription::Hosts;
 use super::unsubscribe::Addresses;
 use crate::account::{Claim, nodes_to_dial};
 use crate::folder::entry::{SpaceEntry, is_same_node};
+use crate::network::connection::Redial;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{PassAge, Visit, close_with};
@@ -82,14 +83,20 @@ impl Hosts<'_> {
 
     /// Exchanges records with a host, and returns the files that both it and this device lack.
     async fn absent_at(self, node: &str, replica: &mut Claim) -> Result<HashSet<FileId>> {
-        let mut visit = Visit::new(&self.parts.transfers, replica, node, PassAge::Established);
-        visit.until_level().await?;
-        let mut connection = visit.into_connection().await?;
-        let absent = replica.read(|replica| replica.files().absent_files())?;
         let timeout = self.parts.transfers.timeout();
-        let missing = connection.missing_files(replica, &absent, timeout).await;
-        let missing = close_with(connection, replica, missing).await?;
-        Ok(missing.iter().map(|file| file.id).collect())
+        let mut redial = Redial::default();
+        loop {
+            let mut visit = Visit::new(&self.parts.transfers, replica, node, PassAge::Established);
+            visit.until_level().await?;
+            let mut connection = visit.into_connection().await?;
+
+            let absent = replica.read(|replica| replica.files().absent_files())?;
+            let missing = connection.missing_files(replica, &absent, timeout).await;
+            if !redial.wait(replica, &missing, timeout).await {
+                let missing = close_with(connection, replica, missing).await?;
+                return Ok(missing.iter().map(|file| file.id).collect());
+            }
+        }
     }
 }
 

@@ -205,7 +205,10 @@ impl FileTransfers<'_> {
         peer: Did,
     ) -> Result<(), DatabaseError> {
         let ids: Vec<ContentId> = files.iter().map(|file| confirmation_id(&file.id)).collect();
-        self.replica.store.confirmations().confirm(&ids, peer)
+        if self.replica.store.confirmations().confirm(&ids, peer)? {
+            self.replica.sync.gains_mut().note_new_data();
+        }
+        Ok(())
     }
 }
 

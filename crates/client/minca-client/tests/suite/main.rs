@@ -13,6 +13,7 @@ mod library;
 mod member_order;
 mod members;
 mod memory;
+mod redials;
 mod replica;
 mod responsiveness;
 mod support;

@@ -14,8 +14,8 @@ use super::sample::{Sample, chunk_bytes, list_bytes};
 use super::{Loss, Progress, Report};
 use crate::account::Claim;
 use crate::api::components::Components;
-use crate::network::connection::Connection;
 use crate::network::connection::audit::{Audit, Inconclusive};
+use crate::network::connection::{Connection, ConnectionError, Redial, ReplicaAccess};
 use crate::replica::mirrors::is_valid_copy;
 use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{PassAge, Transfers, Visit, close_with};
@@ -37,6 +37,7 @@ pub(super) struct HostCheck<'a> {
     transfers: &'a Transfers,
     url: &'a str,
     replica: Claim,
+    redial: Redial,
     report: &'a mut Report,
 }
 
@@ -54,45 +55,87 @@ impl<'a> HostCheck<'a> {
             transfers: &parts.transfers,
             url,
             replica,
+            redial: Redial::default(),
             report,
         })
     }
 
     /// Syncs the versions, and uploads the files that the host has not confirmed.
     pub(super) async fn sync(&mut self) -> Result<()> {
-        let connection = self.connect().await?;
-        let node = connection.node();
-        let files = self
-            .replica
-            .read(|replica| replica.files().unconfirmed_files(&node))?;
-        self.upload_and_close(connection, &files).await
+        loop {
+            let mut connection = self.connect().await?;
+            let node = connection.node();
+            let files = self
+                .replica
+                .read(|replica| replica.files().unconfirmed_files(&node))?;
+
+            let uploaded = self.upload(&mut connection, &files).await;
+            if !self.redials(&uploaded).await {
+                return close_with(connection, &mut self.replica, uploaded).await;
+            }
+        }
     }
 
     /// Pushes the versions in `absent` whole, and serves those of its files that this device has.
     pub(super) async fn resend(&mut self, absent: &Sample) -> Result<()> {
-        let mut connection = self.connect().await?;
-        for (id, _) in &absent.versions {
-            let version = self.replica.read(|replica| replica.store().get(id))?;
-            if let Some(version) = version
-                && let Err(error) = connection
-                    .resend(&mut self.replica, &version, self.transfers.timeout())
-                    .await
-            {
-                return close_with(connection, &mut self.replica, Err(error)).await;
-            }
-        }
+        let mut unsent = absent.versions.iter().peekable();
         let mut files: Vec<FileRef> = absent.chunks.keys().copied().collect();
         self.replica
             .read(|replica| files.retain(|file| replica.sync().files().is_complete(&file.id)))?;
-        self.upload_and_close(connection, &files).await
+
+        loop {
+            let mut connection = self.connect().await?;
+            let mut sent = Ok(());
+            while let Some((id, _)) = unsent.peek() {
+                if let Some(version) = self.replica.read(|replica| replica.store().get(id))? {
+                    let timeout = self.transfers.timeout();
+                    sent = connection
+                        .resend(&mut self.replica, &version, timeout)
+                        .await;
+                }
+                if sent.is_err() {
+                    break;
+                }
+                unsent.next();
+            }
+
+            if sent.is_ok() {
+                sent = self.upload(&mut connection, &files).await;
+            }
+            if !self.redials(&sent).await {
+                return close_with(connection, &mut self.replica, sent).await;
+            }
+        }
     }
 
     pub(super) async fn check(&mut self, sample: &Sample, progress: Progress<'_>) -> Result<()> {
-        let mut connection = self.connect().await?;
-        if let Err(reason) = self.read(&mut connection, sample, progress).await {
-            self.report.not_checked = Some(reason.to_string());
+        let mut unread = sample.clone();
+        loop {
+            let mut connection = self.connect().await?;
+            let unread_before = unread.item_count();
+            let failure = match self.read(&mut connection, &mut unread, progress).await {
+                Err(Unchecked::Host(Inconclusive::Connection(error))) => {
+                    // The host has confirmed the items that it has delivered.
+                    if unread.item_count() < unread_before {
+                        self.replica
+                            .replica()
+                            .sync_mut()
+                            .gains_mut()
+                            .note_new_data();
+                    }
+                    let reason = error.to_string();
+                    if self.redials(&Err(error)).await {
+                        continue;
+                    }
+                    Some(reason)
+                }
+                result => result.err().map(|reason| reason.to_string()),
+            };
+            self.report.not_checked = failure;
+            connection.close(&mut self.replica).await;
+            break;
         }
-        connection.close(&mut self.replica).await;
+
         if !self.report.absent().is_empty() {
             // Fetch the versions that may have superseded the absent items.
             match self.connect().await {
@@ -110,13 +153,7 @@ impl<'a> HostCheck<'a> {
 
     /// Connects, and syncs until the fingerprints match. A confirmed version that is sent again was lost.
     async fn connect(&mut self) -> Result<Connection> {
-        let visit = Visit::new(
-            self.transfers,
-            &self.replica,
-            self.url,
-            PassAge::Established,
-        );
-        let mut connection = visit.into_connection().await?;
+        let mut connection = self.dial().await?;
         let node = connection.node();
         let confirmed = self.replica.read(|replica| {
             replica
@@ -124,14 +161,28 @@ impl<'a> HostCheck<'a> {
                 .confirmations()
                 .versions_where(|peers| peers.contains(&node))
         })?;
+
         let sent = Arc::new(Mutex::new(BTreeSet::new()));
-        let observed = Arc::clone(&sent);
-        connection.observe_uploads(move |id| {
-            observed.lock().insert(id);
-        });
-        let synced = connection
-            .sync_until_level(&mut self.replica, self.transfers.timeout())
-            .await;
+        let synced = loop {
+            let observed = Arc::clone(&sent);
+            connection.observe_uploads(move |id| {
+                observed.lock().insert(id);
+            });
+            let synced = connection
+                .sync_until_level(&mut self.replica, self.transfers.timeout())
+                .await;
+            if !self.redials(&synced).await {
+                break match synced {
+                    Ok(()) => Ok(connection),
+                    Err(error) => close_with(connection, &mut self.replica, Err(error)).await,
+                };
+            }
+            connection = match self.dial().await {
+                Ok(connection) => connection,
+                failed => break failed,
+            };
+        };
+
         for id in sent.lock().iter() {
             if confirmed.binary_search(id).is_err() {
                 self.report.uploaded += 1;
@@ -142,80 +193,106 @@ impl<'a> HostCheck<'a> {
                 self.report.lost.insert(Loss::Version(*id));
             }
         }
-        match synced {
-            Ok(()) => Ok(connection),
-            Err(error) => close_with(connection, &mut self.replica, Err(error)).await,
-        }
+        synced
     }
 
-    async fn upload_and_close(
+    async fn dial(&self) -> Result<Connection> {
+        let visit = Visit::new(
+            self.transfers,
+            &self.replica,
+            self.url,
+            PassAge::Established,
+        );
+        visit.into_connection().await
+    }
+
+    /// Returns whether to repeat the step that had this `result` on a new connection.
+    async fn redials(&mut self, result: &Result<(), ConnectionError>) -> bool {
+        let timeout = self.transfers.timeout();
+        self.redial.wait(&mut self.replica, result, timeout).await
+    }
+
+    async fn upload(
         &mut self,
-        mut connection: Connection,
+        connection: &mut Connection,
         files: &[FileRef],
-    ) -> Result<()> {
+    ) -> Result<(), ConnectionError> {
         let replica = &mut self.replica;
-        let uploaded = self
-            .transfers
-            .upload_files(&mut connection, replica, files)
-            .await;
-        close_with(connection, replica, uploaded).await
+        self.transfers
+            .upload_files(connection, replica, files)
+            .await
     }
 
+    /// Removes each item from `unread` once the host has answered for it.
     async fn read(
         &mut self,
         connection: &mut Connection,
-        sample: &Sample,
+        unread: &mut Sample,
         progress: Progress<'_>,
     ) -> Result<(), Unchecked> {
         let node = connection.node();
         let mut audit = Audit::new(connection, self.transfers.timeout());
-        for batch in sample.versions.chunks(MAX_IDS) {
-            let ids = batch.iter().map(|(id, _)| *id).collect();
-            self.read_versions(&mut audit, ids).await?;
-            progress(batch.iter().map(|(_, size)| size).sum());
+        while !unread.versions.is_empty() {
+            self.read_versions(&mut audit, &mut unread.versions, progress)
+                .await?;
         }
+
         let mut unsampled = Vec::new();
-        for (file, chunks) in &sample.chunks {
-            if chunks.is_empty() {
-                unsampled.push(*file);
-            } else {
-                self.read_file(&mut audit, node, *file, chunks.clone(), progress)
-                    .await?;
+        let files: Vec<FileRef> = unread.chunks.keys().copied().collect();
+        for file in files {
+            match unread.chunks.get_mut(&file) {
+                Some(chunks) if !chunks.is_empty() => {
+                    self.read_file(&mut audit, node, file, chunks, progress)
+                        .await?;
+                    unread.chunks.remove(&file);
+                }
+                _ => unsampled.push(file),
             }
         }
+
         for files in unsampled.chunks(LISTS_IN_FLIGHT) {
             for file in audit.missing_lists(&mut self.replica, files).await? {
                 let is_confirmed = self.is_confirmed(file, node)?;
                 self.report.add_absent_file(file, is_confirmed);
+            }
+            for file in files {
+                unread.chunks.remove(file);
             }
             progress(files.iter().copied().map(list_bytes).sum());
         }
         Ok(())
     }
 
-    /// A response may be partial, so only one without any requested version shows that the rest are missing.
+    /// Requests the last versions of `unread`, and removes those that the response settles. A
+    /// response may be partial, so only one without any requested version shows that they are missing.
     async fn read_versions(
         &mut self,
         audit: &mut Audit<'_>,
-        mut ids: Vec<ContentId>,
+        unread: &mut Vec<(ContentId, u64)>,
+        progress: Progress<'_>,
     ) -> Result<(), Unchecked> {
-        while !ids.is_empty() {
-            let mut copies = audit.versions(&mut self.replica, &ids).await?;
-            copies.retain(|copy| ids.contains(&copy.id()));
-            if copies.is_empty() {
-                self.report.lost.extend(ids.drain(..).map(Loss::Version));
-            }
-            ids.retain(|id| copies.iter().all(|copy| copy.id() != *id));
-            self.replica.read(|replica| {
-                for copy in copies {
-                    if !is_valid_copy(&copy, replica.store()) {
-                        self.report.lost.insert(Loss::Version(copy.id()));
-                    } else if copy.is_stub() && replica.needs_body(&copy.id()) {
-                        self.report.lost.insert(Loss::Body(copy.id()));
-                    }
-                }
-            })?;
+        let start = unread.len().saturating_sub(MAX_IDS);
+        let ids: Vec<ContentId> = unread[start..].iter().map(|(id, _)| *id).collect();
+        let mut copies = audit.versions(&mut self.replica, &ids).await?;
+        copies.retain(|copy| ids.contains(&copy.id()));
+        if copies.is_empty() {
+            self.report.lost.extend(ids.into_iter().map(Loss::Version));
         }
+
+        let settled = unread.extract_if(start.., |(id, _)| {
+            copies.is_empty() || copies.iter().any(|copy| copy.id() == *id)
+        });
+        progress(settled.map(|(_, size)| size).sum());
+
+        self.replica.read(|replica| {
+            for copy in copies {
+                if !is_valid_copy(&copy, replica.store()) {
+                    self.report.lost.insert(Loss::Version(copy.id()));
+                } else if copy.is_stub() && replica.needs_body(&copy.id()) {
+                    self.report.lost.insert(Loss::Body(copy.id()));
+                }
+            }
+        })?;
         Ok(())
     }
 
@@ -224,7 +301,7 @@ impl<'a> HostCheck<'a> {
         audit: &mut Audit<'_>,
         node: Did,
         file: FileRef,
-        mut chunks: BTreeSet<u32>,
+        chunks: &mut BTreeSet<u32>,
         progress: Progress<'_>,
     ) -> Result<(), Unchecked> {
         let mut list = None;

@@ -17,7 +17,7 @@ const MIN_SAMPLE_BYTES: u64 = 4 << 20;
 const RESPONSE_BYTES: u64 = 1024;
 
 /// The versions and chunks to read from each place.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Sample {
     /// Each version with its encoded size in bytes.
     pub(super) versions: Vec<(ContentId, u64)>,
@@ -34,6 +34,12 @@ enum Item {
 }
 
 impl Sample {
+    /// Counts the versions, files and chunks.
+    pub(super) fn item_count(&self) -> usize {
+        let chunks: usize = self.chunks.values().map(BTreeSet::len).sum();
+        self.versions.len() + self.chunks.len() + chunks
+    }
+
     /// A device that `has_lost_access` cannot supply the files that it lacks, so those are left out.
     pub(super) fn of_space(replica: &Replica, coverage: Coverage, has_lost_access: bool) -> Sample {
         let versions = replica.store().versions();

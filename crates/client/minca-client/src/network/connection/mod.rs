@@ -11,6 +11,7 @@ mod polling;
 pub(crate) mod proxy;
 pub(crate) mod push_only;
 pub(crate) mod reconnect;
+mod redial;
 mod stream;
 mod sync_clock;
 
@@ -44,6 +45,7 @@ pub use access::{BorrowedReplica, ReplicaAccess};
 pub use dial::DialParams;
 pub use error::{ConnectError, ConnectionError, DialError};
 pub use files::FetchError;
+pub use redial::Redial;
 
 use crate::model::alarm::Alarm;
 use crate::model::identity::randomness::random_bytes;

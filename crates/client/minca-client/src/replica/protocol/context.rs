@@ -4,6 +4,7 @@ use minca_record::did::Did;
 use minca_sync::message::{Holds, RequestId};
 
 use super::event::{Effect, Event};
+use super::gains::Gains;
 use super::pending::PendingBuffer;
 use super::progress::Progress;
 use crate::storage::files::FileStore;
@@ -17,6 +18,8 @@ const RESPONSE_TIMEOUT_MS: u64 = 30_000;
 pub(super) struct Outbox {
     effects: Vec<Effect>,
     last_request_id: u32,
+    /// What the latest connection has achieved. It outlasts that connection.
+    pub(super) gains: Gains,
 }
 
 impl Outbox {

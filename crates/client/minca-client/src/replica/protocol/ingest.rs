@@ -99,6 +99,7 @@ impl<'a> Ingest<'a> {
             }
         }
         for (from, ids) in self.new {
+            self.outbox.gains.note_new_data();
             self.outbox.emit(Event::Ingested { from, ids });
         }
         let is_missing = |id: &ContentId| !self.store.contains(id) && !self.pending.contains(id);

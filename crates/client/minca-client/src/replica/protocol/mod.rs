@@ -12,6 +12,7 @@
 mod context;
 mod event;
 mod files;
+mod gains;
 pub(crate) mod gatekeeper;
 mod ingest;
 pub(crate) mod lost_edits;
@@ -35,6 +36,7 @@ use minca_sync::message::{Holds, Message, RequestId, write_push_update};
 pub use event::{Effect, Event, SyncStatus, TransferError};
 pub(crate) use files::CONCLUSIVE_ANSWER_MS;
 pub use files::ServeMode;
+pub(crate) use gains::{GainHistory, Gains};
 pub(crate) use progress::{Counts, MIN_PROGRESS_BYTES};
 
 use crate::model::space::Space;
@@ -118,6 +120,7 @@ impl SyncMachine {
     pub fn on_connected(&mut self, peer: Did, store: &LocalStore) -> Vec<Effect> {
         self.peers.insert(peer, Peer::default());
         self.progress.insert(peer, Progress::default());
+        self.outbox.gains = Gains::default();
         self.send_hello(peer, store)
     }
 
@@ -377,9 +380,9 @@ impl SyncMachine {
         (self.peers.get(peer)).is_some_and(|peer| peer.probes.is_pending_for(file))
     }
 
-    /// Returns whether a peer has delivered a chunk on this connection.
-    pub(crate) fn has_fetched_chunk(&self, from: &Did) -> bool {
-        (self.peers.get(from)).is_some_and(|peer| peer.downloads.has_received_chunk())
+    /// Returns what the latest connection has achieved, also after it has ended.
+    pub(crate) fn gains_mut(&mut self) -> &mut Gains {
+        &mut self.outbox.gains
     }
 
     /// Returns the next message of file data for a peer. Call this only when no other message is

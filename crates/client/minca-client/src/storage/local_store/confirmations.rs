@@ -26,30 +26,35 @@ impl<'a> Confirmations<'a> {
     }
 
     /// Records and commits that `peer` has these versions or files. Other devices' versions and unreferenced
-    /// files are ignored.
+    /// files are ignored. Returns whether any confirmation is new.
     ///
     /// # Errors
     /// The errors of [`commit`](super::LocalStore::commit).
-    pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<(), DatabaseError> {
+    pub fn confirm(self, ids: &[ContentId], peer: Did) -> Result<bool, DatabaseError> {
+        let mut is_new = false;
         for id in ids {
             if let Some(peers) = self.with_peer(id, peer) {
+                is_new = true;
                 self.database
                     .write(|sql, space| save(sql, space, id, &peers));
             }
         }
-        self.database.commit()
+        self.database.commit().map(|()| is_new)
     }
 
     /// Like [`confirm`](Confirmations::confirm), without a disk sync, for this device's versions. If a power failure
     /// loses the record, the peer's next hello confirms them again.
-    pub(crate) fn confirm_versions(self, ids: &[ContentId], peer: Did) {
+    pub(crate) fn confirm_versions(self, ids: &[ContentId], peer: Did) -> bool {
+        let mut is_new = false;
         for id in ids {
             if let Some(peers) = self.with_peer(id, peer) {
+                is_new = true;
                 self.database
                     .write_cache(|sql, space| save(sql, space, id, &peers));
             }
         }
         self.database.save_caches();
+        is_new
     }
 
     /// Returns the acknowledgements of `id` with that of `peer`, unless that changes nothing.

@@ -13,10 +13,8 @@ use tokio::time::Instant;
 use super::warnings::offline_error;
 use crate::folder::entry::is_same_node;
 use crate::model::alarm::Alarm;
-use crate::network::connection::reconnect::{
-    DisconnectReason, ReconnectBackoff, requires_smaller_messages,
-};
-use crate::network::connection::{Connection, ConnectionError, Handshake, Options};
+use crate::network::connection::reconnect::{DisconnectReason, ReconnectBackoff};
+use crate::network::connection::{Connection, ConnectionError, Handshake, Options, Redial};
 use crate::replica::Replica;
 use crate::replica::protocol::SyncStatus;
 use crate::reports::{ClientError, Result, parse_node_url};
@@ -69,6 +67,7 @@ pub struct Session {
 struct Host {
     url: String,
     backoff: ReconnectBackoff,
+    redial: Redial,
     retry_at: Instant,
     /// The store's revision when this host last had all that it accepts.
     visited_revision: Option<u64>,
@@ -112,6 +111,8 @@ pub struct Disconnection {
     pub error: ClientError,
     /// The time until the next attempt, which may be to another host.
     pub retry_in: Duration,
+    /// Whether a call continues over the next connection, by the rule of [`Redial`].
+    pub(crate) should_redial: bool,
 }
 
 impl Session {
@@ -186,15 +187,14 @@ impl Session {
         }
     }
 
-    /// Resets the current host's backoff. [`next`](Session::next) does this once the records are in sync; call
-    /// it when driving the [`connection`](Session::connection) directly.
-    pub fn reset_backoff(&mut self) {
+    fn reset_backoff(&mut self) {
         if let Some(host) = self.hosts.get_mut(self.current) {
             host.backoff.reset();
         }
     }
 
-    /// Drops the connection after `source` has ended it, and schedules the next attempt.
+    /// Drops the connection after `source` has ended it, and schedules the next attempt. The
+    /// backoff starts over if the connection [has made progress](Redial).
     ///
     /// # Errors
     /// [`ClientError::Database`] if `source` is a local failure.
@@ -209,14 +209,20 @@ impl Session {
         }
         tracing::debug!(error = %source, "a connection failed");
         let reason = source.disconnect_reason();
-        if requires_smaller_messages(reason) {
-            replica.sync_mut().reduce_message_size();
+        let host = self.hosts.get_mut(self.current);
+        let should_redial = host.is_some_and(|host| host.redial.note_failure(replica, &source));
+        if should_redial {
+            self.reset_backoff();
         }
+
         let error = ClientError::Sync {
             unacknowledged: 0,
             source,
         };
-        Ok(self.schedule_retry(error, reason))
+        Ok(Disconnection {
+            should_redial,
+            ..self.schedule_retry(error, reason)
+        })
     }
 
     /// Drops the connection to a host that this device does not accept, and schedules the next attempt.
@@ -509,6 +515,7 @@ impl Session {
             url,
             error,
             retry_in,
+            should_redial: false,
         }
     }
 }
@@ -527,6 +534,7 @@ impl Host {
         Host {
             url,
             backoff: ReconnectBackoff::default(),
+            redial: Redial::default(),
             retry_at: now,
             visited_revision: None,
             visit_at: now,

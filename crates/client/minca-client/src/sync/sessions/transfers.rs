@@ -22,7 +22,7 @@ use crate::folder::entry::pinned_url;
 use crate::model::identity::Account;
 use crate::model::identity::randomness::SystemRandomness;
 use crate::model::space::Space;
-use crate::network::connection::{Connection, ConnectionError, Options, ReplicaAccess};
+use crate::network::connection::{Connection, ConnectionError, Options, Redial, ReplicaAccess};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result, parse_node_url};
 use crate::storage::local_store::LocalStore;
@@ -260,10 +260,15 @@ pub(crate) async fn fetch_access_history(
         holds,
     ));
     let url = parse_node_url(node)?;
-    let mut connection =
-        Box::pin(Connection::open(&url, &mut *replica, Options::default())).await?;
-    let synced = connection.sync_until_level(&mut *replica, timeout.unwrap_or(DEFAULT_TIMEOUT));
-    let synced = synced.await;
-    close_with(connection, &mut *replica, synced).await?;
-    Ok(replica)
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+    let mut redial = Redial::default();
+    loop {
+        let mut connection =
+            Box::pin(Connection::open(&url, &mut *replica, Options::default())).await?;
+        let synced = connection.sync_until_level(&mut *replica, timeout).await;
+        if !redial.wait(&mut *replica, &synced, timeout).await {
+            close_with(connection, &mut *replica, synced).await?;
+            return Ok(replica);
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use minca_record::did::Did;
 use tokio::time::Instant;
 
 use super::session::{Disconnection, HOSTING_TIMEOUT, Session, SessionEvent};
@@ -11,7 +12,7 @@ use super::transfers::Transfers;
 use super::warnings::offline_error;
 use crate::account::Claim;
 use crate::model::alarm::Alarm;
-use crate::network::connection::{Connection, ConnectionError};
+use crate::network::connection::{ConnectError, Connection, ConnectionError, DialError};
 use crate::replica::Replica;
 use crate::replica::protocol::SyncStatus;
 use crate::reports::{ClientError, Result};
@@ -39,8 +40,8 @@ pub(crate) struct Visit<'a> {
     replica: &'a Claim,
     session: Session,
     alarm: Alarm,
-    /// Whether the current connection has delivered file data.
-    has_fetched: bool,
+    /// The node of the first connection. The URL may have no pin.
+    node: Option<Did>,
 }
 
 impl<'a> Visit<'a> {
@@ -59,13 +60,14 @@ impl<'a> Visit<'a> {
             replica,
             session,
             alarm: Alarm::default(),
-            has_fetched: false,
+            node: None,
         }
     }
 
     /// Calls `step` before each of the session's events, until it is done. An error of `step` keeps the connection.
     ///
-    /// A lost connection is an error, unless it has delivered file data. The download then resumes.
+    /// A lost connection is an error, unless it has made progress. `step` then continues on a new
+    /// connection, and must not rely on what it has sent or learned on the old one.
     pub(crate) async fn run<T>(
         &mut self,
         mut step: impl FnMut(&mut Session, &mut Replica) -> Result<Step<T>>,
@@ -82,7 +84,7 @@ impl<'a> Visit<'a> {
                 Ok(value) => return Ok(value),
                 Err(lost) => lost,
             };
-            if !std::mem::take(&mut self.has_fetched) || lost.retry_in > self.transfers.timeout() {
+            if !lost.should_redial || lost.retry_in > self.transfers.timeout() {
                 return Err(Box::pin(self.explain(lost)).await);
             }
         }
@@ -150,13 +152,11 @@ impl<'a> Visit<'a> {
         step: &mut impl FnMut(&mut Session, &mut Replica) -> Result<Step<T>>,
     ) -> Result<Poll<Result<T, Disconnection>>> {
         self.transfers.spaces().replace_reused_key(replica)?;
+        self.check_node()?;
         let wake_at = match step(&mut self.session, replica)? {
             Step::Done(value) => return Ok(Poll::Ready(Ok(value))),
             Step::Wait(time) => time,
         };
-        if let Some(connection) = self.session.connection() {
-            self.has_fetched |= replica.sync().has_fetched_chunk(&connection.node());
-        }
         let is_due = wake_at.is_some_and(|time| self.alarm.poll_until(context, time).is_ready());
         match self
             .transfers
@@ -168,6 +168,27 @@ impl<'a> Visit<'a> {
             _ => context.waker().wake_by_ref(),
         }
         Ok(Poll::Pending)
+    }
+
+    /// Fails if a redial has reached another node, whose answers say nothing about the first.
+    fn check_node(&mut self) -> Result<()> {
+        let Some(found) = self
+            .session
+            .connection()
+            .map(|connection| connection.node())
+        else {
+            return Ok(());
+        };
+        let pin = *self.node.get_or_insert(found);
+        if found == pin {
+            return Ok(());
+        }
+
+        let mismatch = DialError::PinMismatch {
+            pin: Box::new(pin),
+            found: Box::new(found),
+        };
+        Err(ConnectError::from(mismatch).into())
     }
 
     /// A host that retains a space's records without serving them states their deletion date.

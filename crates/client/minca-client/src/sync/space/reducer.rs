@@ -297,14 +297,16 @@ impl<'a> Reducer<'a> {
                 return false;
             };
             // A reconciliation could wait behind the writes of the member that the change is meant to stop.
-            let queued = queued.get_or_insert_with(|| {
+            let number = session.connection_count();
+            queued.take_if(|(queued_on, _)| *queued_on != number);
+            let (_, queued) = queued.get_or_insert_with(|| {
                 let versions = if self.earlier.is_empty() {
                     self.written.clone()
                 } else {
                     replica.reductions().unconfirmed_at(&node)
                 };
                 session.send(replica, &versions);
-                versions
+                (number, versions)
             });
             let confirmations = replica.store().confirmations();
             // A repeat downloads the host's versions, because they may show that the account has joined again.

@@ -45,6 +45,8 @@ pub(crate) struct HostedSpace {
     pub(crate) store: LocalStore,
     /// Sync messages received across all connections.
     pub(crate) messages_received: usize,
+    /// The number of admitted connections so far.
+    pub(crate) connections: usize,
 }
 
 /// Faults that the host can simulate.
@@ -57,6 +59,10 @@ pub(crate) enum Behavior {
     ClosesWith(u16),
     /// Drops its first connection after receiving this many messages.
     DropsAfter(usize),
+    /// Drops each connection after receiving this many messages.
+    DropsEvery(usize),
+    /// Like `DropsEvery`, and discards its files too.
+    ForgetsFilesEvery(usize),
     /// Fetches no files.
     WithoutFiles,
 }
@@ -72,6 +78,7 @@ impl HostedSpace {
             sync: SyncMachine::new(node, gatekeeper, Holds::All),
             store,
             messages_received: 0,
+            connections: 0,
         }
     }
 
@@ -229,6 +236,7 @@ pub(crate) async fn serve(
     let mut effects = match &mut *hosted.lock().await {
         None => return None,
         Some(hosted) => {
+            hosted.connections += 1;
             let mut effects = hosted.sync.on_connected(client, &hosted.store);
             if fetches_files {
                 effects.extend(hosted.fetch_files(client));
@@ -256,7 +264,22 @@ pub(crate) async fn serve(
         let mut hosted = hosted.lock().await;
         let hosted = hosted.as_mut()?;
         hosted.messages_received += 1;
-        if behavior == Behavior::DropsAfter(hosted.messages_received) {
+        let is_dropped = match behavior {
+            Behavior::DropsAfter(count) => hosted.messages_received == count,
+            Behavior::DropsEvery(count) | Behavior::ForgetsFilesEvery(count) => {
+                hosted.messages_received.is_multiple_of(count)
+            }
+            _ => false,
+        };
+        if is_dropped {
+            if let Behavior::ForgetsFilesEvery(_) = behavior {
+                let files = hosted.sync.files_mut();
+                for version in hosted.store.versions() {
+                    for file in file_refs(&version) {
+                        files.remove(&file.id).unwrap();
+                    }
+                }
+            }
             hosted.sync.on_disconnected(client);
             return None;
         }

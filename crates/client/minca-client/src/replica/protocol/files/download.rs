@@ -48,7 +48,6 @@ pub(in crate::replica::protocol) struct Downloads {
     bytes_since_progress: usize,
     /// Whether a reply has timed out at the host since the last progress.
     has_reply_timed_out: bool,
-    has_received_chunk: bool,
     window: Window,
 }
 
@@ -125,10 +124,6 @@ impl Downloads {
         (self.position(file)).is_some_and(|index| self.active[index].is_slowed)
     }
 
-    pub(in crate::replica::protocol) fn has_received_chunk(&self) -> bool {
-        self.has_received_chunk
-    }
-
     /// Returns whether any file is being fetched.
     pub(in crate::replica::protocol) fn is_active(&self) -> bool {
         !self.active.is_empty()
@@ -199,7 +194,9 @@ impl Downloads {
                 .store_part(part, &pieces.concat(), cx.files)
                 .map_err(TransferError::from),
         };
-        self.has_received_chunk |= download.chunks_received > 0;
+        if download.chunks_received > 0 {
+            cx.outbox.gains.note_new_data();
+        }
         // A complete part always counts as progress, since the last chunk may be short.
         self.reset_stall_timer(cx.now);
         if result.is_err() {

@@ -98,6 +98,9 @@ impl Uploads {
 
         if end == bytes.len() {
             served.parts.insert(*part);
+            if let Part::Chunk(index) = part {
+                cx.outbox.gains.note_served(file, *index);
+            }
             response.sending = None;
             // Round-robin by chunk, so that only one chunk is in memory.
             if !response.remaining.is_empty() {

@@ -244,7 +244,9 @@ impl RecordSync {
     ) {
         self.last_transfer_at = cx.now;
         for id in &ids {
-            self.unacknowledged.remove(id);
+            if self.unacknowledged.remove(id).is_some() {
+                cx.outbox.gains.note_acknowledged(*id);
+            }
             self.marked.remove(id);
             cx.progress.note_acknowledged(id);
         }
@@ -391,9 +393,11 @@ impl RecordSync {
 }
 
 /// Records that the peer has those of `ids` that this device signed.
-fn confirm_own(mut ids: Vec<ContentId>, store: &LocalStore, cx: &Context) {
+fn confirm_own(mut ids: Vec<ContentId>, store: &LocalStore, cx: &mut Context) {
     ids.retain(|id| store.is_own(id));
-    store.confirmations().confirm_versions(&ids, cx.peer);
+    if store.confirmations().confirm_versions(&ids, cx.peer) {
+        cx.outbox.gains.note_new_data();
+    }
 }
 
 /// Sends the sums of the collections that this device syncs. The peer does not answer a `reply`.
