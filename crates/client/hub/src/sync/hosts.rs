@@ -11,7 +11,7 @@ use std::pin::pin;
 
 use anyhow::{Error, Result};
 use hub_core::BlobId;
-use minca_client::advanced::connection::{Connection, ConnectionError, FetchError};
+use minca_client::advanced::connection::{Connection, ConnectionError, FetchError, Redial};
 use minca_client::advanced::folder::entry::is_same_node;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::sync::TransferError;
@@ -89,7 +89,7 @@ impl<'a> Hosts<'a> {
             if missing.is_empty() {
                 break;
             }
-            let download = Download::of_blobs(missing.clone());
+            let download = || Download::of_blobs(missing.clone());
             result = result.and(self.fetch(&node, download).await);
             missing = self.store.missing_ids(self.replica, missing)?;
         }
@@ -127,10 +127,11 @@ impl<'a> Hosts<'a> {
         packs: &[FileRef],
     ) -> Result<HashSet<FileId>> {
         let timeout = self.client.timeout();
-        let mut connection = self.connect_and_sync(node).await?;
-        let missing = connection.missing_files(self.replica, packs, timeout).await;
-        connection.close(self.replica).await;
-        Ok(ids(&missing.map_err(sync_error)?))
+        let missing = self.with_connection(node, async |connection, replica, _| {
+            connection.sync_until_level(replica, timeout).await?;
+            connection.missing_files(replica, packs, timeout).await
+        });
+        Ok(ids(&missing.await?))
     }
 
     /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the missing packs
@@ -225,19 +226,24 @@ impl<'a> Hosts<'a> {
         if packs.is_empty() {
             return Ok(());
         }
-        self.fetch(source, Download::of_packs(&packs)).await
+        self.fetch(source, || Download::of_packs(&packs)).await
     }
 
-    async fn fetch(&mut self, node: &str, mut download: Download) -> Result<()> {
+    /// Runs a new `download` on each connection. It skips the chunks that this device has.
+    async fn fetch(&mut self, node: &str, download: impl Fn() -> Download) -> Result<()> {
         let timeout = self.client.timeout();
-        let mut connection = Box::pin(self.client.manual().connect(node, self.replica)).await?;
         let mut progress = Progress::bytes("Downloading");
-        let report = |done, total| progress.set(done, total);
-        let fetched = download
-            .run(self.store, &mut connection, self.replica, timeout, report)
-            .await;
-        connection.close(self.replica).await;
-        Ok(fetched?)
+        let fetched = self.with_connection(node, async |connection, replica, store| {
+            let report = |done, total| progress.set(done, total);
+            match download()
+                .run(store, connection, replica, timeout, report)
+                .await
+            {
+                Err(SpaceError::Fetch(FetchError::Connection(error))) => Err(error),
+                fetched => Ok(fetched),
+            }
+        });
+        Ok(fetched.await??)
     }
 
     /// Uploads packs to a host, and returns whether the host has stored all of them.
@@ -245,16 +251,20 @@ impl<'a> Hosts<'a> {
         if packs.is_empty() {
             return Ok(true);
         }
-        let mut connection = self.connect_and_sync(node).await?;
-        let manual = self.client.manual();
-        let upload = Box::pin(manual.upload_files(&mut connection, self.replica, packs));
-        let result = with_upload_progress(self.client, upload).await;
-        connection.close(self.replica).await;
-        match result {
-            Ok(()) => Ok(true),
-            Err(ConnectionError::TimedOut { .. }) => Ok(false),
-            Err(error) => Err(sync_error(error)),
-        }
+        let client = self.client;
+        let stored = self.with_connection(node, async |connection, replica, _| {
+            // A host fetches a pack only once it has a record that refers to the pack.
+            connection
+                .sync_until_level(replica, client.timeout())
+                .await?;
+
+            let upload = Box::pin(client.manual().upload_files(connection, replica, packs));
+            match with_upload_progress(client, upload).await {
+                Err(ConnectionError::TimedOut { .. }) => Ok(false),
+                uploaded => uploaded.map(|()| true),
+            }
+        });
+        stored.await
     }
 
     pub(super) fn is_complete(&self, pack: &FileId) -> bool {
@@ -267,16 +277,23 @@ impl<'a> Hosts<'a> {
         packs.filter(|pack| !self.is_complete(&pack.id)).collect()
     }
 
-    /// Connects to a host and exchanges records with it. The exchange must precede any upload, because a
-    /// host fetches a pack (a bundle of file contents) only once it has a record that refers to the pack.
-    async fn connect_and_sync(&mut self, node: &str) -> Result<Connection> {
+    /// Runs `work` on a new connection to a host, and again after each lost connection that has
+    /// made progress.
+    async fn with_connection<T>(
+        &mut self,
+        node: &str,
+        mut work: impl AsyncFnMut(&mut Connection, &mut Replica, &Store) -> Result<T, ConnectionError>,
+    ) -> Result<T> {
         let timeout = self.client.timeout();
-        let mut connection = Box::pin(self.client.manual().connect(node, self.replica)).await?;
-        if let Err(error) = connection.sync_until_level(self.replica, timeout).await {
-            connection.close(self.replica).await;
-            return Err(sync_error(error));
+        let mut redial = Redial::default();
+        loop {
+            let mut connection = Box::pin(self.client.manual().connect(node, self.replica)).await?;
+            let result = Box::pin(work(&mut connection, self.replica, self.store)).await;
+            if !redial.wait(self.replica, &result, timeout).await {
+                connection.close(self.replica).await;
+                return result.map_err(sync_error);
+            }
         }
-        Ok(connection)
     }
 }
 

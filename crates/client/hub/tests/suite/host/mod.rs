@@ -16,6 +16,7 @@ mod protocol_limits;
 mod prune;
 mod prune_safety;
 mod random;
+mod redials;
 mod replay;
 mod setup;
 mod small_files;

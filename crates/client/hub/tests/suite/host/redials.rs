@@ -1,0 +1,42 @@
+//! Commands finish on a link that keeps dropping its connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use testkit::tcp_proxy::TcpProxy;
+
+use super::fixture::{Host, noise};
+
+/// Cuts a connection after every `bytes`, until the task is aborted.
+async fn keep_cutting(proxy: Arc<TcpProxy>, bytes: u64) {
+    loop {
+        let cuts = proxy.cuts();
+        proxy.cut_after(bytes);
+        while proxy.cuts() == cuts {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn sync_clone_and_verify_continue_after_each_lost_connection() {
+    let host = Host::start(&[]);
+    let proxy = Arc::new(TcpProxy::start(host.address()));
+    let alice = host.init_through("alice", proxy.address());
+    alice.write("film", noise("film", 7_000_000));
+    let cutter = tokio::spawn(keep_cutting(Arc::clone(&proxy), 2_000_000));
+
+    alice.sync();
+    let upload_cuts = proxy.cuts();
+    assert!(upload_cuts >= 4, "{upload_cuts}");
+
+    let bob = host.join("bob", &alice);
+    bob.assert_tree(&alice.tree());
+    let transfer_cuts = proxy.cuts();
+    assert!(transfer_cuts >= upload_cuts + 4, "{transfer_cuts}");
+
+    alice.shell("hub member verify --all");
+    assert!(proxy.cuts() >= transfer_cuts + 4);
+    cutter.abort();
+}
