@@ -1,7 +1,8 @@
 //! When a call continues over a new connection.
 
-use minca_client::{Client, ClientError, SpaceHandle, SyncOutcome, Visibility};
+use minca_client::{Client, ClientError, DataFolder, SpaceHandle, SyncOutcome, Visibility};
 use tempfile::TempDir;
+use testkit::tcp_proxy::TcpProxy;
 
 use crate::support::clients::{NOTES, note};
 use crate::support::fake_host::{Behavior, FakeHost};
@@ -13,7 +14,7 @@ struct Fixture {
     client: Client,
     space: SpaceHandle,
     host: FakeHost,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Fixture {
@@ -27,7 +28,7 @@ impl Fixture {
             host: FakeHost::start(constitution.into(), behavior).await,
             client,
             space,
-            _directory: directory,
+            directory,
         }
     }
 
@@ -72,4 +73,28 @@ async fn a_connection_without_progress_is_not_repeated() {
     fixture.space.create(NOTES, note("unsent")).unwrap();
     fixture.sync().await.unwrap_err();
     assert_eq!(fixture.connections().await, 1);
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_sync_continues_a_download_of_records() {
+    let fixture = Fixture::new(Behavior::Normal).await;
+    let notes = vec![note(&"x".repeat(30_000)); 50];
+    fixture.space.create_all(NOTES, &notes).unwrap();
+    fixture.sync().await.unwrap();
+
+    let root = fixture.directory.path();
+    let data = DataFolder::new(&root.join("data"), &root.join("state")).unwrap();
+    let account = fixture.client.account().clone();
+    let other = Client::new(data.create("Me", account, None).unwrap());
+    let id = fixture.space.id();
+    let mut entry = fixture.client.folder().space(id).unwrap();
+    let proxy = TcpProxy::start(fixture.host.address);
+    entry.nodes = vec![format!("ws://{}/peer", proxy.address())];
+    other.manual().add_space(entry).unwrap();
+
+    proxy.cut_after(1_500_000);
+    let outcomes = other.sync().await.unwrap();
+    assert_eq!(proxy.cuts(), 1);
+    assert!(outcomes[0].result.as_ref().unwrap().received >= 50);
 }
