@@ -208,6 +208,9 @@ impl Client {
     /// Syncs every space once, as [`SpaceHandle::sync`] does. That includes the spaces that the account's
     /// other devices added.
     ///
+    /// Up to eight spaces sync at once. Those that lose their connections or time out are then tried
+    /// again, one at a time. The outcomes are in the order of [`spaces`](Client::spaces).
+    ///
     /// # Errors
     /// [`ClientError::SyncFailed`](crate::ClientError::SyncFailed) if a space completed with none of its hosts, or a
     /// local failure. The call tries every space first. Lost access and the lack of a host appear only in the outcomes.
@@ -272,7 +275,8 @@ impl Client {
         self.parts.spaces.subscribers().has_unread_failure()
     }
 
-    /// Returns the sent and the total bytes of the files that a single sync is uploading to one host.
+    /// Returns the sent and the total bytes of the files that single syncs are uploading. The
+    /// uploads of spaces that sync at the same time are summed.
     pub fn upload_progress(&self) -> Receiver<(u64, u64)> {
         self.parts.transfers.watch_uploads()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use futures::FutureExt;
 use minca_record::files::{FileId, FileRef};
 
 use super::subscription::Hosts;
@@ -11,7 +12,7 @@ use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::network::connection::Redial;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result};
-use crate::sync::sessions::{PassAge, Visit, close_with};
+use crate::sync::sessions::{LinkFailures, PassAge, Visit, close_with, run_with_retries};
 
 /// The files of one space that only one host has.
 #[derive(Debug)]
@@ -42,43 +43,66 @@ impl Hosts<'_> {
         self.parts.account.sync_account().await?;
         let (leaving, spaces) = self.carried_spaces(url, addresses)?;
         let is_subscriber = self.subscription_at(url)?.is_some();
-        let mut exclusive = Vec::new();
-        for entry in spaces {
-            let mut replica = self.parts.spaces.claim(&entry).await?;
-            replica.write(|replica| -> Result<()> {
-                replica.files_mut().detect_damaged_files();
-                Ok(())
-            })?;
-            let lost = Box::pin(self.absent_at(&leaving, &mut replica)).await;
-            let transfers = &self.parts.transfers;
-            if lost.as_ref().is_err_and(ClientError::ends_access)
-                && Box::pin(transfers.has_lost_access(&replica, &leaving)).await?
-            {
+        let leaving = &leaving;
+
+        let found = run_with_retries(&spaces, |entry, _| {
+            Box::pin(async move {
+                let mut failures = LinkFailures::default();
+                let found = self.exclusive_in(entry, leaving, is_subscriber, &mut failures);
+                (found.await, failures)
+            })
+        });
+        let found = found.boxed().await;
+        found.into_iter().filter_map(Result::transpose).collect()
+    }
+
+    /// Returns the files of one space that only the host `leaving` has, if there are any.
+    async fn exclusive_in(
+        self,
+        entry: &SpaceEntry,
+        leaving: &str,
+        is_subscriber: bool,
+        failures: &mut LinkFailures,
+    ) -> Result<Option<ExclusiveFiles>> {
+        let mut replica = self.parts.spaces.claim(entry).await?;
+        replica.write(|replica| -> Result<()> {
+            replica.files_mut().detect_damaged_files();
+            Ok(())
+        })?;
+
+        let lost = Box::pin(self.absent_at(leaving, &mut replica)).await;
+        let transfers = &self.parts.transfers;
+        if lost.as_ref().is_err_and(ClientError::ends_access)
+            && Box::pin(transfers.has_lost_access(&replica, leaving)).await?
+        {
+            return Ok(None);
+        }
+        let lost = lost
+            .inspect_err(|error| failures.note(leaving, error))
+            .unwrap_or_default();
+        let mut files = replica.read(|replica| replica.files().absent_files())?;
+        files.retain(|file| !lost.contains(&file.id));
+
+        let nodes = replica.read(|replica| nodes_to_dial(entry, replica))?;
+        for node in nodes {
+            if files.is_empty() || is_same_node(&node, leaving) {
                 continue;
             }
-            let lost = lost.unwrap_or_default();
-            let mut files = replica.read(|replica| replica.files().absent_files())?;
-            files.retain(|file| !lost.contains(&file.id));
-            let nodes = replica.read(|replica| nodes_to_dial(&entry, replica))?;
-            for node in nodes {
-                if files.is_empty() || is_same_node(&node, &leaving) {
-                    continue;
-                }
-                let missing = Box::pin(self.absent_at(&node, &mut replica)).await;
-                if let Ok(missing) = missing {
-                    files.retain(|file| missing.contains(&file.id));
-                }
-            }
-            if !files.is_empty() {
-                exclusive.push(ExclusiveFiles {
-                    is_guest: !is_subscriber
-                        && replica.read(|replica| is_guest_at(&entry, replica, &leaving))?,
-                    entry,
-                    files,
-                });
+            match Box::pin(self.absent_at(&node, &mut replica)).await {
+                Ok(missing) => files.retain(|file| missing.contains(&file.id)),
+                Err(error) => failures.note(&node, &error),
             }
         }
-        Ok(exclusive)
+        if files.is_empty() {
+            return Ok(None);
+        }
+
+        let is_invited = replica.read(|replica| is_guest_at(entry, replica, leaving))?;
+        Ok(Some(ExclusiveFiles {
+            entry: entry.clone(),
+            files,
+            is_guest: is_invited && !is_subscriber,
+        }))
     }
 
     /// Exchanges records with a host, and returns the files that both it and this device lack.

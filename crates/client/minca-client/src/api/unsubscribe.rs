@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clock::UnixTime;
+use futures::FutureExt;
 use minca_hosting::status::Status;
 use minca_record::content_id::ContentId;
 
@@ -16,6 +17,7 @@ use crate::network::hosting::passes::close_carry_space;
 use crate::network::hosting::registry::{RegisteredHost, keep_seed, remove_carrier, remove_host};
 use crate::network::hosting::{account_spaces, memberships};
 use crate::reports::{ClientError, Notice, Result};
+use crate::sync::sessions::run_concurrently;
 
 /// Requests are dated in seconds, and a host ignores a request that is identical to an earlier one.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
@@ -72,13 +74,19 @@ impl Hosts<'_> {
     pub async fn unsubscribe(self, url: &str, options: Unsubscribe) -> Result<Unsubscribed> {
         let _lock = self.parts.account.lock().await;
         let Some(host) = self.subscription_at(url)? else {
+            let mut dropped = Vec::new();
             for entry in self.spaces_dialing(url)?.1 {
                 let space = entry.space.id();
                 let nodes = nodes_at(&entry, &origin_of_either(url)?, None);
                 self.parts.addresses.drop_addresses(space, &nodes)?;
-                let warnings = self.parts.transfers.warnings();
-                Box::pin(warnings.report_renewals(space, &nodes)).await;
+                dropped.push((space, nodes));
             }
+
+            let warnings = self.parts.transfers.warnings();
+            let reported = run_concurrently(&dropped, |(space, nodes)| {
+                warnings.report_renewals(*space, nodes).boxed()
+            });
+            reported.boxed().await;
             Box::pin(self.parts.account.update_hosts()).await?;
             return Ok(Unsubscribed::default());
         };

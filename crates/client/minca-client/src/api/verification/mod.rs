@@ -8,8 +8,10 @@ mod sample;
 use std::fmt;
 use std::time::Duration;
 
+use futures::FutureExt;
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
+use parking_lot::Mutex;
 
 pub use report::{Loss, Place, Report};
 
@@ -19,7 +21,7 @@ use crate::api::components::Components;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result};
-use crate::sync::sessions::PassAge;
+use crate::sync::sessions::{LinkFailures, PassAge, run_with_retries};
 use host::HostCheck;
 use sample::Sample;
 
@@ -93,13 +95,16 @@ impl Client {
         // The account's sync would resend the registry's lost versions without a report.
         for entry in parts.spaces.folder().spaces()? {
             if entry.purpose == Purpose::Registry {
-                Box::pin(plan.sync(entry, PassAge::Established)).await?;
+                let mut failures = LinkFailures::default();
+                let registry = plan.sync(&entry, PassAge::Established, None, &mut failures);
+                let registry = Box::pin(registry).await?;
+                plan.spaces.push(registry);
             }
         }
         let pass_age = parts.account.sync_account().await?;
         let mut entries = parts.spaces.folder().spaces()?;
         entries.retain(|entry| match entry.purpose {
-            Purpose::Registry => true,
+            Purpose::Registry => space != Some(entry.space.id()),
             Purpose::Records => space.is_none(),
             Purpose::Carry => false,
         });
@@ -108,10 +113,13 @@ impl Client {
                 .map(|id| parts.spaces.folder().space(id))
                 .transpose()?,
         );
-        for entry in entries {
-            let id = entry.space.id();
-            if let Err(error) = Box::pin(plan.sync(entry, pass_age)).await {
-                plan.unreadable.push(unreadable(id, &error));
+
+        let synced = plan.sync_all(&entries, pass_age).boxed().await;
+        plan.spaces.clear();
+        for (entry, synced) in entries.iter().zip(synced) {
+            match synced {
+                Ok(space) => plan.spaces.push(space),
+                Err(error) => plan.unreadable.push(unreadable(entry.space.id(), &error)),
             }
         }
         plan.spaces.retain_mut(|space| {
@@ -164,14 +172,55 @@ impl Verification<'_> {
     /// # Errors
     /// A local failure.
     pub async fn run(&self, mut on_progress: impl FnMut(u64) + Send) -> Result<Vec<Report>> {
+        // Reading a mirror blocks the task, so it waits until the hosts' connections have closed.
+        let mut at_hosts = self.check_hosts(&mut on_progress).boxed().await.into_iter();
+
         let mut reports = self.unreadable.clone();
         for space in &self.spaces {
             for mut report in space.reports.iter().cloned() {
-                Box::pin(self.check(&space.sample, &mut report, &mut on_progress)).await?;
-                reports.push(report);
+                if matches!(report.place, Place::Host(_)) {
+                    reports.extend(at_hosts.next().transpose()?);
+                } else {
+                    Box::pin(self.check(&space.sample, &mut report, &mut on_progress)).await?;
+                    reports.push(report);
+                }
             }
         }
         Ok(reports)
+    }
+
+    /// Returns a report for each space and host, in the order of the plan.
+    async fn check_hosts(&self, progress: Progress<'_>) -> Vec<Result<Report>> {
+        let mut checks = Vec::new();
+        for space in &self.spaces {
+            let reports = space.reports.iter();
+            let at_hosts = reports.filter(|report| matches!(report.place, Place::Host(_)));
+            checks.extend(at_hosts.map(|report| (&space.sample, report)));
+        }
+
+        let progress = &Mutex::new(progress);
+        let checked = run_with_retries(&checks, |(sample, report), earlier| {
+            Box::pin(async move {
+                // A second attempt reports only the bytes beyond those of the first.
+                let mut reported = earlier.map_or(0, |(_, reported)| reported);
+                let mut read = 0;
+                let mut on_read = |bytes| {
+                    read += bytes;
+                    if read > reported {
+                        progress.lock()(read - reported);
+                        reported = read;
+                    }
+                };
+
+                let mut report = (*report).clone();
+                match self.check(sample, &mut report, &mut on_read).await {
+                    Ok(failures) => ((Ok(report), reported), failures),
+                    Err(error) => ((Err(error), reported), LinkFailures::default()),
+                }
+            })
+        });
+        let checked = checked.boxed().await;
+        checked.into_iter().map(|(report, _)| report).collect()
     }
 
     /// Sends a place what it lacks, reads those items again, and updates `report`. A file that this device
@@ -217,13 +266,37 @@ impl Verification<'_> {
         bytes.sum()
     }
 
-    /// Syncs a space with each host, and adds it to the plan. The findings of an earlier sync are kept.
-    async fn sync(&mut self, entry: SpaceEntry, pass_age: PassAge) -> Result<()> {
+    async fn sync_all(&self, entries: &[SpaceEntry], pass_age: PassAge) -> Vec<Result<SpacePlan>> {
+        let synced = run_with_retries(entries, |entry, earlier: Option<Result<SpacePlan>>| {
+            Box::pin(async move {
+                let earlier = earlier.and_then(Result::ok);
+                let planned = || {
+                    self.spaces
+                        .iter()
+                        .find(|space| space.id == entry.space.id())
+                };
+                let earlier = earlier.as_ref().or_else(planned);
+
+                let mut failures = LinkFailures::default();
+                let synced = self.sync(entry, pass_age, earlier, &mut failures).await;
+                (synced, failures)
+            })
+        });
+        synced.await
+    }
+
+    /// Syncs a space with each host. The findings of an `earlier` sync are kept.
+    async fn sync(
+        &self,
+        entry: &SpaceEntry,
+        pass_age: PassAge,
+        earlier: Option<&SpacePlan>,
+        failures: &mut LinkFailures,
+    ) -> Result<SpacePlan> {
         let id = entry.space.id();
-        let replica = self.parts.spaces.open(&entry)?;
-        let earlier = self.spaces.extract_if(.., |space| space.id == id);
-        let earlier: Vec<Report> = earlier.flat_map(|space| space.reports).collect();
-        let urls = replica.read(|replica| nodes_to_dial(&entry, replica))?;
+        let replica = self.parts.spaces.open(entry)?;
+        let earlier = earlier.map_or(&[][..], |space| &space.reports);
+        let urls = replica.read(|replica| nodes_to_dial(entry, replica))?;
         let mut reports = Vec::new();
         let mut has_lost_access = false;
         for url in urls {
@@ -243,6 +316,9 @@ impl Verification<'_> {
                     .await;
                 is_refused = synced.as_ref().is_err_and(ClientError::ends_access)
                     && self.parts.transfers.has_lost_access(&replica, &url).await?;
+                if let Err(error) = &synced {
+                    failures.note(&url, error);
+                }
                 if pass_age == PassAge::Established
                     || !synced.is_err_and(|error| error.is_not_served())
                 {
@@ -255,14 +331,13 @@ impl Verification<'_> {
         for mirror in replica.read(Replica::mirror_statuses)? {
             reports.push(Report::new(id, Place::Mirror(mirror.path)));
         }
-        self.spaces.push(SpacePlan {
+        Ok(SpacePlan {
             id,
             replica,
             sample: Sample::default(),
             reports,
             has_lost_access,
-        });
-        Ok(())
+        })
     }
 
     async fn check(
@@ -270,8 +345,9 @@ impl Verification<'_> {
         sample: &Sample,
         report: &mut Report,
         progress: Progress<'_>,
-    ) -> Result<()> {
+    ) -> Result<LinkFailures> {
         let replica = self.open(report.space)?;
+        let mut failures = LinkFailures::default();
         match report.place.clone() {
             Place::Device => {}
             Place::Mirror(path) => mirror::check(&replica, &path, sample, report, progress),
@@ -281,7 +357,10 @@ impl Verification<'_> {
                     .check(sample, progress)
                     .await;
                 if let Err(error) = checked {
+                    failures.note(&url, &error);
                     report.not_checked = Some(error.to_string());
+                } else if report.not_checked.is_some() {
+                    failures.note_interrupted(&url);
                 }
             }
         }
@@ -299,7 +378,8 @@ impl Verification<'_> {
                 Loss::Body(id) => replica.needs_body(id),
                 Loss::File(file) => is_needed(file),
             });
-        })
+        })?;
+        Ok(failures)
     }
 
     /// Ignores failed transfers, because the check that follows shows what remains.

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 use crate::replica::protocol::SyncStatus;
 use crate::reports::{Notice, Result};
 use crate::sync::account::AccountSync;
-use crate::sync::sessions::{PassAge, Session};
+use crate::sync::sessions::{PassAge, Session, run_concurrently};
 
 /// The interval between syncs of the account. Hosts do not push their notices.
 const SYNC_INTERVAL: Duration = Duration::from_secs(3600);
@@ -122,10 +122,13 @@ impl AccountSchedule {
 async fn sync(account: &AccountSync, open: Vec<OpenSpace>) -> Result<PassAge> {
     let pass_age = account.sync_account().await?;
     let followed = async {
-        for space in open {
-            account.follow_up(space.id, &space.hosts).await?;
-            account.examine_denials(space.id, &space.denied_by).await?;
-        }
+        let results = run_concurrently(&open, |space| {
+            Box::pin(async move {
+                account.follow_up(space.id, &space.hosts).await?;
+                account.examine_denials(space.id, &space.denied_by).await
+            })
+        });
+        results.boxed().await.into_iter().collect::<Result<()>>()?;
         Ok(pass_age)
     };
     account.publish_after(followed).await

@@ -1,10 +1,13 @@
 //! Connects one replica to its hosts, and explains their refusals.
 
+mod concurrent;
 mod session;
 mod transfers;
+mod upload_total;
 mod visit;
 mod warnings;
 
+pub(crate) use concurrent::{LinkFailures, run_concurrently, run_with_retries};
 pub(crate) use session::HOSTING_TIMEOUT;
 pub use session::{Disconnection, Session, SessionEvent};
 pub(crate) use transfers::{

@@ -12,10 +12,11 @@ use minca_record::did::Did;
 use minca_record::files::FileRef;
 use minca_sync::message::Holds;
 use parking_lot::Mutex;
-use tokio::sync::watch::{Receiver, Sender};
+use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::session::{Session, SessionEvent};
+use super::upload_total::{UploadShare, UploadTotal};
 use super::warnings::{HostWarnings, has_same_time};
 use crate::account::{SharedReplica, Spaces, check_address_in};
 use crate::folder::entry::pinned_url;
@@ -38,8 +39,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the sessions of one client.
 pub(crate) struct Transfers {
     timeout: Mutex<Duration>,
-    /// The sent and the total bytes of the current upload.
-    uploaded: Sender<(u64, u64)>,
+    uploaded: UploadTotal,
     warnings: HostWarnings,
     spaces: Arc<Spaces>,
 }
@@ -48,7 +48,7 @@ impl Transfers {
     pub(crate) fn new(spaces: Arc<Spaces>, warnings: HostWarnings) -> Transfers {
         Transfers {
             timeout: Mutex::new(DEFAULT_TIMEOUT),
-            uploaded: Sender::default(),
+            uploaded: UploadTotal::default(),
             warnings,
             spaces,
         }
@@ -165,7 +165,7 @@ impl Transfers {
             node,
             files,
             reported: None,
-            uploaded: &self.uploaded,
+            uploaded: self.uploaded.start(),
         }
     }
 
@@ -206,7 +206,7 @@ pub(crate) struct UploadProgress<'a> {
     files: Vec<FileRef>,
     /// The number of served chunks at the last report, and its time.
     reported: Option<(u64, Instant)>,
-    uploaded: &'a Sender<(u64, u64)>,
+    uploaded: UploadShare<'a>,
 }
 
 impl UploadProgress<'_> {
@@ -223,7 +223,7 @@ impl UploadProgress<'_> {
         let sent =
             (self.files.iter()).map(|file| file.size.min(sync.bytes_served(&self.node, &file.id)));
         let total = self.files.iter().map(|file| file.size).sum();
-        self.uploaded.send_replace((sent.sum(), total));
+        self.uploaded.set(sent.sum(), total);
     }
 }
 

@@ -29,6 +29,36 @@ impl<'a> MirrorCheck<'a> {
         })
     }
 
+    /// Returns an empty check of the same mirrors, for one attempt to sync a space.
+    pub(crate) fn branch(&self) -> MirrorCheck<'a> {
+        let paths = self.mirrors.iter().map(|(path, _)| path.clone());
+        MirrorCheck {
+            spaces: self.spaces,
+            started_at: self.started_at,
+            mirrors: paths.map(|path| (path, Vec::new())).collect(),
+            incomplete: Vec::new(),
+        }
+    }
+
+    /// Adds the findings of a [`branch`](MirrorCheck::branch).
+    pub(crate) fn merge(&mut self, branch: MirrorCheck<'_>) {
+        for ((_, complete), (_, added)) in self.mirrors.iter_mut().zip(branch.mirrors) {
+            complete.extend(added);
+        }
+        for found in branch.incomplete {
+            self.add_incomplete(found);
+        }
+    }
+
+    /// An absent mirror is reported only once.
+    fn add_incomplete(&mut self, found: IncompleteMirror) {
+        let is_known_absent =
+            |known: &IncompleteMirror| known.path == found.path && known.is_absent();
+        if !self.incomplete.iter().any(is_known_absent) {
+            self.incomplete.push(found);
+        }
+    }
+
     pub(crate) fn has_mirrors(&self) -> bool {
         !self.mirrors.is_empty()
     }
@@ -46,7 +76,7 @@ impl<'a> MirrorCheck<'a> {
         }
         let absent = replica.files().absent_files();
         for mut status in replica.mirror_statuses() {
-            let Some((path, complete)) = self
+            let Some((_, complete)) = self
                 .mirrors
                 .iter_mut()
                 .find(|(path, _)| *path == status.path)
@@ -62,12 +92,10 @@ impl<'a> MirrorCheck<'a> {
             }
             let found = IncompleteMirror::find(status, replica);
             let found = replica.store().checked(found)?.into_inner();
-            let is_known_absent =
-                |known: &IncompleteMirror| known.path == *path && known.is_absent();
-            if found.is_none() && is_current {
-                complete.push(replica.space().id());
-            } else if !self.incomplete.iter().any(is_known_absent) {
-                self.incomplete.extend(found);
+            match found {
+                Some(found) => self.add_incomplete(found),
+                None if is_current => complete.push(replica.space().id()),
+                None => {}
             }
         }
         Ok(())

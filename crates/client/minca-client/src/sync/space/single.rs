@@ -63,6 +63,7 @@ impl SingleSync {
     }
 
     /// Syncs a space with its mirrors, its hosts and `new_nodes`, and adds each host's result to `outcomes`.
+    /// `unfinished` gets the hosts that failed when only the downloads for a mirror were left.
     pub(crate) async fn sync_space(
         &self,
         replica: &Claim,
@@ -70,6 +71,7 @@ impl SingleSync {
         pass_age: PassAge,
         mirrors: &mut MirrorCheck<'_>,
         outcomes: &mut Vec<SyncOutcome>,
+        unfinished: &mut Vec<(String, ClientError)>,
     ) -> Result<()> {
         let space = replica.id();
         let mut sync = self.start()?;
@@ -82,7 +84,8 @@ impl SingleSync {
         let mut is_current = nodes.is_empty();
         let mut is_interrupted = false;
         for node in nodes.clone() {
-            let result = Box::pin(self.visit(&mut sync, replica, &node, pass_age)).await;
+            let result =
+                Box::pin(self.visit(&mut sync, replica, &node, pass_age, unfinished)).await;
             match &result {
                 Ok(stats) if new_nodes.contains(&node) => {
                     self.remember_host(space, &node, stats.node)?
@@ -115,7 +118,19 @@ impl SingleSync {
 
     /// Syncs a space with one host, without a check of the mirrors.
     pub(crate) async fn sync_with(&self, replica: &Claim, url: &str) -> Result<SyncStats> {
-        Box::pin(self.visit(&mut self.start()?, replica, url, PassAge::Established)).await
+        let mut sync = self.start()?;
+        let mut unfinished = Vec::new();
+        let visit = self.visit(
+            &mut sync,
+            replica,
+            url,
+            PassAge::Established,
+            &mut unfinished,
+        );
+        let result = Box::pin(visit).await;
+        let errors = unfinished.into_iter().map(|(_, error)| error);
+        self.spaces.notify_all(errors.map(Notice::Failed));
+        result
     }
 
     /// Asks each of the space's hosts for a file or some of its `chunks`, until one delivers them.
@@ -244,6 +259,7 @@ impl SingleSync {
         replica: &Claim,
         url: &str,
         pass_age: PassAge,
+        unfinished: &mut Vec<(String, ClientError)>,
     ) -> Result<SyncStats> {
         let timeout = self.transfers.timeout();
         let before = replica.read(|replica| replica.store().len())?;
@@ -285,7 +301,7 @@ impl SingleSync {
             (Err(error @ (ClientError::Sync { .. } | ClientError::Connect(_))), Some(node))
                 if exchange.is_delivered =>
             {
-                self.spaces.notify(Notice::Failed(error));
+                unfinished.push((url.to_owned(), error));
                 node
             }
             (result, _) => result?,

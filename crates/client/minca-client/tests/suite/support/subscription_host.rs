@@ -70,6 +70,11 @@ pub(crate) struct State {
     pub(crate) remaining_connections: Option<usize>,
     /// The number of further device connections to reject as if the space were not hosted yet.
     pub(crate) not_hosted_responses: usize,
+    /// The number of open device connections, and its maximum so far.
+    open_connections: usize,
+    pub(crate) most_connections: usize,
+    /// Whether to drop each connection that would share the link with another.
+    pub(crate) drops_concurrent_connections: bool,
     /// A space to reject as over quota.
     pub(crate) over_quota_space: Option<ContentId>,
 }
@@ -89,6 +94,9 @@ impl SubscriptionHost {
             faults: VecDeque::new(),
             remaining_connections: None,
             not_hosted_responses: 0,
+            open_connections: 0,
+            most_connections: 0,
+            drops_concurrent_connections: false,
             over_quota_space: None,
         };
         let host = SubscriptionHost {
@@ -203,9 +211,16 @@ impl SubscriptionHost {
                     if let Some(remaining) = &mut state.remaining_connections {
                         *remaining = remaining.checked_sub(1)?;
                     }
+                    if state.drops_concurrent_connections && state.open_connections > 0 {
+                        return None;
+                    }
+                    state.open_connections += 1;
+                    state.most_connections = state.most_connections.max(state.open_connections);
                     (state.hosted_space(&space), state.key.clone())
                 };
-                serve(socket, hosted, key, Behavior::Normal).await
+                let served = serve(socket, hosted, key, Behavior::Normal).await;
+                host.state().open_connections -= 1;
+                served
             });
         }
     }
