@@ -115,6 +115,8 @@ const EXTENDED: &[Scenario] = &[
     distance_part!(files::throughput, Sqlite),
     distance_part!(files::downloads, Postgres),
     distance_part!(members::join, Sqlite),
+    distance_part!(spaces::spaces, Sqlite),
+    distance_part!(spaces::recovery, Sqlite),
     scenario!(cluster::failover, Postgres),
     scenario!(cluster::rollback, Postgres),
     scenario!(cost::unused, Sqlite),

@@ -8,6 +8,7 @@ pub(crate) mod files;
 pub(crate) mod members;
 mod setup;
 pub(crate) mod small_files;
+pub(crate) mod spaces;
 
 use crate::host;
 use crate::report::Report;
