@@ -208,8 +208,8 @@ impl Client {
     /// Syncs every space once, as [`SpaceHandle::sync`] does. That includes the spaces that the account's
     /// other devices added.
     ///
-    /// Up to eight spaces sync at once. Those that lose their connections or time out are then tried
-    /// again, one at a time. The outcomes are in the order of [`spaces`](Client::spaces).
+    /// Up to eight spaces sync at once. Those that lose their connections or time out are then
+    /// tried again, one at a time. The outcomes are in the order of [`spaces`](Client::spaces).
     ///
     /// # Errors
     /// [`ClientError::SyncFailed`](crate::ClientError::SyncFailed) if a space completed with none of its hosts, or a

@@ -264,7 +264,8 @@ impl<'a> HostCheck<'a> {
     }
 
     /// Requests the last versions of `unread`, and removes those that the response settles. A
-    /// response may be partial, so only one without any requested version shows that they are missing.
+    /// response may be partial, so only one without any requested version shows that they are
+    /// missing.
     async fn read_versions(
         &mut self,
         audit: &mut Audit<'_>,

@@ -175,7 +175,7 @@ impl Syncer {
         (attempt, failures)
     }
 
-    /// Does the account's part of a space's sync, and returns the number of the space's new versions.
+    /// Does the account's part of a space's sync, and returns the number of new versions.
     async fn follow_up(&self, attempt: &Attempt<'_>) -> Result<usize> {
         let outcomes = &attempt.outcomes;
         let reached = outcomes.iter().filter(|outcome| outcome.result.is_ok());
