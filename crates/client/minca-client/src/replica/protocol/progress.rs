@@ -1,7 +1,6 @@
 //! Decides which messages to and from one peer carry something new. Only those extend a timeout, so
 //! a peer that repeats itself, or makes this device repeat itself, still times out.
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -38,7 +37,7 @@ pub(crate) struct Counts {
     pub(crate) rounds: u64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct SentVersion {
     is_acknowledged: bool,
     /// Whether a request of the peer may have crossed the version.
@@ -85,18 +84,23 @@ impl Progress {
         self.busy_at = Some(now);
     }
 
+    /// Records a version that was sent unrequested. The peers are not level until it is acknowledged.
     pub(super) fn note_sent(&mut self, id: ContentId) {
-        match self.sent.entry(id) {
-            Entry::Occupied(mut entry) => entry.get_mut().may_be_in_transit = true,
-            Entry::Vacant(entry) => {
-                entry.insert(SentVersion {
-                    is_acknowledged: false,
-                    may_be_in_transit: true,
-                });
-                self.unacknowledged += 1;
-                self.counts.sent += 1;
-            }
-        }
+        self.sent_version(id).may_be_in_transit = true;
+    }
+
+    /// Records a version that answered a `want`. The sync status does not track its acknowledgement,
+    /// so it is sent again whenever the peer lacks it.
+    pub(super) fn note_requested(&mut self, id: ContentId) {
+        self.sent_version(id);
+    }
+
+    fn sent_version(&mut self, id: ContentId) -> &mut SentVersion {
+        self.sent.entry(id).or_insert_with(|| {
+            self.unacknowledged += 1;
+            self.counts.sent += 1;
+            SentVersion::default()
+        })
     }
 
     /// Returns whether the peer lacks a version only because that version was in transit. Messages

@@ -261,7 +261,7 @@ impl RecordSync {
         store: &mut LocalStore,
         cx: &mut Context,
     ) {
-        if let Some(result) = self.sessions.on_response(response, cx) {
+        if let Some(result) = self.sessions.on_response(response, store, cx) {
             let unconfirmed = store
                 .confirmations()
                 .versions_not_at(&cx.peer, &result.collection);
@@ -423,7 +423,7 @@ pub(super) fn respond_to_want(want: &Want, store: &LocalStore, cx: &mut Context)
         .inspect(|version| ids.push(version.id()));
     let batch = batches::want_response(available, cx.max_batch_bytes);
     for id in ids.into_iter().take(batch.len()) {
-        cx.progress.note_sent(id);
+        cx.progress.note_requested(id);
     }
     cx.send(|out| write_versions(out, Some(want.id), batch.iter().map(Vec::as_slice)));
 }

@@ -32,6 +32,10 @@ const MAX_NEEDED_IDS: usize = 400_000;
 /// No session starts while the names of the running sessions' collections have this many bytes.
 const MAX_NAME_BYTES: usize = 1 << 20;
 
+/// A host may leave a session open, reconcile in the other direction, and then answer "not held".
+/// It also gives that answer when its own requests time out after 30 s, so a later one proves nothing.
+const CONCLUSIVE_NOT_HELD_MS: u64 = 25_000;
+
 /// The differences that a session has found, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct SessionResult {
@@ -181,12 +185,22 @@ impl Sessions {
     pub(super) fn on_response(
         &mut self,
         response: Reconciled,
+        store: &LocalStore,
         cx: &mut Context,
     ) -> Option<SessionResult> {
         let id = response.id;
         let mut session = self.running.remove(&id)?;
         let round = match response.reply {
-            ReconcileReply::NotHeld => return Some(session.found),
+            ReconcileReply::NotHeld
+                if cx.now < session.last_response_at + CONCLUSIVE_NOT_HELD_MS =>
+            {
+                return Some(session.found);
+            }
+            ReconcileReply::NotHeld => {
+                // The reply to this hello shows whether the collection is level.
+                super::send_hello(false, store, cx);
+                None
+            }
             ReconcileReply::Unreadable => None,
             ReconcileReply::Message(message) => {
                 let round = run_initiator(message.clone(), &session.items);

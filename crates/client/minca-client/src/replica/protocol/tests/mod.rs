@@ -426,6 +426,31 @@ fn a_request_that_times_out_does_not_make_the_peers_level() {
 }
 
 #[test]
+fn a_late_not_held_does_not_make_the_peers_level() {
+    let mut pair = two_devices(Visibility::Public);
+    let host = pair[1].device().did();
+    pair[0].create(NOTES, text("in transit"), at(1)).unwrap();
+    let mut link = TestLink::connect(&mut pair);
+    link.deliver(&mut pair, 0);
+    let round = from_slice(&link.inbox[1].pop_back().unwrap(), MAX_MESSAGE_DEPTH).unwrap();
+    let Ok(Message::Reconcile(round)) = Message::from_json(round) else {
+        panic!("expected a reconcile");
+    };
+
+    pair[0].tick(20_000);
+    pair[0].sync_mut().note_busy(host);
+    pair[0].tick(31_000);
+    let effects = receive(&mut pair[0], host, |out| {
+        minca_sync::message::write_not_held(out, round.id);
+    });
+    assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
+
+    link.apply_effects(0, effects);
+    link.run(&mut pair);
+    assert_level(&pair);
+}
+
+#[test]
 fn a_late_answer_to_a_want_is_accepted() {
     let mut pair = two_devices(Visibility::Public);
     let version = pair[1].create(NOTES, text("late"), at(1)).unwrap();
