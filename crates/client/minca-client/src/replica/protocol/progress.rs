@@ -111,13 +111,16 @@ impl Progress {
         version.is_some_and(|version| std::mem::take(&mut version.may_be_in_transit))
     }
 
-    pub(super) fn note_acknowledged(&mut self, id: &ContentId) {
-        if let Some(version) = self.sent.get_mut(id)
-            && !std::mem::replace(&mut version.is_acknowledged, true)
-        {
+    /// Returns whether the version was sent, and had not been acknowledged yet.
+    pub(super) fn note_acknowledged(&mut self, id: &ContentId) -> bool {
+        let version = self.sent.get_mut(id);
+        let is_new =
+            version.is_some_and(|version| !std::mem::replace(&mut version.is_acknowledged, true));
+        if is_new {
             self.unacknowledged -= 1;
             self.counts.acknowledged += 1;
         }
+        is_new
     }
 
     /// Records a message of a reconciliation and this device's reply. Returns whether they count.

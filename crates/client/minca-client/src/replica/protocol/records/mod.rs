@@ -244,11 +244,12 @@ impl RecordSync {
     ) {
         self.last_transfer_at = cx.now;
         for id in &ids {
-            if self.unacknowledged.remove(id).is_some() {
+            let was_awaited = self.unacknowledged.remove(id).is_some();
+            self.marked.remove(id);
+            // Only `progress` knows the versions that answered a `want`.
+            if cx.progress.note_acknowledged(id) || was_awaited {
                 cx.outbox.gains.note_acknowledged(*id);
             }
-            self.marked.remove(id);
-            cx.progress.note_acknowledged(id);
         }
         self.start_sessions(store, cx);
         confirm_own(ids, store, cx);

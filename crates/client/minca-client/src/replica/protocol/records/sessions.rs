@@ -84,9 +84,19 @@ struct Session {
     items: Arc<SortedItems>,
     rounds: u32,
     last_response_at: u64,
+    /// The count of what had been sent to the peer when the session started.
+    sent_before: u64,
 }
 
 impl Session {
+    /// Whether a "not held" ends the session without a difference. The clock stands still during a
+    /// suspend, so versions that may still be in transit also make that answer inconclusive.
+    fn is_not_held_conclusive(&self, cx: &Context) -> bool {
+        let has_sent = cx.progress.counts().sent > self.sent_before;
+        let may_be_in_transit = has_sent && cx.progress.awaits_acknowledgement();
+        cx.now < self.last_response_at + CONCLUSIVE_NOT_HELD_MS && !may_be_in_transit
+    }
+
     fn abort(mut self) -> SessionResult {
         self.found.is_aborted = true;
         self.found
@@ -154,6 +164,7 @@ impl Sessions {
                 items,
                 rounds: 1,
                 last_response_at: cx.now,
+                sent_before: cx.progress.counts().sent,
             };
             self.running.insert(id, session);
         }
@@ -191,9 +202,7 @@ impl Sessions {
         let id = response.id;
         let mut session = self.running.remove(&id)?;
         let round = match response.reply {
-            ReconcileReply::NotHeld
-                if cx.now < session.last_response_at + CONCLUSIVE_NOT_HELD_MS =>
-            {
+            ReconcileReply::NotHeld if session.is_not_held_conclusive(cx) => {
                 return Some(session.found);
             }
             ReconcileReply::NotHeld => {

@@ -14,6 +14,7 @@ use crate::model::space::{OpenedBody, Space, Visibility};
 use crate::replica::{Edit, Record, Replica, Write};
 use clock::UnixTime;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, from_slice};
+use minca_sync::message::RequestId;
 use proptest::prelude::*;
 
 const NOTES: &str = "app.note";
@@ -448,6 +449,59 @@ fn a_late_not_held_does_not_make_the_peers_level() {
     link.apply_effects(0, effects);
     link.run(&mut pair);
     assert_level(&pair);
+}
+
+/// Connects two devices, and has the second request a version of the first instead of answering its
+/// session. Returns the session's id and the version's id.
+fn reverse_session(pair: &mut [Replica; 2]) -> (RequestId, ContentId) {
+    let host = pair[1].device().did();
+    let id = pair[0].create(NOTES, text("wanted"), at(1)).unwrap().id();
+    let mut link = TestLink::connect(pair);
+    link.deliver(pair, 0);
+    let Message::Reconcile(round) = files::parse(&link.inbox[1].pop_back().unwrap()) else {
+        panic!("expected a reconcile");
+    };
+
+    let effects = receive(&mut pair[0], host, |out| {
+        minca_sync::message::write_want(out, 9.into(), &[id]);
+    });
+    assert!(!effects.is_empty());
+    (round.id, id)
+}
+
+#[test]
+fn a_not_held_is_inconclusive_while_a_requested_version_is_in_transit() {
+    let mut pair = two_devices(Visibility::Public);
+    let host = pair[1].device().did();
+    let (session, _) = reverse_session(&mut pair);
+
+    receive(&mut pair[0], host, |out| {
+        minca_sync::message::write_not_held(out, session);
+    });
+
+    assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
+}
+
+#[test]
+fn the_acknowledgement_of_a_requested_version_is_a_gain() {
+    let mut pair = two_devices(Visibility::Public);
+    let host = pair[1].device().did();
+    let (_, id) = reverse_session(&mut pair);
+    let acknowledge = |device: &mut Replica| {
+        receive(device, host, |out| {
+            minca_sync::message::write_stored(out, &[id]);
+        });
+        GainHistory::default().add(std::mem::take(device.sync_mut().gains_mut()))
+    };
+    assert!(acknowledge(&mut pair[0]));
+
+    // The version is confirmed now, so only its transmission on a new connection can count.
+    assert!(!acknowledge(&mut pair[0]));
+    pair[0].on_connected(host);
+    receive(&mut pair[0], host, |out| {
+        minca_sync::message::write_want(out, 10.into(), &[id]);
+    });
+    assert!(acknowledge(&mut pair[0]));
 }
 
 #[test]
