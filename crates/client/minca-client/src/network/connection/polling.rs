@@ -18,6 +18,10 @@ use crate::replica::Replica;
 /// More new versions than this are sent in batches.
 const MAX_PUSHED_VERSIONS: usize = 256;
 
+/// A host sends keep-alives for an open file request. A fetch that stalls after this much silence
+/// has therefore lost its connection, and the caller may redial.
+const MAX_FETCH_SILENCE: Duration = Duration::from_secs(25);
+
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A ping, with the socket's count of received bytes when it was queued.
@@ -59,9 +63,11 @@ impl Connection {
                 let ended_fetches = self.fetch_results.len();
                 let effects = replica.tick(self.clock.tick(now));
                 self.apply_effects(effects);
-                if replica.sync().status(&self.node) != status
-                    || self.fetch_results.len() > ended_fetches
-                {
+                let has_fetch_ended = self.fetch_results.len() > ended_fetches;
+                if has_fetch_ended && self.silence >= MAX_FETCH_SILENCE {
+                    return Poll::Ready(Err(ConnectionError::Silent(self.silence)));
+                }
+                if has_fetch_ended || replica.sync().status(&self.node) != status {
                     return Poll::Ready(Ok(()));
                 }
             }

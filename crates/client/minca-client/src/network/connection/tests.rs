@@ -219,6 +219,33 @@ async fn a_file_that_the_host_does_not_request_times_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_download_that_stalls_in_silence_has_lost_its_connection() {
+    let [mut device, host] = two_devices();
+    let file = FileRef {
+        id: FileId::from_bytes([1; 32]),
+        size: 1,
+    };
+    let write = Write {
+        files: vec![files_entry(&file)],
+        ..Write::new("app.note", None, Some(Object::default().into()))
+    };
+    device.write(write, now()).unwrap();
+    let node = host.device().did();
+    let mut connection = connect_to_script(&mut device, node, HOUR, std::iter::empty()).await;
+
+    let fetched = connection.fetch_file(&mut device, file, None, HOUR, |_| {});
+
+    let result = fetched.await;
+    assert!(
+        matches!(
+            result,
+            Err(FetchError::Connection(ConnectionError::Silent(_)))
+        ),
+        "{result:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_download_outlasts_the_timeout() {
     let [mut device, mut host] = two_devices();
     let file = write_file(&mut host);

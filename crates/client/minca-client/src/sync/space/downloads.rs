@@ -68,6 +68,8 @@ struct Request {
     requester: Requester,
     reply: Reply,
     requested_at: Instant,
+    /// The number of the first connection on which the request has waited.
+    first_connection: Option<u64>,
     /// While this request has its turn: the number of chunks that the file's fetch had received at the last poll.
     turn: Option<usize>,
     received: usize,
@@ -118,6 +120,7 @@ impl Downloader {
             requester,
             reply,
             requested_at: Instant::now(),
+            first_connection: None,
             turn: None,
             received: 0,
             failure: None,
@@ -187,8 +190,10 @@ impl Downloader {
                 state = request.advance(session, replica);
             }
             // On a slow link, a request may wait for its turn until a first chunk is complete.
+            // A new connection starts with a fresh time of progress, so it does not count.
             if let Some(connection) = session.connection()
                 && request.failures.is_empty()
+                && *request.first_connection.get_or_insert(number) == number
             {
                 request.requested_at = request.requested_at.max(connection.progress_at());
             }
@@ -237,7 +242,7 @@ impl Downloader {
     }
 
     /// Returns the number of the oldest request for several chunks that can be sent to the host.
-    fn oldest_long_request(&self) -> Option<u64> {
+    pub(super) fn oldest_long_request(&self) -> Option<u64> {
         self.requests
             .iter()
             .filter(|request| request.chunks.len() > 1 && request.failure.is_none())

@@ -62,11 +62,17 @@ impl Uploads {
         now: Instant,
     ) -> Option<Instant> {
         // The files compete for one connection, so the transfer of any file counts as progress.
-        if let Some(connection) = session.connection() {
+        // A new connection that has sent no file counts only for the requests that name its host.
+        let url = session.url().map(str::to_owned);
+        if let (Some(url), Some(connection)) = (url, session.connection()) {
+            let has_served = replica.sync().counts(&connection.node()).served_bytes > 0;
             for request in &mut self.requests {
-                request.progress_at = request.progress_at.max(connection.transfer_at());
+                if has_served || is_same_node(&url, &request.host) {
+                    request.progress_at = request.progress_at.max(connection.transfer_at());
+                }
             }
         }
+
         let mut may_move = !must_stay;
         for mut request in std::mem::take(&mut self.requests) {
             let is_at_host = session
