@@ -289,9 +289,11 @@ impl Download {
         !self.skipped.is_empty() && fetched_bytes(connection.node(), replica, &self.running) > 0
     }
 
-    /// Makes the download ask again for the ranges that the host has not delivered.
+    /// Makes the download ask again for the ranges that the host has not delivered. They go
+    /// first, because their turn has come before.
     pub fn retry(&mut self) {
-        self.ranges.append(&mut self.skipped);
+        self.skipped.append(&mut self.ranges);
+        self.ranges = std::mem::take(&mut self.skipped);
     }
 
     /// Takes the first range that can be started now.

@@ -8,7 +8,7 @@ mod sample;
 use std::fmt;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt, stream};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use super::client::Client;
 use crate::account::{SharedReplica, nodes_to_dial};
 use crate::api::components::Components;
 use crate::folder::entry::{Purpose, SpaceEntry, is_same_node};
+use crate::network::connection::Connection;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{LinkFailures, PassAge, run_with_retries};
@@ -201,8 +202,12 @@ impl Verification<'_> {
         let progress = &Mutex::new(progress);
         let checked = run_with_retries(&checks, |(sample, report), earlier| {
             Box::pin(async move {
-                // A second attempt reports only the bytes beyond those of the first.
-                let mut reported = earlier.map_or(0, |(_, reported)| reported);
+                // A second attempt keeps the findings of the first, and reports only further bytes.
+                let (mut report, mut reported) = match earlier {
+                    Some((Ok(earlier), reported)) => (earlier, reported),
+                    Some((Err(_), reported)) => ((*report).clone(), reported),
+                    None => ((*report).clone(), 0),
+                };
                 let mut read = 0;
                 let mut on_read = |bytes| {
                     read += bytes;
@@ -212,7 +217,6 @@ impl Verification<'_> {
                     }
                 };
 
-                let mut report = (*report).clone();
                 match self.check(sample, &mut report, &mut on_read).await {
                     Ok(failures) => ((Ok(report), reported), failures),
                     Err(error) => ((Err(error), reported), LinkFailures::default()),
@@ -384,13 +388,15 @@ impl Verification<'_> {
 
     /// Ignores failed transfers, because the check that follows shows what remains.
     async fn resend(&self, absent: &Sample, report: &mut Report) -> Result<()> {
-        for file in absent.chunks.keys() {
-            let _ = self
-                .parts
-                .single
-                .download_file(report.space, *file, None, |_| {})
-                .await;
-        }
+        let space = report.space;
+        let files: Vec<FileRef> = absent.chunks.keys().copied().collect();
+        let download = |file| {
+            let downloaded = self.parts.single.download_file(space, file, None, |_| {});
+            downloaded.map(drop).boxed()
+        };
+        let downloads = stream::iter(files).for_each_concurrent(Connection::MAX_FETCHES, download);
+        downloads.await;
+
         match report.place.clone() {
             Place::Device => {}
             Place::Mirror(_) => self.open(report.space)?.write(|replica| -> Result<()> {

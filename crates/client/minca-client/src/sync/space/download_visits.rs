@@ -14,7 +14,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Either, MaybeDone, maybe_done, select};
 use futures::task::AtomicWaker;
 use minca_record::content_id::ContentId;
-use minca_record::files::FileRef;
+use minca_record::files::{CHUNK_SIZE, FileRef};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -157,6 +157,9 @@ impl Job {
             // A stream of downloads must not keep the connection from another call, such as a sync.
             if downloader.len() == 0 || !claim.has_waiting_claim() {
                 accept(self.inbox.lock().as_mut().map(std::mem::take), downloader);
+            } else if downloader.oldest_long_request().is_some() {
+                // That call waits for the long download anyway.
+                accept(self.inbox.lock().as_mut().map(take_short), downloader);
             }
             downloader.poll(session, replica, Instant::now());
             if downloader.len() == 0 {
@@ -171,6 +174,15 @@ impl Job {
         let result = result.await;
         visit.close(result).await
     }
+}
+
+/// Takes the requests for at most one chunk.
+fn take_short(requests: &mut Vec<Request>) -> Vec<Request> {
+    let is_short = |(file, chunks, _): &mut Request| match chunks {
+        Some(chunks) => chunks.len() <= 1,
+        None => file.size <= CHUNK_SIZE,
+    };
+    requests.extract_if(.., is_short).collect()
 }
 
 fn accept(requests: Option<Vec<Request>>, downloader: &mut Downloader) {

@@ -19,9 +19,13 @@ use crate::storage::files::FileStore;
 /// Maximum concurrent `want-file` requests for one file.
 const MAX_REQUESTS_PER_FILE: usize = 4;
 
-/// Each [`Class`] may always have this many requests. A host serves four at a time, so on a slow
+/// Each [`Class`] may have this many requests beyond the [`Window`]. A host serves four at a time, so on a slow
 /// link no request waits there.
 const MIN_REQUESTS_PER_CLASS: usize = 2;
+
+/// Each class has only one such request while the single chunks in flight have this many bytes. A
+/// host interleaves its replies, and a link that drops must carry all of them to complete one chunk.
+const LARGE_SINGLE_CHUNK_BYTES: u64 = CHUNK_SIZE / 4;
 
 /// The [`Window`] admits no request while this many are in flight. A host sends a keep-alive per
 /// second for each request that waits.
@@ -338,7 +342,11 @@ impl Downloads {
     fn has_room(&self, class: Class) -> bool {
         let mut requests_of_class = 0;
         let mut bytes = 0;
+        let mut single_chunk_bytes = 0;
         for download in &self.active {
+            if download.class == Class::SingleChunk {
+                single_chunk_bytes += download.requested_bytes();
+            }
             if download.class == class {
                 requests_of_class += download.in_flight.len();
             }
@@ -347,7 +355,13 @@ impl Downloads {
                 bytes += download.requested_bytes();
             }
         }
-        requests_of_class < MIN_REQUESTS_PER_CLASS
+
+        let minimum = if single_chunk_bytes < LARGE_SINGLE_CHUNK_BYTES {
+            MIN_REQUESTS_PER_CLASS
+        } else {
+            1
+        };
+        requests_of_class < minimum
             || (self.in_flight() < MAX_REQUESTS && bytes <= self.window.bytes())
     }
 

@@ -107,6 +107,17 @@ fn a_slow_link_gets_two_requests_for_small_files() {
 }
 
 #[test]
+fn a_slow_link_carries_two_whole_chunks_at_once() {
+    let mut peers = Peers::with_files(&[CHUNK - 1, CHUNK - 2, 3 * CHUNK]);
+    peers.start(0..2);
+    assert_eq!(peers.requests(), [0]);
+
+    peers.start([2]);
+
+    assert_eq!(peers.requests(), [0, 2]);
+}
+
+#[test]
 fn large_files_share_one_window_and_leave_room_for_a_small_file() {
     let mut peers = Peers::with_files(&[2 * CHUNK, 2 * CHUNK, 2 * CHUNK, SMALL]);
     peers.start(0..3);
