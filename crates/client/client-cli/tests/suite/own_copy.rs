@@ -236,7 +236,7 @@ async fn a_gap_is_reported_once_and_fails_nothing() {
     devices.lose_a_version().await;
     let client = Client::new(open_folder(keeper));
     client.start_syncing().unwrap();
-    pass_seconds(40).await;
+    pass_seconds(280).await;
     assert!(client.take_notices().is_empty());
     pass_seconds(160).await;
     let notices = client.take_notices();
