@@ -159,16 +159,21 @@ impl RecordSync {
             sums.any(|sum| hello.sums.get(name) == Some(&Some(sum.fingerprint())))
         });
         let trailing = self.trailing_collections(&hello, if_stored, store);
+
+        // Equal sums acknowledge every version that they include (05 §9).
+        let confirmations = store.confirmations();
+        let unconfirmed_in = |name: &str| confirmations.versions_not_at(&cx.peer, name);
+        let in_level = level.iter().flat_map(|name| unconfirmed_in(name));
+        let in_trailing = trailing
+            .iter()
+            .flat_map(|name| unconfirmed_in(name))
+            .filter(|id| !self.unacknowledged.contains_key(id));
+        confirm_own(in_level.chain(in_trailing).collect(), store, cx);
+
         if initiates && is_page && self.holds.is_none() && differing.is_empty() {
             // More pages may be in transit. The peer's answer to a session arrives after all of them.
             differing.extend(level.pop_first());
         }
-        // Equal sums acknowledge everything in those collections (05 §9).
-        let confirmations = store.confirmations();
-        let unconfirmed = level
-            .iter()
-            .flat_map(|name| confirmations.versions_not_at(&cx.peer, name));
-        confirm_own(unconfirmed.collect(), store, cx);
         self.not_held = store
             .sums()
             .find(|(name, sum)| sum.count() > 0 && !hello.holds.includes(name))

@@ -91,10 +91,15 @@ struct Session {
 impl Session {
     /// Whether a "not held" ends the session without a difference. The clock stands still during a
     /// suspend, so versions that may still be in transit also make that answer inconclusive.
-    fn is_not_held_conclusive(&self, cx: &Context) -> bool {
+    /// So does an unconfirmed write, because the answer confirms nothing.
+    fn is_not_held_conclusive(&self, store: &LocalStore, cx: &Context) -> bool {
+        let is_timely = cx.now < self.last_response_at + CONCLUSIVE_NOT_HELD_MS;
         let has_sent = cx.progress.counts().sent > self.sent_before;
         let may_be_in_transit = has_sent && cx.progress.awaits_acknowledgement();
-        cx.now < self.last_response_at + CONCLUSIVE_NOT_HELD_MS && !may_be_in_transit
+        let unconfirmed = store
+            .confirmations()
+            .versions_not_at(&cx.peer, &self.found.collection);
+        is_timely && !may_be_in_transit && unconfirmed.is_empty()
     }
 
     fn abort(mut self) -> SessionResult {
@@ -202,7 +207,7 @@ impl Sessions {
         let id = response.id;
         let mut session = self.running.remove(&id)?;
         let round = match response.reply {
-            ReconcileReply::NotHeld if session.is_not_held_conclusive(cx) => {
+            ReconcileReply::NotHeld if session.is_not_held_conclusive(store, cx) => {
                 return Some(session.found);
             }
             ReconcileReply::NotHeld => {

@@ -482,6 +482,55 @@ fn a_not_held_is_inconclusive_while_a_requested_version_is_in_transit() {
     assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
 }
 
+/// Has the second device store a write of the first, and loses the acknowledgement.
+fn lose_acknowledgement(pair: &mut [Replica; 2]) -> ContentId {
+    let mut link = TestLink::connect(pair);
+    link.run(pair);
+
+    let version = pair[0].create(NOTES, text("stored"), at(1)).unwrap();
+    let effects = pair[0].push(&version);
+    link.apply_effects(0, effects);
+    link.deliver(pair, 1);
+    assert!(pair[1].store().contains(&version.id()));
+    assert_eq!(pair[0].unconfirmed_writes(), [version.id()]);
+    version.id()
+}
+
+#[test]
+fn a_not_held_is_inconclusive_while_a_write_is_unconfirmed() {
+    let mut pair = two_devices(Visibility::Public);
+    let host = pair[1].device().did();
+    lose_acknowledgement(&mut pair);
+    pair[1].create(NOTES, text("other"), at(2)).unwrap();
+    let mut link = TestLink::connect(&mut pair);
+    link.deliver(&mut pair, 0);
+    let Message::Reconcile(round) = files::parse(&link.inbox[1].pop_back().unwrap()) else {
+        panic!("expected a reconcile");
+    };
+
+    let effects = receive(&mut pair[0], host, |out| {
+        minca_sync::message::write_not_held(out, round.id);
+    });
+    assert_eq!(sync_status(&pair, 0), SyncStatus::InProgress);
+
+    link.apply_effects(0, effects);
+    link.run(&mut pair);
+    assert_level(&pair);
+}
+
+#[test]
+fn a_hello_that_lacks_only_a_later_write_confirms_the_earlier_ones() {
+    let mut pair = two_devices(Visibility::Public);
+    lose_acknowledgement(&mut pair);
+    let mut link = TestLink::connect(&mut pair);
+    let later = pair[0].create(NOTES, text("later"), at(2)).unwrap();
+    pair[0].push(&later);
+
+    link.deliver(&mut pair, 0);
+
+    assert_eq!(pair[0].unconfirmed_writes(), [later.id()]);
+}
+
 #[test]
 fn the_acknowledgement_of_a_requested_version_is_a_gain() {
     let mut pair = two_devices(Visibility::Public);
