@@ -94,6 +94,9 @@ pub enum TransferError {
     /// The peer sent too little data within the timeout.
     #[error("the transfer stalled")]
     Stalled,
+    /// No connection to the peer could be opened. A concurrent call has received the cause.
+    #[error("the peer is unreachable")]
+    Unreachable,
     /// No whole version references the file.
     #[error("no record references the file")]
     Unreferenced,

@@ -134,13 +134,12 @@ struct Job {
 }
 
 impl Job {
-    /// An error has one owner, so a failed visit ends only its oldest request. The calls of the
-    /// other requests start another visit.
+    /// If a failed visit leaves a request without a result, that request's call starts another visit.
     async fn run(self) {
         let mut downloader = Downloader::new();
         if let Err(error) = self.visit(&mut downloader).await {
             accept(self.inbox.lock().take(), &mut downloader);
-            downloader.fail_oldest(error);
+            downloader.fail(error);
         }
     }
 

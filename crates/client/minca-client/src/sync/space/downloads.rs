@@ -15,7 +15,7 @@ use super::requests::Reply;
 use crate::network::connection::Connection;
 use crate::replica::Replica;
 use crate::replica::protocol::TransferError;
-use crate::reports::ClientError;
+use crate::reports::{ClientError, ErrorKind};
 use crate::storage::files::chunks_for_range;
 use crate::sync::sessions::Session;
 
@@ -134,11 +134,21 @@ impl Downloader {
         self.requests.len()
     }
 
-    /// Ends the oldest request with `error`, and drops the others without a result.
-    pub(super) fn fail_oldest(self, error: ClientError) {
-        let requests = self.requests.into_iter();
-        if let Some(oldest) = requests.min_by_key(|request| request.number) {
-            oldest.reply.finish(Err(error));
+    /// Ends the oldest request with `error`. The others end too if the host is unreachable, and are
+    /// otherwise dropped without a result.
+    pub(super) fn fail(mut self, error: ClientError) {
+        let is_unreachable =
+            matches!(error, ClientError::Connect(_)) && error.kind() == ErrorKind::Unavailable;
+        self.requests.sort_by_key(|request| request.number);
+
+        let mut replies = self.requests.into_iter().map(|request| request.reply);
+        if let Some(oldest) = replies.next() {
+            oldest.finish(Err(error));
+        }
+        if is_unreachable {
+            for reply in replies {
+                reply.finish(Err(TransferError::Unreachable.into()));
+            }
         }
     }
 

@@ -84,6 +84,7 @@ impl SingleSync {
         let mut is_current = nodes.is_empty();
         let mut is_interrupted = false;
         for node in nodes.clone() {
+            let before = replica.read(|replica| replica.store().len())?;
             let result =
                 Box::pin(self.visit(&mut sync, replica, &node, pass_age, unfinished)).await;
             match &result {
@@ -92,6 +93,10 @@ impl SingleSync {
                 }
                 Err(error @ ClientError::Sync { .. }) => {
                     is_interrupted |= !error.has_downloaded_all()
+                }
+                // The attempt that has failed may be a redial.
+                Err(ClientError::Connect(_)) => {
+                    is_interrupted |= replica.read(|replica| replica.store().len())? > before
                 }
                 _ => {}
             }

@@ -108,9 +108,14 @@ impl HostedSpace {
 impl FakeHost {
     /// Starts a host without a space.
     pub(crate) async fn empty(behavior: Behavior) -> FakeHost {
+        FakeHost::with_key_seed(200, behavior).await
+    }
+
+    /// Starts a host without a space. Hosts with different seeds have different keys.
+    pub(crate) async fn with_key_seed(seed: u8, behavior: Behavior) -> FakeHost {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let key = Account::from_seed([200; 16]).root_key().clone();
+        let key = Account::from_seed([seed; 16]).root_key().clone();
         let node = key.did();
         let hosted: Arc<Mutex<Option<HostedSpace>>> = Arc::default();
         let shared = Arc::clone(&hosted);
