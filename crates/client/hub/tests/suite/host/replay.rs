@@ -260,9 +260,13 @@ async fn three_devices_converge_on_the_history_of_a_project() {
     let head = alice.sync();
     restore_from_bucket(&mut host);
     let dave = Device::new(host.path("dave"));
-    dave.run(&["clone", &invite]);
-    // The host serves a space while it is restoring it.
-    testkit::eventually_eq!(dave.sync(), head);
+    // The host serves a space while it is restoring it, and has the files only at the end.
+    let clone = dave.command(&["clone", &invite]).output().unwrap();
+    let errors = String::from_utf8_lossy(&clone.stderr);
+    let lacks_content = errors.contains("its content has not arrived");
+    assert!(clone.status.success() || lacks_content, "{errors}");
+    let is_complete = || dave.command(&["sync"]).output().unwrap().status.success();
+    testkit::eventually!(is_complete() && dave.sync() == head);
     dave.assert_tree(&tree);
     source.assert_matches(&dave);
     for (version, tree) in &samples {
