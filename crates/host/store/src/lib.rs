@@ -32,7 +32,7 @@ mod version_codec;
 pub use control::{Control, ControlError};
 pub use error::{BatchError, StoreError, StoreFuture, StoreResult};
 pub use metrics::{PoolMetrics, StoreMetrics};
-pub use middleware::{Middleware, Next, Operation, OperationKind};
+pub use middleware::{ConcurrencyLimit, Middleware, Next, Operation, OperationKind};
 pub use model::*;
 pub use postgres::PostgresReader;
 pub use quota::{limits_report, quota_usage, remaining_quota};

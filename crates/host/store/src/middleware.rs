@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
 
 use crate::error::StoreResult;
 
@@ -54,4 +55,59 @@ pub type Next<'a> = BoxFuture<'a, StoreResult<()>>;
 pub trait Middleware: Send + Sync + 'static {
     /// Wraps one operation. Must return an error unless `next` succeeded.
     async fn call(&self, operation: Operation, next: Next<'_>) -> StoreResult<()>;
+}
+
+tokio::task_local! {
+    /// Set within an operation that a [`ConcurrencyLimit`] has admitted.
+    static ADMITTED: ();
+}
+
+/// A middleware that limits the number of concurrent operations. The other operations wait in order,
+/// and their timeouts start only when they are admitted. Use it for batch work that would otherwise
+/// time out waiting for a connection.
+pub struct ConcurrencyLimit(Semaphore);
+
+impl ConcurrencyLimit {
+    /// Admits `operations` at a time, and at least one.
+    pub fn new(operations: usize) -> ConcurrencyLimit {
+        ConcurrencyLimit(Semaphore::new(operations.max(1)))
+    }
+}
+
+#[async_trait]
+impl Middleware for ConcurrencyLimit {
+    async fn call(&self, _: Operation, next: Next<'_>) -> StoreResult<()> {
+        // A nested operation uses its caller's permit, because waiting for another could deadlock.
+        if ADMITTED.try_with(|()| ()).is_ok() {
+            return next.await;
+        }
+        let _permit = self.0.acquire().await;
+        ADMITTED.scope((), next).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_limit_bounds_operations_and_admits_nested_ones() {
+        let limit = ConcurrencyLimit::new(2);
+        let operation = Operation::new("test", "test");
+        let running = AtomicUsize::new(0);
+        let peak = AtomicUsize::new(0);
+        let body = || async {
+            peak.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);
+            tokio::task::yield_now().await;
+            limit.call(operation, Box::pin(async { Ok(()) })).await?;
+            running.fetch_sub(1, SeqCst);
+            Ok(())
+        };
+        let calls = (0..16).map(|_| limit.call(operation, Box::pin(body())));
+        futures::future::try_join_all(calls).await.unwrap();
+        assert_eq!(peak.load(SeqCst), 2);
+    }
 }
