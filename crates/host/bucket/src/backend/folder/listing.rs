@@ -3,7 +3,6 @@
 //! A listing of keys ([`Naming::Encoded`]) skips the entries that no key can address. A listing of file
 //! names ([`Naming::Verbatim`]) skips nothing: it has a [placeholder](crate::placeholder) for each of them.
 
-use std::collections::VecDeque;
 use std::io;
 
 use object_store::path::{Path, PathPart};
@@ -26,7 +25,7 @@ pub(super) struct Walk {
 #[derive(Debug)]
 struct Level {
     directory: Directory,
-    remaining: VecDeque<Child>,
+    remaining: Children,
 }
 
 /// A directory entry.
@@ -74,7 +73,7 @@ impl Walk {
             let Some(level) = self.levels.last_mut() else {
                 break;
             };
-            let Some(child) = level.remaining.pop_front() else {
+            let Some(child) = level.remaining.next().transpose()? else {
                 self.levels.pop();
                 continue;
             };
@@ -127,7 +126,7 @@ impl Level {
         obstacle: Option<Obstacle>,
         naming: Naming,
     ) -> io::Result<Self> {
-        let remaining = children(&directory, key, obstacle, naming)?.into();
+        let remaining = Children::read(&directory, key, obstacle, naming)?;
         Ok(Self {
             directory,
             remaining,
@@ -145,7 +144,8 @@ pub(super) fn list_one_level(
     let mut objects = Vec::new();
     let mut common_prefixes = Vec::new();
     if let Some(directory) = open(&folder.root, names)? {
-        for child in children(&directory, prefix, None, naming)? {
+        for child in Children::read(&directory, prefix, None, naming)? {
+            let child = child?;
             if child.obstacle.is_some() {
                 continue;
             }
@@ -191,41 +191,92 @@ fn open(root: &Directory, names: &[String]) -> io::Result<Option<Directory>> {
     Ok(current)
 }
 
-/// A directory's children in key order. A subdirectory sorts as its key part followed by `/`.
-fn children(
-    directory: &Directory,
-    key: &Path,
+/// A directory's children in key order. A directory may have an entry for each of the host's
+/// spaces, so only the names are kept, and each key is built when the iterator reaches it.
+#[derive(Debug)]
+struct Children {
+    entries: std::vec::IntoIter<(Vec<u8>, EntryKind)>,
+    /// The directory's key.
+    key: Path,
+    /// The directory's own obstacle, which applies to everything in it.
     inherited: Option<Obstacle>,
     naming: Naming,
-) -> io::Result<Vec<Child>> {
-    let mut children: Vec<(Vec<u8>, Child)> = Vec::new();
-    for (name, kind) in directory.all_entries()? {
-        let part = naming
-            .key_part(&name)
-            .filter(|part| PathPart::parse(part).is_ok());
-        let obstacle = match (kind, &part) {
-            (EntryKind::Other, _) => Some(Obstacle::NotRegularFile),
-            (_, None) => Some(Obstacle::InvalidName),
-            (_, Some(_)) => inherited,
-        };
-        if obstacle.is_some() && naming == Naming::Encoded {
-            continue;
+}
+
+impl Children {
+    fn read(
+        directory: &Directory,
+        key: &Path,
+        inherited: Option<Obstacle>,
+        naming: Naming,
+    ) -> io::Result<Children> {
+        let mut entries = directory.all_entries()?;
+        entries.shrink_to_fit();
+        if entries.iter().all(|(name, _)| is_plain(name)) {
+            entries.sort_unstable_by(|(left, left_kind), (right, right_kind)| {
+                let left = left.iter().chain(sort_suffix(*left_kind));
+                left.cmp(right.iter().chain(sort_suffix(*right_kind)))
+            });
+        } else {
+            entries.sort_by_cached_key(|(name, kind)| {
+                let part = key_part(name, naming).unwrap_or_else(|| escape_part(name));
+                [part.as_bytes(), sort_suffix(*kind)].concat()
+            });
         }
-        let part = part.unwrap_or_else(|| escape_part(&name));
-        let child = Child {
-            name,
-            key: child_key(key, &part)?,
-            kind,
-            obstacle,
-        };
-        let mut sort_key = part.into_bytes();
-        if kind == EntryKind::Directory {
-            sort_key.push(b'/');
-        }
-        children.push((sort_key, child));
+        Ok(Children {
+            entries: entries.into_iter(),
+            key: key.clone(),
+            inherited,
+            naming,
+        })
     }
-    children.sort_by(|(left, _), (right, _)| left.cmp(right));
-    Ok(children.into_iter().map(|(_, child)| child).collect())
+}
+
+impl Iterator for Children {
+    type Item = io::Result<Child>;
+
+    fn next(&mut self) -> Option<io::Result<Child>> {
+        self.entries.find_map(|(name, kind)| {
+            let part = key_part(&name, self.naming);
+            let obstacle = match (kind, &part) {
+                (EntryKind::Other, _) => Some(Obstacle::NotRegularFile),
+                (_, None) => Some(Obstacle::InvalidName),
+                (_, Some(_)) => self.inherited,
+            };
+            if obstacle.is_some() && self.naming == Naming::Encoded {
+                return None;
+            }
+            let part = part.unwrap_or_else(|| escape_part(&name));
+            Some(child_key(&self.key, &part).map(|key| Child {
+                name,
+                key,
+                kind,
+                obstacle,
+            }))
+        })
+    }
+}
+
+/// The key part of a file name, or `None` if no key can have that name.
+fn key_part(name: &[u8], naming: Naming) -> Option<String> {
+    naming
+        .key_part(name)
+        .filter(|part| PathPart::parse(part).is_ok())
+}
+
+/// Whether a file name is neither decoded nor escaped in a listing, and so is its own sort key.
+fn is_plain(name: &[u8]) -> bool {
+    name.iter()
+        .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'))
+}
+
+/// A subdirectory sorts as its key part followed by `/`.
+fn sort_suffix(kind: EntryKind) -> &'static [u8] {
+    if kind == EntryKind::Directory {
+        b"/"
+    } else {
+        b""
+    }
 }
 
 /// Appends `part`, which must be a valid key part, to `key`.
