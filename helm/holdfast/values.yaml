@@ -207,6 +207,7 @@ maintenance:
   # Removes the front-ends and workers.
   enabled: false
   # Then migrates and runs this command once, such as [restore] or [verify, --repair].
+  # The job has no deadline. Set Helm's --timeout above the time that the command needs.
   command: []
 
 # The migration, maintenance and test pods. These values work like those of `front`.

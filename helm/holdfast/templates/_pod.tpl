@@ -72,7 +72,13 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
 
 metadata:
   labels: {{- mergeOverwrite (dict) $values.commonLabels $options.podLabels $selector | toYaml | nindent 4 }}
-  {{- with mergeOverwrite (dict) $values.commonAnnotations $options.podAnnotations }}
+  {{- $annotations := dict -}}
+  {{- if eq $component "maintenance" -}}
+    {{- /* A restore can take hours, and an evicted job is not restarted. */ -}}
+    {{- $_ := set $annotations "cluster-autoscaler.kubernetes.io/safe-to-evict" "false" -}}
+    {{- $_ := set $annotations "karpenter.sh/do-not-disrupt" "true" -}}
+  {{- end }}
+  {{- with mergeOverwrite $annotations $values.commonAnnotations $options.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
@@ -155,7 +161,7 @@ spec:
         - {name: admin, containerPort: 4442}
         {{- end }}
         {{- end }}
-      {{- /* No startup probe: /live answers while the process waits for Postgres or the bucket. */}}
+      {{- /* No startup probe: /live answers during a recovery, and while Postgres or the bucket is down. */}}
       livenessProbe:
         httpGet: {path: /live, port: metrics}
         timeoutSeconds: 5
