@@ -172,6 +172,8 @@ pub struct SpaceCounters {
 pub struct Totals {
     /// Spaces in the database, including those that await deletion.
     pub spaces: u64,
+    /// Spaces that await a restore from the bucket.
+    pub spaces_to_restore: u64,
     /// The size of all spaces' versions, in bytes.
     pub record_bytes: u64,
     /// The size of all spaces' files, in bytes.

@@ -5,6 +5,9 @@
 //! make such a commit durable, the process runs a later write transaction, the *barrier*. The barrier waits
 //! until the standby has all earlier WAL, so everything that was read before the barrier began is then
 //! durable (decision 0028).
+//!
+//! A commit keeps waiting for the standby after its client has left, and so keeps its session.
+//! After abandoning a write, the process therefore sends no other until a barrier has succeeded.
 
 use std::time::Duration;
 
@@ -30,6 +33,8 @@ pub(super) struct Durability {
     /// The field is cleared by a successful barrier (a write that waits for the synchronous standby) that
     /// began after this time.
     in_doubt_until: Mutex<Option<Instant>>,
+    /// When a write was last abandoned. A successful barrier that began later clears the field.
+    abandoned_at: Mutex<Option<Instant>>,
     /// When the last successful barrier (a write that waits for the synchronous standby) began. The mutex
     /// is held during a barrier, so that concurrent callers can share one barrier.
     confirmed_at: tokio::sync::Mutex<Option<Instant>>,
@@ -44,6 +49,7 @@ impl Durability {
         Durability {
             max_write_time,
             in_doubt_until: Mutex::default(),
+            abandoned_at: Mutex::default(),
             confirmed_at: tokio::sync::Mutex::default(),
         }
     }
@@ -64,6 +70,11 @@ impl Durability {
         self.in_doubt_until.lock().is_some()
     }
 
+    /// Whether an abandoned write may still be waiting for the synchronous standby.
+    pub(super) fn has_abandoned_write(&self) -> bool {
+        self.abandoned_at.lock().is_some()
+    }
+
     /// Ensures that all earlier commits have reached the synchronous standby, by running `barrier`, a write
     /// that waits for the standby. Concurrent callers share the work: `barrier` is skipped if another
     /// caller's barrier began after this call and succeeded.
@@ -80,6 +91,7 @@ impl Durability {
             self.in_doubt_until
                 .lock()
                 .take_if(|until| *until < began_at);
+            self.abandoned_at.lock().take_if(|at| *at < began_at);
         }
         Ok(())
     }
@@ -99,7 +111,9 @@ impl PendingWrite<'_> {
 impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
         if let Some(durability) = self.0 {
-            *durability.in_doubt_until.lock() = Some(Instant::now() + durability.max_write_time);
+            let now = Instant::now();
+            *durability.in_doubt_until.lock() = Some(now + durability.max_write_time);
+            *durability.abandoned_at.lock() = Some(now);
         }
     }
 }
@@ -115,11 +129,13 @@ mod tests {
         assert!(durability.begin_write().finish(rolled_back).is_err());
         assert!(!durability.is_in_doubt());
         drop(durability.begin_write());
+        assert!(durability.has_abandoned_write());
         for (seconds, is_in_doubt) in [(34, true), (2, false)] {
             tokio::time::advance(Duration::from_secs(seconds)).await;
             assert!(durability.is_in_doubt());
             durability.confirm(async { Ok(()) }).await.unwrap();
             assert_eq!(durability.is_in_doubt(), is_in_doubt);
+            assert!(!durability.has_abandoned_write());
         }
     }
 }

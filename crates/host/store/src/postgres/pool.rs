@@ -217,7 +217,7 @@ impl Pool {
     async fn barrier(&self) -> StoreResult<()> {
         // Check out the connection as for a read, although the barrier statement writes a row. Nothing
         // depends on whether that row is durable.
-        let mut pooled = self.checkout(Traffic::Read).await?;
+        let mut pooled = self.take_connection(Traffic::Read).await?;
         let open = &mut pooled.open;
         let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
         if has_standby && open.session.has_warned() {
@@ -279,7 +279,22 @@ impl Pool {
         Ok((PooledTransaction { pooled, pool: self }, rows))
     }
 
+    /// Takes a connection. If a write was abandoned, the next write first waits for a barrier.
+    /// Otherwise each attempt would leave another session waiting for a stuck standby.
     async fn checkout(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {
+        let pooled = self.take_connection(traffic).await?;
+        // Check after the wait for a connection, because an abandoned write may have freed this one.
+        if !matches!(traffic, Traffic::Write) || !self.durability.has_abandoned_write() {
+            return Ok(pooled);
+        }
+
+        // The barrier needs a connection too.
+        pooled.release();
+        Box::pin(self.confirm_durable()).await?;
+        Box::pin(self.take_connection(traffic)).await
+    }
+
+    async fn take_connection(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {
         let preferred = match traffic {
             Traffic::Read | Traffic::Write => &self.general,
             Traffic::Coordination => &self.coordination,

@@ -215,6 +215,7 @@ macro_rules! conformance_tests {
             restore::the_most_recently_written_space_is_restored_first,
             restore::restored_versions_are_not_flushed_until_the_restore_completes,
             restore::versions_from_the_bucket_are_flushed_normally_outside_a_restore,
+            restore::the_spaces_that_await_a_restore_are_counted,
             restore::a_restore_keeps_the_read_key_and_requires_a_current_lease,
             search::the_state_filter_agrees_with_the_rules,
             search::a_search_matches_id_prefixes_accounts_and_spaces,

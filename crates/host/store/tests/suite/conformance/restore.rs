@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
 use store::{BackedUpSpace, Lease, NewSpace, SegmentRow, SpacesToRestore, Store, StoreError};
@@ -244,4 +245,23 @@ pub(crate) async fn a_restore_keeps_the_read_key_and_requires_a_current_lease(st
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
     let fenced = store.mark_restored(&lease, &space(1), &[]).await;
     assert!(matches!(fenced, Err(StoreError::Fenced)), "{fenced:?}");
+}
+
+pub(crate) async fn the_spaces_that_await_a_restore_are_counted(store: &Store) {
+    let numbers = numbers_in_one_shard(store);
+    let (_, lease) = host_space(store, numbers[0]).await;
+    let counts = async |limit| {
+        let totals = store.totals(&Policy::paid(), 0).await.unwrap();
+        let count = store.count_spaces_to_restore(limit).await.unwrap();
+        (totals.spaces_to_restore, count)
+    };
+    assert_eq!(counts(10).await, (0, 0));
+
+    let unknown = [1, 2, 3].map(|index| backed_up_space(numbers[index], 1, 1));
+    let scheduled = store.schedule_restores(&lease, &unknown, SpacesToRestore::Unknown);
+    scheduled.await.unwrap();
+    assert_eq!(counts(2).await, (3, 2));
+    let restored = space(numbers[1]);
+    store.mark_restored(&lease, &restored, &[]).await.unwrap();
+    assert_eq!(counts(10).await, (2, 2));
 }

@@ -333,3 +333,74 @@ async fn sequences_that_were_not_copied_are_advanced() {
         .await;
     host_space(&*open(&server.url(), AN_HOUR).await, 4).await;
 }
+
+const WAITING_COMMITS: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+
+/// Runs `write` until it blocks in the server, and abandons it there.
+async fn abandon_when_blocked<T>(session: &mut SqlSession, write: impl Future<Output = T>) {
+    let blocked = "SELECT count(*) FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep' OR wait_event_type = 'Lock'";
+    let mut count_blocked = async || {
+        let count = sqlx::query_scalar::<_, i64>(blocked).fetch_one(&mut session.0);
+        count.await.unwrap()
+    };
+    let before = count_blocked().await;
+    tokio::select! {
+        _ = write => panic!("a write ended without the standby"),
+        () = async { eventually!(count_blocked().await > before) } => {}
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn abandoned_writes_leave_a_bounded_number_of_commits_waiting_for_the_standby() {
+    let server = Server::start();
+    let store = migrate_and_open(&server, 1).await;
+    let (_, lease) = host_space(&store, 1).await;
+    require_standby(&server, true);
+    let mut session = SqlSession::connect(&server).await;
+    assert_eq!(store.stuck_standby().await.unwrap(), None);
+    let (commit, _) = commit_until_waiting(&store, lease, &mut session).await;
+
+    // No two of these writes share a row, so no lock keeps them from reaching their commits.
+    for attempt in 0..5 {
+        let name = format!("property {attempt}");
+        abandon_when_blocked(&mut session, store.probe()).await;
+        abandon_when_blocked(&mut session, store.set_host_property(&name, Some(""))).await;
+    }
+    let waiting = sqlx::query_scalar::<_, i64>(WAITING_COMMITS).fetch_one(&mut session.0);
+    assert_eq!(waiting.await.unwrap(), 3, "a commit, a probe and a barrier");
+    let other = open(&server.url(), AN_HOUR).await;
+    eventually_eq!(other.stuck_standby().await.unwrap().as_deref(), Some("*"));
+
+    require_standby(&server, false);
+    commit.await.unwrap().unwrap();
+    store.probe().await.unwrap();
+    eventually_eq!(other.stuck_standby().await.unwrap(), None);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn the_probe_of_a_frozen_process_does_not_block_another() {
+    let server = Server::start();
+    let frozen = migrate_and_open(&server, 1).await;
+    let other = open(&server.url(), AN_HOUR).await;
+    let mut session = SqlSession::connect(&server).await;
+    // Connect first, because a store's first connection reads the locked table too.
+    frozen.probe().await.unwrap();
+    session.run("BEGIN; LOCK spaces").await;
+
+    // Nothing polls the probe after this, so it writes its row and never commits.
+    let mut probe = frozen.probe();
+    tokio::select! {
+        _ = &mut probe => panic!("the probe ignored the lock"),
+        () = session.wait_until("SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)") => {}
+    }
+    session.run("ROLLBACK").await;
+    let has_written = "SELECT EXISTS (SELECT FROM pg_stat_activity
+        WHERE state = 'idle in transaction' AND backend_xid IS NOT NULL)";
+    session.wait_until(has_written).await;
+
+    let probed = tokio::time::timeout(testkit::poll::TIMEOUT, other.probe()).await;
+    probed.unwrap().unwrap();
+}

@@ -48,10 +48,28 @@ const TOTALS_PAGE: usize = 100_000;
 const STALL_SECONDS: u64 = 60;
 
 /// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's last row
-/// number, its count of spaces, and their total bytes of versions and of files.
+/// number, its count of spaces, their total bytes of versions and of files, and the count of those
+/// that await a restore.
 const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
-        CAST(coalesce(sum(file_bytes), 0) AS bigint)
-    FROM (SELECT space, bytes, file_bytes FROM spaces WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
+        CAST(coalesce(sum(file_bytes), 0) AS bigint),
+        count(restore_priority) FILTER (WHERE is_kept)
+    FROM (SELECT space, bytes, file_bytes, restore_priority, is_kept FROM spaces
+        WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
+
+/// Counts at most `$1` spaces that await a restore. Both databases use the index
+/// `spaces_to_restore`, for which SQLite needs `shard = 0`.
+const COUNT_TO_RESTORE: &str = "SELECT count(*) FROM (
+        SELECT 1 FROM spaces WHERE is_kept AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
+        LIMIT $1
+    ) AS counted";
+
+/// Selects the names of the synchronous standbys, if a commit has waited five seconds for them.
+const STUCK_STANDBY: Sql = Sql::PerDatabase {
+    postgres: "SELECT current_setting('synchronous_standby_names') WHERE EXISTS (
+        SELECT FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep' AND query_start < now() - interval '5 seconds')",
+    sqlite: "SELECT '' WHERE false",
+};
 
 /// Counts one page of subscriptions by state and by plan: the first `$8` whose ids follow `$7`. Also
 /// selects the page's last id. The filters must match `Subscription::state`. `$1` is when the host began to
@@ -248,6 +266,22 @@ impl Store {
         self.run(op, self.backend.confirm_durable())
     }
 
+    /// Returns Postgres's `synchronous_standby_names` if a commit has been waiting for a standby for
+    /// five seconds. Writes nothing, because a test write would wait too. Without the role
+    /// `pg_read_all_stats`, the store sees only the commits of its own role.
+    pub fn stuck_standby(&self) -> StoreFuture<'_, Option<String>> {
+        let op = Operation::new("stuck_standby", "cluster");
+        self.run(op, self.read_optional(STUCK_STANDBY, &[]))
+    }
+
+    /// Counts the spaces that await a restore, up to `limit`. Reads no other space's row.
+    pub fn count_spaces_to_restore(&self, limit: u64) -> StoreFuture<'_, u64> {
+        let op = Operation::new("count_spaces_to_restore", "recovery");
+        self.run(op, async move {
+            self.read_one(COUNT_TO_RESTORE, &[&limit]).await
+        })
+    }
+
     /// Waits for operations in flight, then closes the database.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -319,6 +353,7 @@ impl Store {
                 totals.spaces += row.get::<u64>(1)?;
                 totals.record_bytes += row.get::<u64>(2)?;
                 totals.file_bytes += row.get::<u64>(3)?;
+                totals.spaces_to_restore += row.get::<u64>(4)?;
             }
             let active_from = if policy.is_free { 0 } else { now };
             // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
