@@ -29,6 +29,10 @@ pub struct HostStatus {
     pub outages: Vec<String>,
     /// Why the process could not reach the host at `url`. Devices on another network may still reach it.
     pub url_warning: Option<String>,
+    /// Whether a proxy at `url` damages WebSocket requests, so that no device can sync through it.
+    /// `url_warning` then has the remedy.
+    #[serde(default)]
+    pub is_upgrade_damaged: bool,
 }
 
 impl HostStatus {
@@ -54,6 +58,7 @@ impl HostStatus {
             faults: self.faults,
             outages: self.outages,
             url_warning: self.url_warning,
+            is_upgrade_damaged: self.is_upgrade_damaged,
             ..HostStatus::default()
         }
     }

@@ -223,7 +223,7 @@ impl FrontMetrics {
             http_requests: registry.counters(
                 "minca_host_http_requests_total",
                 "HTTP requests on the public port, including upgrades. The routes are peer, mailbox, \
-                 host, description, page, health, preflight and other.",
+                 host, description, page, health, address_check, preflight and other.",
                 &[("route", &["host"]), ("code", &["200", "500", "503"])],
             )?,
             http_duration: registry.latencies(

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::{ClusterView, HostStatus};
-use front::Tls;
+use front::{ADDRESS_CHECK_AGENT, Tls};
 use futures::future::BoxFuture;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::device::ParsedDescription;
@@ -60,6 +60,7 @@ struct Findings {
     fault: Option<String>,
     outages: Vec<String>,
     url_warning: Option<String>,
+    is_upgrade_damaged: bool,
 }
 
 /// The components that the status of a started host depends on.
@@ -156,6 +157,7 @@ impl StatusMonitor {
             status.faults.extend(findings.fault);
             status.outages = findings.outages;
             status.url_warning = findings.url_warning;
+            status.is_upgrade_damaged = findings.is_upgrade_damaged;
             status
         })
     }
@@ -172,6 +174,7 @@ async fn find_problems(url: Option<String>, serving: Serving) -> Findings {
     let (url_result, outages) = tokio::join!(url_check, cluster_outages(&serving.store));
     let mut findings = Findings {
         outages,
+        is_upgrade_damaged: matches!(url_result, Err(UrlError::NoWebSockets { .. })),
         ..Findings::default()
     };
     match url_result {
@@ -304,6 +307,7 @@ pub async fn check_url(url: &str, did: &Did) -> Result<(), UrlError> {
 
 fn check_client() -> Result<reqwest::Client, String> {
     let builder = outbound::client_builder(&[]).map_err(|error| error.to_string())?;
+    let builder = builder.user_agent(ADDRESS_CHECK_AGENT);
     let client = builder.no_proxy().timeout(CHECK_TIMEOUT).build();
     client.map_err(|error| outbound::describe(&error))
 }

@@ -16,7 +16,7 @@ use axum::extract::State;
 use axum::routing::get;
 use http::header::{
     CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, SEC_WEBSOCKET_ACCEPT,
-    SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_VERSION, UPGRADE,
+    SEC_WEBSOCKET_EXTENSIONS, SEC_WEBSOCKET_VERSION, UPGRADE, USER_AGENT,
 };
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -44,6 +44,10 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The `Retry-After` during a shutdown. It is short because another process, or this one after its restart, will
 /// soon accept the client.
 const SHUTDOWN_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The `User-Agent` of the host's checks of its own public address. The metrics count these
+/// requests under a route of their own. The value exempts a request from no limit.
+pub const ADDRESS_CHECK_AGENT: &str = "holdfast-address-check";
 
 /// A connection that was upgraded.
 pub(crate) struct Upgrade<S> {
@@ -399,6 +403,8 @@ async fn respond(
         .uri
         .path_and_query()
         .map_or(0, |target| target.as_str().len());
+    let agent = parts.headers.get(USER_AGENT);
+    let is_address_check = agent.is_some_and(|agent| agent == ADDRESS_CHECK_AGENT);
     let mut response = if parts.method == Method::OPTIONS {
         // Preflights are never refused, because the page could then not see why its request failed.
         cors::preflight()
@@ -421,7 +427,11 @@ async fn respond(
         response.headers_mut().insert(CONNECTION, close);
     }
     let route = response.extensions().get::<RouteLabel>();
-    let route = route.map_or("other", |label| label.0);
+    let route = if is_address_check {
+        "address_check"
+    } else {
+        route.map_or("other", |label| label.0)
+    };
     let latency = started.elapsed();
     let metrics = &connection.shared.metrics;
     metrics.record_response(route, response.status(), latency);

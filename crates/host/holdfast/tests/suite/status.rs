@@ -290,6 +290,57 @@ async fn the_public_address_must_lead_to_this_host() {
     }
 }
 
+/// The value of the series `minca_host_{name}`, if the host exports it.
+async fn metric(host: &RunningHost, name: &str) -> Option<u64> {
+    let text = metrics_port(host.metrics_address, "metrics").await;
+    let prefix = format!("minca_host_{name} ");
+    let value = text.lines().find_map(|line| line.strip_prefix(&prefix))?;
+    Some(value.parse().unwrap())
+}
+
+/// The body of the answer to a request for `path`. Empty while the port is closed.
+async fn metrics_port(address: SocketAddr, path: &str) -> String {
+    let builder = outbound::client_builder(&[]).unwrap();
+    let client = builder.no_proxy().build().unwrap();
+    match client.get(format!("http://{address}/{path}")).send().await {
+        Ok(response) => response.text().await.unwrap(),
+        Err(_) => String::new(),
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn the_address_check_has_a_gauge_and_affects_neither_readiness_nor_other_metrics() {
+    for (dropped, expected) in [("upgrade", 0), ("accept", 1)] {
+        let folder = tempfile::tempdir().unwrap();
+        let reserved = reserve_port();
+        let address = reserved.address();
+        let proxy = proxy_without(dropped, address).await;
+        let listen = format!("--listen={address}");
+        let url = format!("--hosting-url=http://{proxy}");
+        let flags = [
+            listen.as_str(),
+            url.as_str(),
+            "--hosting-enabled=true",
+            "--hosting-free=true",
+            "--hosting-approval=true",
+        ];
+        let host = RunningHost::start(folder.path(), &flags);
+        eventually!(metric(&host, "public_address_healthy").await == Some(expected));
+        assert_eq!(metric(&host, "ready").await, Some(1));
+
+        let text = metrics_port(host.metrics_address, "metrics").await;
+        let counters = ["http_requests", "handshakes", "connection_limit_hits"];
+        let is_counted = |line: &&str| {
+            let is_series = |name| line.starts_with(&format!("minca_host_{name}_total"));
+            counters.into_iter().any(is_series) && !line.ends_with(" 0")
+        };
+        let counted: Vec<_> = text.lines().filter(is_counted).collect();
+        assert_eq!(counted.len(), 2, "{counted:?}");
+        assert!(counted.iter().all(|line| line.contains("address_check")));
+    }
+}
+
 #[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn anonymous_status_requests_share_a_check_and_learn_no_identity() {

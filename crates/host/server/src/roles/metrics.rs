@@ -9,6 +9,7 @@ use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
+use super::address_check::AddressGauge;
 use super::health::StorageGauges;
 use super::process::ProcessState;
 use super::totals::TotalsMetrics;
@@ -24,7 +25,10 @@ pub(super) struct Metrics {
     pub(super) jobs: JobMetrics,
     pub(super) outdated_bucket: IntCounter,
     pub(super) differing_settings: IntGauge,
+    pub(super) recovering: IntGauge,
     pub(super) front: Option<FrontMetrics>,
+    /// `None` without a front-end.
+    pub(super) public_address: Option<AddressGauge>,
     /// `None` without a front-end.
     pub(super) unreachable_shards: Option<IntGauge>,
     /// `None` without a front-end.
@@ -57,6 +61,7 @@ impl Metrics {
         process.register(registry)?;
         let pool = uses_postgres.then(|| PoolMetrics::register(registry));
         let front = role.has_front().then(|| FrontMetrics::register(registry));
+        let public_address = role.has_front().then(|| AddressGauge::register(registry));
         let mailbox_bytes = role.has_front().then(|| {
             registry.gauge(
                 "minca_host_mailbox_stored_bytes",
@@ -102,6 +107,12 @@ impl Metrics {
                 "minca_host_settings_differing",
                 "Hosting and billing settings in which another process differs from this one.",
             )?,
+            recovering: registry.gauge(
+                "minca_host_recovering",
+                "1 while this process cannot start, because it or another process is merging the \
+                 bucket into a database that has lost commits.",
+            )?,
+            public_address: public_address.transpose()?,
             unreachable_shards: unreachable_shards.transpose()?,
             certificate_expiry,
             front: front.transpose()?,

@@ -1,5 +1,6 @@
 //! One process of a host: starts the components of its role, and stops them in order.
 
+mod address_check;
 mod admin_server;
 mod bucket_access;
 mod error;
@@ -30,12 +31,13 @@ use minca_record::did::Did;
 use process::ProcessState;
 use store::{Control, Holder};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio_util::task::AbortOnDropHandle;
 use worker::Worker;
 
 use crate::admin_access::{self, AdminFiles};
 use crate::certificate::{CertificateSource, CertificateUpdater, LinkCredentials};
 use crate::config::{Config, TlsConfigError};
-use crate::status::{Serving, StatusMonitor};
+use crate::status::{Serving, StatusMonitor, public_url};
 use crate::storage::StorageError;
 use crate::storage::host_key::KeyOrigin;
 use front_role::FrontRole;
@@ -59,6 +61,7 @@ pub struct Host {
     address: SocketAddr,
     front: Option<FrontRole>,
     certificate: Option<CertificateUpdater>,
+    address_check: Option<AbortOnDropHandle<()>>,
     secrets: SecretHashes,
     worker: Option<WorkerRole>,
     operator: OperatorPorts,
@@ -161,10 +164,16 @@ impl Host {
 
         operator.set_unready("waiting for the bucket");
         let smtp = config.smtp()?;
+        let store = Arc::clone(database.store());
         let services = Box::pin(Services::start(
             config, &process, database, smtp, payments, chain, &metrics,
-        ))
-        .await?;
+        ));
+        let services = tokio::select! {
+            biased;
+            services = services => services,
+            never = rollback::report_recovery(store, &operator, &metrics.recovering) => match never {},
+        }?;
+        metrics.recovering.set(0);
         let token = admin_access::token(config)?;
         let admin_files = AdminFiles::write(
             config,
@@ -227,11 +236,16 @@ impl Host {
         let admin_routes =
             services.admin_routes(config, AdminToken::new(&token), operator.status().clone());
         operator.set_started(admin_routes, &bound, serving);
+        let address_check = metrics.public_address.zip(public_url(config));
+        let address_check = address_check.map(|(gauge, url)| {
+            gauge.spawn_checks(url, services.key.did(), operator.status().clone())
+        });
         tracing::debug!("host started");
         Ok(Host {
             address,
             front,
             certificate,
+            address_check,
             secrets,
             worker,
             operator,
@@ -324,7 +338,7 @@ impl Host {
                 // A hosting write accepted from now on might miss the last backup.
                 front.announce_shutdown();
             }
-            drop((self.admin_files, self.certificate));
+            drop((self.admin_files, self.certificate, self.address_check));
             // After a rollback, the worker's answers may be wrong.
             let is_stale = self.services.database.store().detector().has_tripped()
                 || self.services.guard.is_lost();

@@ -4,13 +4,17 @@
 //! which discards every cache and makes every device reconnect and reconcile.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use backup::BackupError;
 use futures::future::BoxFuture;
-use store::Shard;
+use prometheus::IntGauge;
+use store::{Shard, Store};
 
 use super::bucket_access::is_bucket_failure;
+use super::operator::OperatorPorts;
 use super::services::Services;
 use super::{Host, HostError};
 use crate::config::Config;
@@ -28,6 +32,25 @@ pub enum Failure {
     Stale,
     /// The host must be stopped, for this reason.
     Fatal(&'static str),
+}
+
+/// Shows in the status and in `gauge` that a starting process waits for a recovery. The database has
+/// that state, so it does not matter which process runs the recovery.
+pub(super) async fn report_recovery(
+    store: Arc<Store>,
+    operator: &OperatorPorts,
+    gauge: &IntGauge,
+) -> Infallible {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // The start-up itself reports a failure of the database.
+        if let Ok(watermark) = store.watermark().await {
+            gauge.set(watermark.is_recovering.into());
+            if watermark.is_recovering {
+                operator.set_unready("recovering the database from the bucket");
+            }
+        }
+    }
 }
 
 impl Host {

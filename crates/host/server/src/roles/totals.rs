@@ -26,6 +26,8 @@ pub(super) struct TotalsMetrics {
     due_reviews: IntGaugeVec,
     ledger_backlog: IntGaugeVec,
     spaces: IntGaugeVec,
+    spaces_to_restore: IntGaugeVec,
+    restoring: IntGaugeVec,
     stalled_spaces: IntGaugeVec,
     bytes: IntGaugeVec,
     shared_spaces: IntGaugeVec,
@@ -64,6 +66,18 @@ impl TotalsMetrics {
                 "Spaces in the database, including those that await deletion. Leader only.",
                 &[],
             )?,
+            spaces_to_restore: registry.gauges(
+                "minca_host_spaces_to_restore",
+                "Spaces that await a restore from the bucket. Leader only.",
+                &[],
+            )?,
+            restoring: registry.gauges(
+                "minca_host_restoring",
+                "1 until the background work of a recovery has ended: the restore of the spaces, \
+                 and the comparison of the host records with the bucket. Leader only, if hosting \
+                 is on.",
+                &[],
+            )?,
             stalled_spaces: registry.gauges(
                 "minca_host_stalled_spaces",
                 "Hosted spaces in which members' versions have waited over a minute for a missing or \
@@ -94,6 +108,8 @@ impl TotalsMetrics {
             &self.due_reviews,
             &self.ledger_backlog,
             &self.spaces,
+            &self.spaces_to_restore,
+            &self.restoring,
             &self.stalled_spaces,
             &self.bytes,
             &self.shared_spaces,
@@ -138,6 +154,7 @@ impl TotalsJob {
         let policy =
             (self.policy.as_ref()).map_or_else(|| Policy::paid().into(), SharedPolicy::get);
         let totals = self.store.totals(&policy, unix_seconds()).await?;
+        let is_restoring = self.store.is_restoring().await?;
         let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
             gauges.with_label_values(labels).set(gauge_value(value));
         };
@@ -148,6 +165,7 @@ impl TotalsJob {
             set(&metrics.subscriptions, &["lapsed"], totals.lapsed);
             set(&metrics.due_reviews, NO_LABELS, totals.due_reviews);
             set(&metrics.ledger_backlog, NO_LABELS, totals.ledger_backlog);
+            set(&metrics.restoring, NO_LABELS, is_restoring.into());
         }
         if policy.free_tier.is_some() {
             set(&metrics.plans, &["free"], totals.free_plan);
@@ -174,6 +192,11 @@ impl TotalsJob {
         );
         set(&metrics.stalled_spaces, &["refused"], refused);
         set(&metrics.spaces, NO_LABELS, totals.spaces);
+        set(
+            &metrics.spaces_to_restore,
+            NO_LABELS,
+            totals.spaces_to_restore,
+        );
         let interval = started.elapsed() * INTERVAL_PER_QUERY_TIME;
         Ok(Next::After(interval.max(MIN_INTERVAL)))
     }

@@ -1,0 +1,130 @@
+//! A front-end's periodic check that the public address leads to this host.
+//!
+//! The result goes only to a gauge and the log. It must never affect readiness: a load balancer
+//! would remove the unready front-ends, and the check could then never pass again.
+
+use std::time::Duration;
+
+use instrumentation::Registry;
+use minca_record::did::Did;
+use prometheus::IntGaugeVec;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::status::{StatusMonitor, check_url};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const NO_LABELS: &[&str] = &[];
+
+/// The result of the latest check. The gauge is a vector, so that it has no series until then.
+pub(super) struct AddressGauge(IntGaugeVec);
+
+impl AddressGauge {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<AddressGauge> {
+        let gauges = registry.gauges(
+            "minca_host_public_address_healthy",
+            "1 if this front-end's latest check of `hosting.url` found this host and an intact \
+             WebSocket request, and 0 otherwise. A ready front-end checks every 30 s. Absent before \
+             the first check, and without hosting or that setting.",
+            &[],
+        )?;
+        gauges.reset();
+        Ok(AddressGauge(gauges))
+    }
+
+    /// Checks that `url` leads to the host `did`, until the returned handle is dropped.
+    pub(super) fn spawn_checks(
+        self,
+        url: &str,
+        did: Did,
+        status: StatusMonitor,
+    ) -> AbortOnDropHandle<()> {
+        let url = url.to_owned();
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let is_ready = || status.readiness().is_ok();
+            let check = || async { check_url(&url, &did).await.is_ok() };
+            self.run(is_ready, check).await;
+        }))
+    }
+
+    async fn run<F: Future<Output = bool>>(
+        self,
+        is_ready: impl Fn() -> bool,
+        check: impl Fn() -> F,
+    ) {
+        // `None` until a check has passed, because some networks always forbid the request.
+        let mut was_healthy = None;
+        loop {
+            // A load balancer forwards nothing while no front-end is ready.
+            while !is_ready() {
+                sleep(READINESS_POLL_INTERVAL).await;
+            }
+            let is_healthy = check().await;
+            if !is_ready() {
+                continue;
+            }
+
+            self.0.with_label_values(NO_LABELS).set(is_healthy.into());
+            match (was_healthy, is_healthy) {
+                (Some(true), false) => tracing::warn!(
+                    "the public address has stopped working; `holdfast doctor` gives the cause"
+                ),
+                (Some(false), true) => tracing::info!("the public address works again"),
+                _ => {}
+            }
+            if is_healthy || was_healthy.is_some() {
+                was_healthy = Some(is_healthy);
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use prometheus::core::Collector;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_ready_process_checks_and_reports() {
+        let gauge = AddressGauge::register(&Registry::new()).unwrap();
+        let gauges = gauge.0.clone();
+        let is_ready = Cell::new(false);
+        let passes = Cell::new(true);
+        let checks = Cell::new(0);
+        let check = || async {
+            checks.set(checks.get() + 1);
+            sleep(Duration::from_secs(3)).await;
+            passes.get()
+        };
+        let after = async |seconds| {
+            sleep(Duration::from_secs(seconds)).await;
+            let has_series = !gauges.collect()[0].get_metric().is_empty();
+            let value = has_series.then(|| gauges.with_label_values(NO_LABELS).get());
+            (checks.get(), value)
+        };
+
+        let steps = async {
+            assert_eq!(after(100).await, (0, None));
+            is_ready.set(true);
+            assert_eq!(after(2).await, (1, None));
+            // The process became unready during the check, so the result says nothing.
+            is_ready.set(false);
+            assert_eq!(after(100).await, (1, None));
+            is_ready.set(true);
+            assert_eq!(after(5).await, (2, Some(1)));
+            passes.set(false);
+            assert_eq!(after(33).await, (3, Some(0)));
+            passes.set(true);
+            assert_eq!(after(330).await, (13, Some(1)));
+        };
+        tokio::select! {
+            () = gauge.run(|| is_ready.get(), check) => unreachable!(),
+            () = steps => {}
+        }
+    }
+}
