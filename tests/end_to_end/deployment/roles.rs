@@ -291,3 +291,103 @@ async fn a_cluster_recovers_from_a_rollback_and_mistakes_no_handover_for_one() {
     let merges = nodes.map(|node| cluster[node].log().matches("merging the bucket").count());
     assert_eq!(merges.iter().sum::<usize>(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stuck_standby_is_named_and_does_not_exhaust_the_sessions_of_a_cluster() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let front = cluster.add(Role::Front).await;
+    let worker = cluster.add(Role::Worker).await;
+    cluster.until_balanced().await;
+    cluster.run_sql("ALTER SYSTEM SET synchronous_standby_names = 'gone'");
+    cluster.run_sql("SELECT pg_reload_conf()");
+
+    // Each probe takes seconds to fail, and the next one follows at once.
+    let failed = |result| {
+        format!(r#"minca_host_database_operations_total{{operation="probe",result="{result}"}}"#)
+    };
+    for probes in 1..=3 {
+        eventually!({
+            let cancelled = cluster[worker].metric(&failed("cancelled")).await;
+            cancelled + cluster[worker].metric(&failed("error")).await >= f64::from(probes)
+        });
+    }
+    cluster.run_sql(
+        "DO $$ BEGIN ASSERT (SELECT count(DISTINCT pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+            WHERE wait_event = 'SyncRep' AND relation = 'runs'::regclass) <= 1; END $$",
+    );
+    let text = expect_failure(cluster.command(front, "doctor").as_std_mut());
+    assert!(text.contains("standby_names = 'gone'"), "{text}");
+    assert!(!text.contains("no worker is running"), "{text}");
+
+    cluster.run_sql("ALTER SYSTEM RESET synchronous_standby_names");
+    cluster.run_sql("SELECT pg_reload_conf()");
+    eventually!(cluster[worker].is_ready().await && cluster[front].is_ready().await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_the_metrics_of_a_cluster_show_the_phases_of_a_recovery() {
+    let mut cluster = Cluster::new(BINARY, &[]);
+    let node = cluster.add(Role::All).await;
+    Tenant::add(cluster.command(node, "carry add").into_std());
+    cluster.stop(node).await;
+    let doctor = async |cluster: &Cluster, expected: &str| {
+        let output = cluster.command(node, "doctor").output().await.unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains(expected), "{text}");
+        text
+    };
+
+    cluster.run_sql("UPDATE spaces SET restore_priority = 0");
+    doctor(&cluster, "with 1 space left to restore").await;
+    cluster.run_sql("UPDATE spaces SET restore_priority = NULL");
+    cluster.run_sql("INSERT INTO host_properties (name, value) VALUES ('restoring', '')");
+    doctor(&cluster, "warn  consistency    a recovery is in its last").await;
+    cluster.run_sql("UPDATE watermark SET recovering = true");
+    doctor(&cluster, "no process is running it").await;
+
+    // Another process appears to run the merge.
+    cluster.run_sql(
+        "UPDATE leases SET holder = '0123456789abcdef', expires_at = now() + interval '1 hour'",
+    );
+    cluster.spawn(node);
+    let metrics = cluster[node].metrics_address();
+    eventually!(responds_with(metrics, "/ready", 503, "recovering the database").await);
+    assert!(cluster[node].metric("minca_host_recovering").await > 0.0);
+    let text = doctor(&cluster, "a recovery is merging the bucket").await;
+    assert!(!text.contains("worker"), "{text}");
+
+    cluster.run_sql("UPDATE leases SET holder = NULL");
+    eventually!(cluster[node].is_ready().await);
+    assert!(cluster[node].metric("minca_host_recovering").await < 1.0);
+    eventually!(responds_with(metrics, "/metrics", 200, "\nminca_host_spaces_to_restore ").await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_that_drops_the_upgrade_fails_doctor_in_a_cluster() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("--hosting-url=http://{}", listener.local_addr().unwrap());
+    let mut cluster = Cluster::new(BINARY, &[&url, "--hosting-approval=true"]);
+    let node = cluster.define(Role::All);
+    let host = cluster[node].address();
+    let forward_without_headers = move |uri: axum::http::Uri| async move {
+        let builder = outbound::client_builder(&[]).unwrap();
+        let client = builder.no_proxy().build().unwrap();
+        let response = client.get(format!("http://{host}{uri}")).send().await;
+        let response = response.unwrap();
+        (response.status(), response.bytes().await.unwrap())
+    };
+    let routes: axum::Router = axum::Router::new().fallback(forward_without_headers);
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    cluster.start(node).await;
+
+    // The second command finds no local process, and checks the address itself.
+    for command in ["doctor", "doctor --metrics-listen=127.0.0.1:0"] {
+        eventually!({
+            let output = cluster.command(node, command).output().await.unwrap();
+            let text = String::from_utf8(output.stdout).unwrap();
+            text.lines().any(|line| {
+                line.starts_with("fail  host ") && line.contains("does not forward WebSockets")
+            })
+        });
+    }
+}

@@ -27,7 +27,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, ChainRead, DatabaseSize, IntegrityCheck, Milestone};
+use store::{BucketHealth, ChainRead, DatabaseSize, IntegrityCheck, Milestone, Store};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,6 +49,9 @@ const EXPIRY_WARNING_SECONDS: u64 = 14 * units::DAY;
 
 /// An older safe block, or an older last block of the scan, is a warning.
 const CHAIN_LAG_WARNING_SECONDS: u64 = 60 * 60;
+
+/// The count of the spaces that await a restore stops here, so that it ends within [`TIMEOUT`].
+const MAX_COUNTED_SPACES: u64 = 1_000_000;
 
 /// The result of a check that was completed.
 enum Finding {
@@ -91,7 +94,7 @@ impl Report<'_> {
         self.line(
             name,
             Ok(Finding::Warn(
-                "not checked: fix the failures above first".to_owned(),
+                "not checked, because of the failures above".to_owned(),
             )),
         )
     }
@@ -179,13 +182,19 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     report.line("data folder", folder)?;
     let database = report.line_with("database", database)?;
     let bucket = report.line_with("bucket", bucket)?;
-    let both_work = database.is_some() && bucket.is_some();
+    let database_works = database.is_some();
+    let both_work = database_works && bucket.is_some();
     let storage = Arc::new(Storage {
         config,
         database: database.flatten(),
         bucket: bucket.flatten(),
     });
-    if both_work {
+    let merge = with_timeout(Arc::clone(&storage).unfinished_merge()).await;
+    // No worker runs without the database or during a merge, and that is not the workers' fault.
+    let can_workers_run = database_works && matches!(merge, Ok(None));
+    if let Some(finding) = merge.transpose() {
+        report.line("consistency", finding)?
+    } else if both_work {
         report.line(
             "consistency",
             with_timeout(Arc::clone(&storage).consistency()).await,
@@ -197,15 +206,21 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
         "key",
         with_timeout(Arc::clone(&storage).key(both_work)).await,
     )?;
-    report.line(
-        "backups",
-        with_timeout(Arc::clone(&storage).backups()).await,
-    )?;
-    report.line("clock", with_timeout(Arc::clone(&storage).clock()).await)?;
-    report.line(
-        "cluster",
-        with_timeout(Arc::clone(&storage).cluster()).await,
-    )?;
+    if can_workers_run {
+        report.line(
+            "backups",
+            with_timeout(Arc::clone(&storage).backups()).await,
+        )?;
+        report.line("clock", with_timeout(Arc::clone(&storage).clock()).await)?;
+        report.line(
+            "cluster",
+            with_timeout(Arc::clone(&storage).cluster()).await,
+        )?;
+    } else {
+        for name in ["backups", "clock", "cluster"] {
+            report.skip(name)?;
+        }
+    }
     if let Ok(Some(provider)) = storage.config.payments() {
         let checked = with_timeout(Arc::clone(&storage).payments(provider)).await;
         report.line("stripe", checked)?;
@@ -240,8 +255,9 @@ async fn check_host(config: &Config, host: &LocalHost) -> Result<Finding> {
         LocalHost::Running(status) => {
             ensure!(status.faults.is_empty() && status.outages.is_empty(), text);
             if status.url_warning.is_some() {
-                // A cluster's network often forbids requests to its own public address.
-                ensure!(config.is_stateless(), text);
+                // A cluster's network often forbids requests to its own public address. A
+                // damaged request has arrived, so the network cannot be the cause.
+                ensure!(config.is_stateless() && !status.is_upgrade_damaged, text);
                 return Ok(Finding::Warn(text));
             }
             if status.url.as_deref() != public_url(config) {
@@ -272,7 +288,9 @@ async fn check_remote_host(config: &Config) -> Result<Finding> {
     };
     match check_url(url, &did).await {
         Ok(()) => Ok(Finding::Ok(format!("host {did} answers at {url}"))),
-        Err(error @ UrlError::OtherHost { .. }) => Err(error.into()),
+        Err(error @ (UrlError::OtherHost { .. } | UrlError::NoWebSockets { .. })) => {
+            Err(error.into())
+        }
         Err(error) => Ok(Finding::Warn(format!("{text}, and {error}"))),
     }
 }
@@ -412,6 +430,12 @@ async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database
     let is_file_checked = file_check.ok().transpose()?.is_some();
     let database = Database::open_unlocked(&config).await?;
     database.store().hosted_spaces(None, 1).await?;
+    if let Some(names) = database.store().stuck_standby().await? {
+        bail!(
+            "commits are waiting for a synchronous standby, so no device can sync: repair or replace \
+             the standby (synchronous_standby_names = '{names}'). The host then resumes by itself"
+        );
+    }
     let text = format!(
         "{} is reachable and its schema is supported",
         config.store_kind()
@@ -498,6 +522,58 @@ impl Storage {
         Ownership::read(self.database.as_ref(), bucket).await
     }
 
+    /// Describes a recovery that has yet to merge the bucket into the database, if there is one.
+    async fn unfinished_merge(self: Arc<Self>) -> Result<Option<Finding>> {
+        let Some(database) = &self.database else {
+            return Ok(None);
+        };
+        let store = database.store();
+        if !store.watermark().await?.is_recovering {
+            return Ok(None);
+        }
+
+        // The process that merges holds the shards' leases.
+        let is_running = if database.is_shared() {
+            let shards = store.cluster_snapshot().await?.shards;
+            shards.iter().any(Option::is_some)
+        } else {
+            store::is_folder_locked(&self.config.data)?
+        };
+        let text = if is_running {
+            "a recovery is merging the bucket into the database, and no device is served until it \
+             ends: wait, and follow its progress in the log"
+        } else {
+            "a recovery has begun, but no process is running it: start the host, which resumes it. \
+             If the host is running, its log has the cause"
+        };
+        Ok(Some(Finding::Fail(text.to_owned())))
+    }
+
+    /// Describes the work of a recovery that continues while the host serves, if any remains.
+    async fn background_restore(&self, store: &Store) -> Result<Option<String>> {
+        let remaining = store.count_spaces_to_restore(MAX_COUNTED_SPACES).await?;
+        if remaining > 0 {
+            let bound = if remaining == MAX_COUNTED_SPACES {
+                "at least "
+            } else {
+                ""
+            };
+            return Ok(Some(format!(
+                "a recovery is in progress, with {bound}{} left to restore from the bucket. Running \
+                 workers restore in the background, and serve devices meanwhile",
+                units::plural(remaining, "space")
+            )));
+        }
+
+        // Only a host with subscriptions uses the flag, and clears it.
+        let is_comparing = self.config.hosting.enabled && store.is_restoring().await?;
+        Ok(is_comparing.then(|| {
+            "a recovery is in its last phase, with no spaces left to restore. The leader compares the \
+             host records with the bucket while devices are served. Deletions and notices wait for it"
+                .to_owned()
+        }))
+    }
+
     async fn consistency(self: Arc<Self>) -> Result<Finding> {
         self.ownership()
             .await?
@@ -515,6 +591,9 @@ impl Storage {
                 bail!(
                     "the database is older than the bucket: start the host, which recovers from the bucket"
                 );
+            }
+            if let Some(text) = self.background_restore(database.store()).await? {
+                return Ok(Finding::Warn(text));
             }
         }
         Ok(Finding::Ok("the database and the bucket belong together; `holdfast verify` compares their contents".to_owned()))
@@ -689,6 +768,11 @@ impl Storage {
         let snapshot = database.store().cluster_snapshot().await?;
         let workers = &snapshot.workers;
         if workers.is_empty() {
+            ensure!(
+                snapshot.shards.iter().all(Option::is_none),
+                "a command such as `holdfast restore` holds shards, and no device is served: wait \
+                 until it ends, then start the workers"
+            );
             let text = "no worker is running: start one, or devices cannot sync";
             // The first start of any process writes a checkpoint.
             ensure!(database.store().watermark().await?.checkpoint == 0, text);
