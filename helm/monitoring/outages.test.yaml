@@ -436,3 +436,170 @@ tests:
     ]
     promql_expr_test:
       - {expr: *pages, eval_time: 8m, exp_samples: []}
+
+  - name: the public address breaks, which the check notices after 45 s
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 1x10 0x28 1x20},
+    ]
+    promql_expr_test:
+      - {expr: *unhealthy, eval_time: 3m, exp_samples: [{labels: '{part="front-ends"}', value: 1}]}
+      - {expr: *unhealthy, eval_time: 4m, exp_samples: [{labels: '{part="front-ends"}', value: 0}]}
+      - {expr: &firing 'group by (alertname, severity, job) (ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *healthy_parts, eval_time: 10m15s, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *firing, eval_time: 10m15s, exp_samples: []}
+
+  - name: the front-end is replaced twice while the public address is broken
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      {series: 'up{job="holdfast", instance="f"}', values: 1x15 stale},
+      {series: 'minca_host_build_info{job="holdfast", instance="f", role="front"}', values: 1x15 stale},
+      {series: 'minca_host_ready{job="holdfast", instance="f"}', values: 1x15 stale},
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 1x10 0x4 stale},
+      {series: 'up{job="holdfast", instance="g"}', values: _x22 1x13 stale},
+      {series: 'minca_host_build_info{job="holdfast", instance="g", role="front"}', values: _x22 1x13 stale},
+      {series: 'minca_host_ready{job="holdfast", instance="g"}', values: _x22 1x13 stale},
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="g"}', values: _x23 0x12 stale},
+      {series: 'up{job="holdfast", instance="h"}', values: _x42 1x30},
+      {series: 'minca_host_build_info{job="holdfast", instance="h", role="front"}', values: _x42 1x30},
+      {series: 'minca_host_ready{job="holdfast", instance="h"}', values: _x42 1x30},
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="h"}', values: _x43 0x30},
+    ]
+    promql_expr_test:
+      - {expr: *firing, eval_time: 7m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *firing, eval_time: 10m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *firing, eval_time: 11m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *unhealthy, eval_time: 11m, exp_samples: [{labels: '{part="front-ends"}', value: 0}]}
+      - {expr: *pages, eval_time: 15m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: the host could never reach its public address
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 0x60},
+    ]
+    promql_expr_test:
+      - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: only one front-end cannot reach the public address
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 1x7 0x60},
+      {series: 'up{job="holdfast", instance="g"}', values: 1x60},
+      {series: 'minca_host_build_info{job="holdfast", instance="g", role="front"}', values: 1x60},
+      {series: 'minca_host_ready{job="holdfast", instance="g"}', values: 1x60},
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="g"}', values: 1x60},
+    ]
+    promql_expr_test:
+      - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: single checks of the public address fail
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 1x7 0x1 1x7 0x1 1x40},
+    ]
+    promql_expr_test:
+      - {expr: *ever_failing, eval_time: 10m, exp_samples: []}
+      - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: the public address fails while no front-end is ready, and for a minute afterwards
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_ready{job="holdfast", instance="f"}', values: 1x7 0x31 1x30},
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 1x7 0x35 1x30},
+    ]
+    promql_expr_test:
+      - {expr: *healthy_parts, eval_time: 12m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *pages, eval_time: 15m, exp_samples: [{labels: '{alertname="HoldfastNoFrontEnd", severity="critical", job="holdfast"}', value: 1}]}
+
+  - name: the database is slow for the only worker that commits
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0+10x7 70x23 80+10x20},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="5"}', values: 0+10x52},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="+Inf"}', values: 0+10x52},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="1"}', values: 0x52},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="5"}', values: 0x52},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="+Inf"}', values: 0x52},
+    ]
+    promql_expr_test:
+      - {expr: *unhealthy, eval_time: 4m, exp_samples: [{labels: '{part="database"}', value: 1}]}
+      - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: commits are slow on one of two workers
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="1"}', values: 0x30},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="5"}', values: 0+10x30},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="a", le="+Inf"}', values: 0+10x30},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="1"}', values: 0+10x30},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="5"}', values: 0+10x30},
+      {series: 'minca_host_commit_duration_seconds_bucket{job="holdfast", instance="b", le="+Inf"}', values: 0+10x30},
+    ]
+    promql_expr_test:
+      - {expr: *healthy_parts, eval_time: 5m, exp_samples: [{labels: '{}', value: 4}]}
+
+  - name: the bucket refuses some uploads
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="get", result="ok"}', values: 0+1000x52},
+      {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="ok"}', values: 0+10x52},
+      {series: 'minca_host_bucket_operations_total{job="holdfast", instance="a", operation="put", result="error"}', values: 0x7 5+5x19 100x24},
+    ]
+    promql_expr_test:
+      - {expr: *unhealthy, eval_time: 3m, exp_samples: [{labels: '{part="bucket"}', value: 1}]}
+      - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: a recovery merges for six minutes, restores spaces, and compares the host records
+    interval: 15s
+    input_series: [
+      *f_up, *f_role, *f_database, *f_bucket, *f_unreachable,
+      *a_up, *a_role, *a_database, *a_bucket, *a_shards, *a_unowned,
+      {series: 'minca_host_ready{job="holdfast", instance="f"}', values: 1x7 0x23 1x68},
+      {series: 'minca_host_ready{job="holdfast", instance="a"}', values: 1x7 0x23 1x68},
+      {series: 'minca_host_shards_owned{job="holdfast", instance="a"}', values: 64x7 0x23 64x68},
+      {series: 'minca_host_recovering{job="holdfast", instance="a"}', values: 0x7 1x23 0x68},
+      {series: 'minca_host_spaces_to_restore{job="holdfast", instance="a"}', values: 0x7 stale _x23 900-20x45 0x22},
+      {series: 'minca_host_restoring{job="holdfast", instance="a"}', values: 0x7 stale _x23 1x63 0x4},
+    ]
+    promql_expr_test:
+      - {expr: &phase 'max(holdfast:recovery)', eval_time: 1m, exp_samples: [{labels: '{}', value: 0}]}
+      - {expr: *phase, eval_time: 4m, exp_samples: [{labels: '{}', value: 3}]}
+      - {expr: *unhealthy, eval_time: 4m, exp_samples: [{labels: '{part="database"}', value: 0}, {labels: '{part="workers"}', value: 2}, {labels: '{part="front-ends"}', value: 2}]}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="HoldfastRecoveryRunning", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *phase, eval_time: 10m, exp_samples: [{labels: '{}', value: 2}]}
+      - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
+      - {expr: *phase, eval_time: 21m, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: *firing, eval_time: 23m30s, exp_samples: [{labels: '{alertname="HoldfastRecoveryRunning", severity="warning", job="holdfast"}', value: 1}]}
+      - {expr: *ever_failing, eval_time: 24m, exp_samples: [{labels: '{part="database"}', value: 0}]}
+      - {expr: *pages, eval_time: 24m, exp_samples: [{labels: '{alertname="HoldfastRecoveryRunning", severity="critical", job="holdfast"}', value: 1}]}
+      - {expr: *firing, eval_time: 24m30s, exp_samples: []}

@@ -56,12 +56,38 @@ groups:
           )
           or 0 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
 
+      # The phase of a recovery: 3 (merging the bucket, while nobody is served), 2 (restoring spaces),
+      # 1 (comparing host records) or 0 (none).
+      - record: holdfast:recovery
+        expr: |
+          3 * group by (job) (minca_host_recovering{job=~"holdfast.*"} == 1)
+          or 2 * group by (job) (minca_host_spaces_to_restore{job=~"holdfast.*"} > 0)
+          or max by (job) (minca_host_restoring{job=~"holdfast.*"})
+          or 0 * group by (job) (minca_host_spaces_to_restore{job=~"holdfast.*"})
+
+      # 1 if every ready front-end fails its check of a public address that used to work. Some networks
+      # always forbid that request, so a check must have passed in the last day. An outage in the last day
+      # also shows that the address has worked, so a long outage does not end by itself. The series is
+      # absent while no ready front-end has a result.
+      - record: holdfast:address_outage
+        expr: |
+          (
+            1 - max by (job) (
+              minca_host_public_address_healthy{job=~"holdfast.*"}
+                and on (job, instance) minca_host_ready{job=~"holdfast.*"} == 1
+            )
+          ) * max by (job) (
+            max_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
+              or max_over_time(holdfast:address_outage{job=~"holdfast.*"}[1d])
+          )
+
       # 1 if processes run and can use the database, but no worker owns a shard.
       - record: holdfast:worker_outage
         expr: |
           group by (job) (up{job=~"holdfast.*"} == 1)
             unless sum by (job) (minca_host_shards_owned{job=~"holdfast.*"}) > 0
             unless on (job) holdfast:storage_outage{job=~"holdfast.*", part="database"} == 1
+            unless on (job) holdfast:recovery{job=~"holdfast.*"} == 3
           or 0 * group by (job) (up{job=~"holdfast.*"})
 
       # The share of the shards that have an owner which the front-ends reach. It does not add up the
@@ -103,10 +129,29 @@ groups:
 
       # A part's health is 0 (failing), 1 (degraded), 2 (waiting for another part) or 3 (healthy). In each of
       # the three rules, the first operand of `or` that has a value decides.
+      #
+      # The processes' checks ignore latency and write little. Slow commits and failing requests therefore
+      # have operands of their own. `>= 0` leaves out a worker without commits, whose median is NaN.
       - record: holdfast:health
         expr: |
           0 * (holdfast:storage_outage{job=~"holdfast.*"} == 1)
+          or 0 * label_replace(holdfast:recovery{job=~"holdfast.*"} == 3, "part", "database", "", "")
           or 1 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"} == 0)
+          or label_replace(
+            group by (job) (
+              min by (job) (
+                histogram_quantile(0.5, rate(minca_host_commit_duration_seconds_bucket{job=~"holdfast.*"}[2m])) >= 0
+              ) > 1
+            ),
+            "part", "database", "", ""
+          )
+          or label_replace(
+            group by (job) (
+              sum by (job, operation) (rate(minca_host_bucket_operations_total{job=~"holdfast.*", result="error"}[2m]))
+                / sum by (job, operation) (rate(minca_host_bucket_operations_total{job=~"holdfast.*"}[2m])) > 0.1
+            ),
+            "part", "bucket", "", ""
+          )
           or 3 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
 
       # A role whose processes run is failing only after a minute. The check of the database needs some of
@@ -117,19 +162,25 @@ groups:
           0 * holdfast:installed{job=~"holdfast.*"}
             unless on (job) holdfast:process_up{job=~"holdfast.*", role="worker"} == 1
           or 2 * group by (job) (holdfast:storage_outage{job=~"holdfast.*", part="database"} == 1)
+          or 2 * group by (job) (holdfast:recovery{job=~"holdfast.*"} == 3)
           or 0 * (max_over_time(holdfast:shards_served:ratio{job=~"holdfast.*"}[1m]) < 1)
             and holdfast:installed{job=~"holdfast.*"}
             unless on (job) max_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) == 1
+            unless on (job) max_over_time(holdfast:recovery{job=~"holdfast.*"}[1m]) == 3
           or 1 * group by (job) (holdfast:shards_served:ratio{job=~"holdfast.*"} < 1)
           or 1 * group by (job) (holdfast:process_ready{job=~"holdfast.*", role="worker"} == 0)
           or 1 * group by (job) (minca_host_worker_withdrawn{job=~"holdfast.*"} == 1)
           or 3 * group by (job) (holdfast:process_ready{job=~"holdfast.*", role="worker"})
 
+      # One failed check of the public address lasts for about two samples, and shows as degraded.
       - record: holdfast:health
         labels: {part: front-ends}
         expr: |
           0 * holdfast:installed{job=~"holdfast.*"}
             unless on (job) holdfast:process_up{job=~"holdfast.*", role="front"} == 1
+          or 0 * (holdfast:address_outage{job=~"holdfast.*"} == 1)
+            and sum_over_time(holdfast:address_outage{job=~"holdfast.*"}[6m]) > 4
+          or holdfast:address_outage{job=~"holdfast.*"} == 1
           or 3 * (min by (job) (holdfast:process_ready{job=~"holdfast.*", role="front"}) == 1)
           or 2 * group by (job) (max_over_time(holdfast:storage_outage{job=~"holdfast.*", part="database"}[1m]) == 1)
           or 2 * group by (job) (min_over_time(holdfast:shards_served:ratio{job=~"holdfast.*"}[1m]) == 0)
@@ -350,6 +401,21 @@ groups:
           summary: No front-end is ready
           description: "{{ $labels.job }} has no process that accepts devices."
           runbook_url: docs/operations/runbooks.md#holdfastnofrontend
+
+      # No check has passed for three minutes, and the failures add up to two minutes of samples. The
+      # alert has no `for`, because a restart of the front-ends would restart that delay. A load balancer
+      # that is slow to notice ready front-ends causes too few failures.
+      - alert: HoldfastPublicAddressDown
+        expr: |
+          min_over_time(holdfast:address_outage{job=~"holdfast.*"}[3m]) == 1
+          and
+          sum_over_time(holdfast:address_outage{job=~"holdfast.*"}[6m]) >= 8
+        labels:
+          severity: critical
+        annotations:
+          summary: The public address has stopped working
+          description: "The public address of {{ $labels.job }} is unreachable, leads elsewhere or does not forward WebSockets."
+          runbook_url: docs/operations/runbooks.md#holdfastpublicaddressdown
 
       # Only workers report unowned shards, so the next alert cannot detect this. The averages keep workers in a
       # crash loop from restarting the delay.
@@ -592,6 +658,29 @@ groups:
           summary: The database has lost commits
           description: "{{ $labels.job }} detected a database rollback in the last hour."
           runbook_url: docs/operations/runbooks.md#holdfastdatabaserollback
+
+      # The windows keep a retried start-up, or a new leader, from restarting the delays.
+      - alert: HoldfastRecoveryRunning
+        expr: |
+          max_over_time(holdfast:recovery{job=~"holdfast.*"}[1m]) == 3
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: No device is served until a recovery ends
+          description: "{{ $labels.job }} is merging the bucket into its database."
+          runbook_url: docs/operations/runbooks.md#holdfastrecoveryrunning
+
+      - alert: HoldfastRecoveryRunning
+        expr: |
+          (last_over_time(holdfast:recovery{job=~"holdfast.*"}[2m]) > 0) < 3
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A recovery continues in the background
+          description: "{{ $labels.job }} serves devices, but is still restoring spaces or comparing host records."
+          runbook_url: docs/operations/runbooks.md#holdfastrecoveryrunning
 
       - alert: HoldfastScrubFoundDamage
         expr: |

@@ -1,8 +1,16 @@
 // Processes, shards, the database and the bucket.
 
-import { by, dashboard, failures, graph, max, metric, p99By, rate, rateBy, recorded, series, stat, sum, utilization, ZERO_IS_GOOD } from "./panels.js";
+import { by, dashboard, failures, graph, max, metric, p99By, rate, rateBy, recorded, series, stat, state, type States, sum, utilization, ZERO_IS_GOOD } from "./panels.js";
 
 const GENERAL_POOL = 'pool="general"';
+
+/** The values of `holdfast:recovery`. */
+const RECOVERY: States = [
+  { text: "None", color: "green" },
+  { text: "Comparing host records", color: "blue" },
+  { text: "Restoring spaces", color: "orange" },
+  { text: "Merging the bucket", color: "red" },
+];
 
 const lagOf = (operation: string) => ({
   lag: max(metric("backup_lag_seconds", `operation="${operation}"`)),
@@ -32,6 +40,12 @@ export default dashboard("holdfast-cluster", "Holdfast / Cluster and storage", {
         max(metric("stored_spaces"))),
       stat("Maintenance paused", "short", "1 from `holdfast bucket pause` until `holdfast bucket resume`.",
         max(metric("maintenance_paused")), ZERO_IS_GOOD),
+    ],
+    [
+      state("Recovery", "The phase of a recovery from the bucket. No device is served during the merge. The other phases run in the background.",
+        max(recorded("recovery")), RECOVERY),
+      stat("Spaces to restore", "short", "Spaces that await a restore from the bucket. The leader counts them about once a minute, so there is no count during the merge.",
+        max(metric("spaces_to_restore")), { green: 0, orange: 1 }),
     ],
   ],
 }, {

@@ -31,6 +31,8 @@ async fn dashboards_and_alerts_match_a_loaded_cluster() {
         "--hosting-free=false",
         "--billing-price-per-gb=0.10",
         "--free-tier-enabled=true",
+        // The check of this address never passes, which must raise no alert.
+        "--hosting-url=http://127.0.0.1:1",
     ];
     let mut cluster = Cluster::new(BINARY, &flags);
     let nodes = [Role::Front, Role::Worker, Role::Worker].map(|role| cluster.define(role));
