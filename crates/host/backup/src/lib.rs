@@ -3,6 +3,7 @@
 //! Each module depends only on those listed before it.
 //!
 //! - `keys` defines the key layout, and `error` the errors.
+//! - `progress` has the phase and the count of a running restore ([`RestoreProgress`]).
 //! - `history` loads a space's access history ([`load_history`]).
 //! - `host_bucket` has the [`HostBucket`] handle, with its ownership checks and checkpoints.
 //! - `records` backs up subscriptions, ledgers and reminder addresses ([`Records`]), and compares them
@@ -25,6 +26,7 @@ mod history;
 mod host_bucket;
 mod keys;
 mod metadata;
+mod progress;
 mod records;
 mod restore;
 mod scrub;
@@ -46,7 +48,8 @@ pub use host_bucket::{
     DeletionLog, FolderIdentity, HostBucket, Installation, LastRun, OwnerRecord, StorageLocation,
 };
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
-pub use metadata::{SpaceMetadata, Writers, back_up_metadata, store_writer};
+pub use metadata::{MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer};
+pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
     Backup, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
 };

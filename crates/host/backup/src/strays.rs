@@ -18,6 +18,7 @@ use serde::Serialize;
 use crate::error::BucketError;
 use crate::host_bucket::{HostBucket, OwnerRecord, ReadOutcome, decode_with_checksum};
 use crate::keys::{self, WriterId, below};
+use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::{is_revision_key, parse_document_id, parse_reference_token};
 
 /// The number of names that a [`NameSample`] keeps.
@@ -115,12 +116,24 @@ impl HostBucket {
     /// # Errors
     /// The bucket failed.
     pub async fn find_strays(&self, scope: StrayScope) -> Result<Strays, BucketError> {
+        self.find_strays_with_progress(scope, &RestoreProgress::default())
+            .await
+    }
+
+    /// Like [`HostBucket::find_strays`], and counts the listed objects in `progress`.
+    pub async fn find_strays_with_progress(
+        &self,
+        scope: StrayScope,
+        progress: &RestoreProgress,
+    ) -> Result<Strays, BucketError> {
+        progress.begin(RestorePhase::Names);
         let mut objects = self.objects().list_names(match scope {
             StrayScope::Host => keys::HOST,
             StrayScope::Bucket => "",
         });
         let mut strays = Strays::default();
         while let Some(listed) = objects.try_next().await? {
+            progress.add(1);
             let ListedName {
                 name,
                 size,

@@ -33,6 +33,9 @@ pub(crate) use small_objects::decode_with_checksum;
 /// The size limit of an object that is read into memory.
 pub(crate) const MAX_OBJECT_BYTES: u64 = 256 * 1024 * 1024;
 
+/// The number of small objects that a restore reads at once, if the process has the descriptors.
+const MAX_CONCURRENT_READS: usize = 128;
+
 /// A bucket with the host's layout (08 §14.1).
 #[derive(Clone, Debug)]
 pub struct HostBucket {
@@ -40,6 +43,7 @@ pub struct HostBucket {
     checkpointer: Option<Arc<Checkpointer>>,
     guard: Option<Arc<BucketGuard>>,
     deletions: DeletionLog,
+    concurrent_reads: usize,
 }
 
 impl From<bucket::Bucket> for HostBucket {
@@ -49,6 +53,7 @@ impl From<bucket::Bucket> for HostBucket {
             checkpointer: None,
             guard: None,
             deletions: DeletionLog::default(),
+            concurrent_reads: MAX_CONCURRENT_READS,
         }
     }
 }
@@ -98,6 +103,19 @@ impl HostBucket {
             Some(checkpointer) => Box::pin(checkpointer.advance(self)).await,
             None => Ok(()),
         }
+    }
+
+    /// Limits the concurrent reads of a restore to `descriptors`, the number of file descriptors
+    /// that the process reserves for the bucket.
+    #[must_use]
+    pub fn with_descriptors(mut self, descriptors: u64) -> Self {
+        self.concurrent_reads = descriptors.clamp(1, MAX_CONCURRENT_READS as u64) as usize;
+        self
+    }
+
+    /// Returns the number of small objects that a restore may read at once.
+    pub(crate) fn concurrent_reads(&self) -> usize {
+        self.concurrent_reads
     }
 
     /// Records this handle's requests in `metrics`.

@@ -7,7 +7,10 @@ mod purge;
 mod spaces;
 mod writers;
 
-use futures::stream::BoxStream;
+use std::collections::VecDeque;
+use std::task::Poll;
+
+use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use minca_hosting::document::SUBSCRIPTIONS_PREFIX;
 use minca_record::content_id::ContentId;
@@ -19,7 +22,7 @@ use crate::records::parse_document_id;
 
 pub use spaces::{SpaceMetadata, back_up_metadata};
 use spaces::{encode_document, parse_document};
-pub use writers::{Writers, store_writer};
+pub use writers::{MarkerTimes, Writers, store_writer};
 pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
 
 /// Format version shared by all of the host's documents (08 §14.1, §14.4).
@@ -77,4 +80,49 @@ fn stop_after_fatal_error<T: Send + 'static>(
         futures::future::ready(should_yield.then_some(item))
     });
     truncated.boxed()
+}
+
+/// Buffers up to `capacity` items of `source`. A listing then requests its next page while the
+/// caller still works on the previous one.
+fn read_ahead<T: Send + 'static>(source: BoxStream<'_, T>, capacity: usize) -> BoxStream<'_, T> {
+    let mut source = source.fuse();
+    let mut buffer = VecDeque::new();
+    let buffered = stream::poll_fn(move |context| {
+        while buffer.len() < capacity
+            && let Poll::Ready(Some(item)) = source.poll_next_unpin(context)
+        {
+            buffer.push_back(item);
+        }
+        if buffer.is_empty() && !source.is_done() {
+            return Poll::Pending;
+        }
+        Poll::Ready(buffer.pop_front())
+    });
+    buffered.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_next_page_of_a_listing_overlaps_the_work_on_the_previous_page() {
+        let pages = stream::iter(0..5).then(async |page| {
+            sleep(Duration::from_secs(5)).await;
+            stream::iter(page * 10..(page + 1) * 10)
+        });
+        let mut listed = read_ahead(pages.flatten().boxed(), 20);
+
+        let start = Instant::now();
+        for number in 0..50 {
+            assert_eq!(listed.next().await, Some(number));
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert_eq!(listed.next().await, None);
+        assert_eq!(start.elapsed().as_secs(), 5 + 50);
+    }
 }

@@ -10,7 +10,7 @@ use minca_record::hex;
 use minca_record::json::{self, Object, Value};
 use store::{BackedUpSpace, HostedSpace, Lease, NewSpace, PendingMetadata, Store, StoreError};
 
-use super::{DOCUMENT_FORMAT, stop_after_fatal_error};
+use super::{DOCUMENT_FORMAT, read_ahead, stop_after_fatal_error};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{DeletionKind, HostBucket, READ_ATTEMPTS};
 use crate::keys;
@@ -26,7 +26,8 @@ const CHECKSUM_MEMBER: &str = "sum";
 /// space. A restore then checks whether a subscription still references it.
 const SUBSCRIPTION_ONLY_MEMBER: &str = "passed";
 
-const CONCURRENT_READS: usize = 8;
+/// The number of ids that a listing may be ahead of the reads. Providers list 1,000 keys per request.
+const LISTED_AHEAD: usize = 2_000;
 
 /// The metadata of a hosted space, stored at `host/carried/<space id>.json`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -296,7 +297,8 @@ impl HostBucket {
     /// The metadata of all spaces, in no order. An unreadable document yields
     /// [`BucketError::InvalidDocument`] and the stream continues; any other error ends it.
     pub fn list_metadata(&self) -> BoxStream<'_, Result<SpaceMetadata, BucketError>> {
-        let fetches = self.hosted_space_ids().map(async |space| match space {
+        let listed = read_ahead(self.hosted_space_ids(), LISTED_AHEAD);
+        let fetches = listed.map(async |space| match space {
             // A document that is not found was deleted after the listing.
             Ok(space) => match self.get_metadata(&space).await {
                 Err(BucketError::NotFound) => None,
@@ -305,7 +307,7 @@ impl HostBucket {
             Err(error) => Some(Err(error)),
         });
         let found = fetches
-            .buffer_unordered(CONCURRENT_READS)
+            .buffer_unordered(self.concurrent_reads())
             .filter_map(async |result| result);
         stop_after_fatal_error(found.boxed())
     }

@@ -5,7 +5,7 @@
 //! marker also has the space's revision, which tells whether the writer's objects are older than a
 //! tombstone.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
 use futures::stream::BoxStream;
@@ -17,6 +17,7 @@ use super::{encode_document, parse_document};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{DeletionKind, HostBucket, ReadOutcome};
 use crate::keys::{self, WriterId};
+use crate::progress::{RestorePhase, RestoreProgress};
 
 const MAX_MARKER_BYTES: u64 = 4_096;
 
@@ -142,6 +143,24 @@ impl Writers {
     }
 }
 
+/// The modification time of each space's newest writer marker.
+///
+/// To save memory, the map's key is a prefix of the space's id. Spaces with the same prefix share a
+/// time, so use the times only to order work.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct MarkerTimes(BTreeMap<[u8; 8], u64>);
+
+impl MarkerTimes {
+    /// Removes and returns a space's time in Unix seconds. Returns 0 if the space has none.
+    pub(crate) fn take(&mut self, space: &ContentId) -> u64 {
+        self.0.remove(&Self::key(space)).unwrap_or(0)
+    }
+
+    fn key(space: &ContentId) -> [u8; 8] {
+        std::array::from_fn(|index| space.digest()[index])
+    }
+}
+
 impl HostBucket {
     /// Writes the marker that identifies a store writer as the host's own. Call this before writing the
     /// writer's first segment (08 §14.4). `timestamp` is in Unix seconds. `revision` is the space's
@@ -163,15 +182,21 @@ impl HostBucket {
         }
     }
 
-    /// The modification time of each space's newest writer marker, in Unix seconds.
-    pub async fn latest_marker_times(&self) -> Result<HashMap<ContentId, u64>, BucketError> {
-        let mut last: HashMap<ContentId, u64> = HashMap::new();
+    /// The modification time of each space's newest writer marker, in Unix seconds. Counts the
+    /// markers in `progress`.
+    pub async fn latest_marker_times(
+        &self,
+        progress: &RestoreProgress,
+    ) -> Result<MarkerTimes, BucketError> {
+        progress.begin(RestorePhase::WriterMarkers);
+        let mut times = MarkerTimes::default();
         let mut markers = self.writer_markers();
         while let Some((space, timestamp)) = markers.try_next().await? {
-            let last = last.entry(space).or_default();
+            let last = times.0.entry(MarkerTimes::key(&space)).or_default();
             *last = timestamp.max(*last);
+            progress.add(1);
         }
-        Ok(last)
+        Ok(times)
     }
 
     /// The space and modification time (Unix seconds) of every writer marker.

@@ -1,11 +1,20 @@
 //! Merges the bucket's spaces into the database, under the leases of all shards.
+//!
+//! The merge works in pages, and each page spans all shards. Between pages it keeps only a space's
+//! id and the time of its last write.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
+use futures::future::{BoxFuture, try_join};
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
-use store::{BackedUpSpace, Lease, Shard, SpacesToRestore, Store, StoreError};
+use store::{
+    BackedUpSpace, ConcurrencyLimit, Lease, RecordKind, Shard, SpaceRecoveryState, SpacesToRestore,
+    Store, StoreError,
+};
 
 use super::records::restore_decisions;
 use super::unknown::resolve_unknown_space;
@@ -14,9 +23,10 @@ use super::{
 };
 use crate::error::BucketError;
 use crate::host_bucket::HostBucket;
-
+use crate::metadata::{MarkerTimes, SpaceMetadata};
+use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::Records;
-use crate::segments::unrecorded_segments;
+use crate::segments::{SegmentBudget, unrecorded_segments_within};
 
 /// The time allowed for acquiring the leases of all shards, in addition to the wait for other processes'
 /// leases to expire.
@@ -43,11 +53,48 @@ pub(super) enum MergeScope {
     Recovery,
 }
 
+/// The source of the spaces' priorities. The spaces with the latest writes are restored first.
+enum Priorities {
+    /// The database has the times of the writes before the rollback. A space without a row is newer
+    /// than those writes, and gets the time `now`.
+    Database { now: u64 },
+    /// The time of each space's newest writer marker.
+    WriterMarkers(MarkerTimes),
+}
+
+impl Priorities {
+    /// Returns a space's priority, or 0 to keep the priority in its row. Forgets the space, so that
+    /// the map shrinks while the set of listed spaces grows.
+    fn take(&mut self, space: &ContentId, has_row: bool) -> u64 {
+        match self {
+            Priorities::Database { .. } if has_row => 0,
+            Priorities::Database { now } => *now,
+            Priorities::WriterMarkers(times) => times.take(space),
+        }
+    }
+}
+
+/// The state that the merge of the spaces keeps between pages.
+struct SpaceMerge {
+    scope: MergeScope,
+    priorities: Priorities,
+    /// The spaces whose metadata backup has been read. A B-tree needs no second copy to grow.
+    listed: BTreeSet<ContentId>,
+    /// The spaces without a row whose metadata backup is older than their tombstone.
+    deleted: Vec<ContentId>,
+    summary: RestoreSummary,
+}
+
 /// One merge of the bucket into the database, under the leases of all shards.
 pub(super) struct Merge<'a> {
     restore: &'a Restore<'a>,
     store: &'a Store,
+    /// The handle for the tasks of [`Merge::run_all`]. Its operations wait in a queue without a time
+    /// limit, because a wait in the connection pool would time out. The leases are renewed through
+    /// `store`, on a reserved connection.
+    queued: Arc<Store>,
     bucket: &'a HostBucket,
+    progress: &'a RestoreProgress,
     /// The leases of all shards, indexed by shard number.
     leases: Vec<Lease>,
 }
@@ -72,12 +119,16 @@ impl<'a> Merge<'a> {
                 store.release_leases(&leases).await?;
                 return Err(RestoreError::ShardBusy);
             }
+            restore.progress.begin(RestorePhase::Waiting);
             tokio::time::sleep(POLL_INTERVAL).await;
         };
+        let limit = ConcurrencyLimit::new(store.concurrent_operations());
         Ok(Merge {
             restore,
             store,
+            queued: store.with_middleware(Arc::new(limit)),
             bucket,
+            progress: &restore.progress,
             leases,
         })
     }
@@ -112,16 +163,30 @@ impl<'a> Merge<'a> {
         &self.leases[self.store.shard_of(space).0 as usize]
     }
 
-    /// Schedules every space for restore, and cancels all pending segment deletions.
-    pub(super) async fn invalidate_shards(&self) -> Result<()> {
-        for lease in &self.leases {
-            self.store.invalidate_shard(lease).await?;
+    /// Schedules every space for restore, and cancels all pending segment deletions. Returns
+    /// whether a host has served from the database.
+    ///
+    /// The database stays marked as recovering until the whole merge has finished. After an
+    /// interruption, the next recovery therefore starts again at the first page.
+    async fn invalidate_spaces(&self) -> Result<bool> {
+        self.progress.begin(RestorePhase::Invalidation);
+        let mut has_served = false;
+        let mut after = None;
+        loop {
+            let page = self.store.invalidate_spaces(&self.leases, after, PAGE_SIZE);
+            let page = page.await?;
+            self.progress.add(page.spaces);
+            has_served |= page.has_served;
+            if page.spaces < PAGE_SIZE {
+                return Ok(has_served);
+            }
+            after = Some(page);
         }
-        Ok(())
     }
 
     pub(super) async fn run(&self, scope: MergeScope) -> Result<RestoreSummary> {
-        let mut restored = RestoreSummary::default();
+        let is_rolled_back = scope == MergeScope::Recovery && self.invalidate_spaces().await?;
+
         let secret = self.restore.secret()?;
         let policy = &self.restore.policy;
         let now = (self.restore.clock)();
@@ -132,35 +197,19 @@ impl<'a> Merge<'a> {
             policy,
             now,
         };
+        self.progress
+            .begin(RestorePhase::Records(RecordKind::Decision));
         Box::pin(restore_decisions(&records)).await?;
-        let last_written = self.bucket.latest_marker_times().await?;
-        let mut by_shard: BTreeMap<Shard, Vec<BackedUpSpace>> = BTreeMap::new();
-        let mut listed = HashSet::new();
-        let mut documents = self.bucket.list_metadata();
-        while let Some(document) = documents.next().await {
-            match document {
-                Ok(document) => {
-                    listed.insert(document.space);
-                    let shard = self.store.shard_of(&document.space);
-                    let written_at = last_written.get(&document.space).copied().unwrap_or(0);
-                    let entry = document.into_backed_up_space(written_at);
-                    by_shard.entry(shard).or_default().push(entry);
-                }
-                Err(BucketError::InvalidDocument(_)) => restored.unreadable += 1,
-                Err(error) => return Err(error.into()),
-            }
-        }
-        restored.listed = listed.len() as u64;
-        for (shard, spaces) in by_shard {
-            let lease = &self.leases[shard.0 as usize];
-            for page in spaces.chunks(PAGE_SIZE) {
-                restored.scheduled += self.merge_spaces(lease, page, scope).await?;
-            }
-        }
-        if scope == MergeScope::Recovery {
-            restored.released = self.release_removed_spaces(listed).await?;
-        }
-        restored.deleting = self.resume_deletions().await?;
+
+        let priorities = if is_rolled_back {
+            Priorities::Database { now }
+        } else {
+            Priorities::WriterMarkers(self.bucket.latest_marker_times(self.progress).await?)
+        };
+        let mut restored = Box::pin(self.merge_spaces(scope, priorities)).await?;
+
+        self.progress
+            .begin(RestorePhase::Records(RecordKind::Subscription));
         // Merge subscriptions after spaces. If a restored subscription references a space that has no row
         // yet, the row is created from the subscription instead of from the space's metadata backup.
         let merged = restore_records(self.store, self.bucket, &secret, policy, now).await?;
@@ -171,112 +220,248 @@ impl<'a> Merge<'a> {
         Ok(restored)
     }
 
-    /// Merges one page of a shard's spaces into the database. Returns the number of spaces that were
-    /// scheduled for restore.
+    /// Merges all spaces, and returns a summary without the host records.
     async fn merge_spaces(
         &self,
-        lease: &Lease,
-        page: &[BackedUpSpace],
         scope: MergeScope,
-    ) -> Result<u64> {
-        let store = self.store;
-        let mut page = page.to_vec();
-        let ids: Vec<_> = page.iter().map(|entry| entry.space.space).collect();
-        let tombstones = store.tombstones(&ids).await?;
-        let is_deleted = |entry: &mut BackedUpSpace| {
-            tombstones
-                .get(&entry.space.space)
-                .is_some_and(|at| entry.revision < *at)
+        priorities: Priorities,
+    ) -> Result<RestoreSummary> {
+        let mut state = SpaceMerge {
+            scope,
+            priorities,
+            listed: BTreeSet::new(),
+            deleted: Vec::new(),
+            summary: RestoreSummary::default(),
         };
-        let deleted: Vec<_> = page
-            .extract_if(.., is_deleted)
-            .map(|entry| entry.space.space)
-            .collect();
-        // The metadata backups of the spaces in `deleted` are older than those spaces' tombstones. If such
-        // a space has a row, it may be hosted again, so ignore its backup. If it has no row, decide whether
-        // to restore it or to delete it again.
-        for space in store.unknown_spaces(&deleted).await? {
-            resolve_unknown_space(store, self.bucket, lease, space).await?;
+        self.merge_listed_spaces(&mut state).await?;
+        if scope != MergeScope::All {
+            self.compare_rows(&mut state).await?;
         }
-        let page = &page[..];
-        let deleting = store.update_stale_spaces(lease, page);
-        for space in deleting.await? {
-            // The database says that the space is being deleted, but the bucket shows that it was hosted
-            // again afterwards. Quarantine the old rows, so that the deletion removes only those and the
-            // space can be restored.
-            store.quarantine(lease, &space).await?;
+
+        self.progress.begin(RestorePhase::Deletions);
+        for page in state.deleted.chunks(PAGE_SIZE) {
+            let tasks = page.iter().map(|space| self.resolve_deleted_space(*space));
+            self.run_all(tasks.collect()).await?;
+            self.progress.add(page.len());
         }
-        let selection = if scope == MergeScope::Differing {
+        for page in self.bucket.pending_purges().await?.chunks(PAGE_SIZE) {
+            let tasks = page.iter().map(|space| self.resume_deletion(*space));
+            state.summary.deleting += count_true(&self.run_all(tasks.collect()).await?);
+            self.progress.add(page.len());
+        }
+
+        Ok(RestoreSummary {
+            listed: state.listed.len() as u64,
+            ..state.summary
+        })
+    }
+
+    /// Runs tasks that read the bucket concurrently, and returns their results in no order. The
+    /// tasks must use the handle `queued`.
+    fn run_all<'b, T: Send + 'b>(
+        &self,
+        tasks: Vec<BoxFuture<'b, Result<T>>>,
+    ) -> BoxFuture<'b, Result<Vec<T>>> {
+        let results = stream::iter(tasks).buffer_unordered(self.bucket.concurrent_reads());
+        Box::pin(results.try_collect())
+    }
+
+    /// Reads every metadata backup. Each page is merged while the next page is read.
+    async fn merge_listed_spaces(&self, state: &mut SpaceMerge) -> Result<()> {
+        self.progress.begin(RestorePhase::Spaces);
+        let mut documents = self.bucket.list_metadata().fuse().boxed();
+        let mut unreadable = 0;
+        let mut page = self.read_page(&mut documents, &mut unreadable).await?;
+        while !page.is_empty() {
+            let next = self.read_page(&mut documents, &mut unreadable);
+            // The merge is polled first, so that the reads do not keep its transaction idle.
+            ((), page) = try_join(self.merge_page(state, page), next).await?;
+        }
+        state.summary.unreadable += unreadable;
+        Ok(())
+    }
+
+    /// Returns the next page of readable documents, which is empty at the end of the listing.
+    async fn read_page(
+        &self,
+        documents: &mut BoxStream<'_, Result<SpaceMetadata, BucketError>>,
+        unreadable: &mut u64,
+    ) -> Result<Vec<SpaceMetadata>> {
+        let mut page = Vec::new();
+        while page.len() < PAGE_SIZE
+            && let Some(document) = documents.next().await
+        {
+            match document {
+                Ok(document) => page.push(document),
+                Err(BucketError::InvalidDocument(_)) => *unreadable += 1,
+                Err(error) => return Err(error.into()),
+            }
+            self.progress.add(1);
+        }
+        Ok(page)
+    }
+
+    /// Merges a page of metadata backups into the database. Makes no request to the bucket.
+    async fn merge_page(&self, state: &mut SpaceMerge, mut page: Vec<SpaceMetadata>) -> Result<()> {
+        let store = self.store;
+        // A listing may repeat a key, and one statement cannot write a row twice.
+        page.retain(|document| state.listed.insert(document.space));
+        if page.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<_> = page.iter().map(|document| document.space).collect();
+        let unknown: HashSet<_> = store.unknown_spaces(&ids).await?.into_iter().collect();
+        let tombstones = store.tombstones(&ids).await?;
+
+        let mut backups: Vec<BackedUpSpace> = Vec::new();
+        for document in page {
+            let space = document.space;
+            let has_row = !unknown.contains(&space);
+            let priority = state.priorities.take(&space, has_row);
+            // If the backup is older than the space's tombstone and the space has a row, the space
+            // may be hosted again, so its backup is ignored.
+            let tombstone = tombstones.get(&space);
+            if tombstone.is_none_or(|at| document.revision >= *at) {
+                backups.push(document.into_backed_up_space(priority));
+            } else if !has_row {
+                state.deleted.push(space);
+            }
+        }
+        if backups.is_empty() {
+            return Ok(());
+        }
+
+        if unknown.len() < ids.len() {
+            for space in store.update_stale_spaces(&self.leases, &backups).await? {
+                // The database says that the space is being deleted, but the bucket shows that it
+                // was hosted again afterwards. Quarantine the old rows, so that the deletion removes
+                // only those and the space can be restored.
+                store.quarantine(self.lease(&space), &space).await?;
+            }
+        }
+        let selection = if state.scope == MergeScope::Differing {
             SpacesToRestore::Unknown
         } else {
             SpacesToRestore::UnknownAndKept
         };
-        let mut count = store.schedule_restores(lease, page, selection).await?;
-        if scope == MergeScope::Differing {
-            for entry in page {
-                let space = &entry.space.space;
-                if store
-                    .kept_space(space)
-                    .await?
-                    .is_none_or(|row| row.needs_restore)
-                {
-                    continue;
-                }
-                let unrecorded = unrecorded_segments(store, self.bucket, space).await?;
-                if !unrecorded.newer.is_empty() {
-                    store.schedule_restore(lease, space).await?;
-                    count += 1;
-                }
-            }
-        }
-        Ok(count)
+        let scheduled = store.schedule_restores_in_shards(&self.leases, &backups, selection);
+        state.summary.scheduled += scheduled.await?;
+        Ok(())
     }
 
-    /// Stops hosting each space that the operator references in the database, but whose metadata backup has
-    /// since been deleted from the bucket. Returns the number of such spaces. Their data is kept. Spaces
-    /// that only subscriptions reference are not affected, because their passes decide whether they stay
-    /// hosted.
-    async fn release_removed_spaces(&self, mut current: HashSet<ContentId>) -> Result<u64> {
-        for lease in &self.leases {
-            let unwritten = self
-                .store
-                .pending_metadata_backups(lease.shard, usize::MAX)
-                .await?;
-            current.extend(unwritten.iter().map(|pending| pending.row.space));
-        }
+    /// Pages through the database's spaces, and checks those that the listing has not settled.
+    async fn compare_rows(&self, state: &mut SpaceMerge) -> Result<()> {
+        self.progress.begin(RestorePhase::Comparison);
         let mut after = None;
-        let mut count = 0;
         loop {
-            let page = self.store.hosted_spaces(after, PAGE_SIZE).await?;
-            for row in &page {
-                if current.contains(&row.space) {
-                    continue;
-                }
-                let lease = self.lease(&row.space);
-                // Listings can be stale, so fetch the document directly.
-                match self.bucket.get_metadata(&row.space).await {
-                    Err(BucketError::NotFound) if row.by_operator => {
-                        count += u64::from(self.store.unhost_space(lease, &row.space).await?);
-                    }
-                    Err(BucketError::NotFound) => {
-                        self.store
-                            .mark_metadata_backed_up(lease, &row.space, 0)
-                            .await?
-                    }
-                    Ok(_) | Err(BucketError::InvalidDocument(_)) => {}
-                    Err(error) => return Err(error.into()),
-                }
+            let rows = self.store.space_recovery_states(after, PAGE_SIZE).await?;
+            if state.scope == MergeScope::Recovery {
+                self.release_removed_spaces(state, &rows).await?;
+            } else {
+                self.schedule_differing_spaces(state, &rows).await?;
             }
-            after = page.last().map(|row| row.space);
-            if page.len() < PAGE_SIZE {
-                return Ok(count);
+            self.progress.add(rows.len());
+            if rows.len() < PAGE_SIZE {
+                return Ok(());
             }
+            after = rows.last().map(|row| row.space);
         }
     }
 
-    async fn resume_deletions(&self) -> Result<u64> {
-        let mut count = 0;
-        for space in self.bucket.pending_purges().await? {
+    /// Schedules each listed space among `rows` whose segments have versions that the database lacks.
+    async fn schedule_differing_spaces(
+        &self,
+        state: &mut SpaceMerge,
+        rows: &[SpaceRecoveryState],
+    ) -> Result<()> {
+        let budget = SegmentBudget::new();
+        let tasks = rows
+            .iter()
+            .filter(|row| row.is_kept && !row.needs_restore && state.listed.contains(&row.space))
+            .map(|row| self.schedule_if_differing(row.space, &budget))
+            .collect();
+        state.summary.scheduled += count_true(&self.run_all(tasks).await?);
+        Ok(())
+    }
+
+    fn schedule_if_differing<'b>(
+        &'b self,
+        space: ContentId,
+        budget: &'b SegmentBudget,
+    ) -> BoxFuture<'b, Result<bool>> {
+        Box::pin(async move {
+            let store = &self.queued;
+            let unrecorded = unrecorded_segments_within(store, self.bucket, &space, budget).await?;
+            let differs = !unrecorded.newer.is_empty();
+            if differs {
+                store.schedule_restore(self.lease(&space), &space).await?;
+            }
+            Ok(differs)
+        })
+    }
+
+    /// Stops hosting each space among `rows` that the operator references in the database, but whose
+    /// metadata backup has since been deleted from the bucket. The space's data is kept. Spaces that
+    /// only subscriptions reference are not affected, because their passes decide whether they stay
+    /// hosted.
+    async fn release_removed_spaces(
+        &self,
+        state: &mut SpaceMerge,
+        rows: &[SpaceRecoveryState],
+    ) -> Result<()> {
+        let tasks = rows
+            .iter()
+            .filter(|row| row.is_hosted && !row.has_pending_backup)
+            .filter(|row| !state.listed.contains(&row.space))
+            .map(|row| self.check_unlisted_space(*row))
+            .collect();
+        let mut found = Vec::new();
+        for outcome in self.run_all(tasks).await? {
+            match outcome {
+                UnlistedSpace::Found(document) => found.push(*document),
+                UnlistedSpace::Released => state.summary.released += 1,
+                UnlistedSpace::Kept => {}
+            }
+        }
+        self.merge_page(state, found).await
+    }
+
+    fn check_unlisted_space(
+        &self,
+        row: SpaceRecoveryState,
+    ) -> BoxFuture<'_, Result<UnlistedSpace>> {
+        Box::pin(async move {
+            let store = &self.queued;
+            let lease = self.lease(&row.space);
+            // Listings can be stale, so fetch the document directly.
+            match self.bucket.get_metadata(&row.space).await {
+                Ok(document) => return Ok(UnlistedSpace::Found(Box::new(document))),
+                Err(BucketError::NotFound) if row.by_operator => {
+                    if store.unhost_space(lease, &row.space).await? {
+                        return Ok(UnlistedSpace::Released);
+                    }
+                }
+                Err(BucketError::NotFound) => {
+                    store.mark_metadata_backed_up(lease, &row.space, 0).await?;
+                }
+                Err(BucketError::InvalidDocument(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+            Ok(UnlistedSpace::Kept)
+        })
+    }
+
+    /// Restores a space that has a tombstone and no row, or deletes it again.
+    fn resolve_deleted_space(&self, space: ContentId) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            resolve_unknown_space(&self.queued, self.bucket, self.lease(&space), space).await?;
+            Ok(())
+        })
+    }
+
+    /// Handles a space that has a purge marker. Returns whether its deletion will be resumed.
+    fn resume_deletion(&self, space: ContentId) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async move {
             match self.bucket.get_metadata(&space).await {
                 Err(BucketError::NotFound) if !self.bucket.may_resume_purge(&space).await? => {
                     tracing::warn!(
@@ -285,17 +470,30 @@ impl<'a> Merge<'a> {
                 }
                 Err(BucketError::NotFound) => {
                     let lease = self.lease(&space);
-                    self.store.insert_deleted_space(lease, &space).await?;
-                    count += u64::from(self.store.begin_deleting(lease, &space).await?);
+                    self.queued.insert_deleted_space(lease, &space).await?;
+                    return Ok(self.queued.begin_deleting(lease, &space).await?);
                 }
                 // The space was hosted again after an interrupted deletion.
                 Ok(_) => self.bucket.delete_purge_marker(&space).await?,
-                // The space has a metadata backup, although an unreadable one. It may be hosted again, so
-                // do not resume its deletion.
+                // The space has a metadata backup, although an unreadable one. It may be hosted
+                // again, so do not resume its deletion.
                 Err(BucketError::InvalidDocument(_)) => {}
                 Err(error) => return Err(error.into()),
             }
-        }
-        Ok(count)
+            Ok(false)
+        })
     }
+}
+
+/// The result of checking a hosted space that the bucket did not list.
+enum UnlistedSpace {
+    /// The listing was stale, and this is the space's metadata backup.
+    Found(Box<SpaceMetadata>),
+    /// The operator's reference was removed.
+    Released,
+    Kept,
+}
+
+fn count_true(results: &[bool]) -> u64 {
+    results.iter().copied().map(u64::from).sum()
 }

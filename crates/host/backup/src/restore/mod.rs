@@ -30,6 +30,7 @@ use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError};
 
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
+use crate::progress::{RestorePhase, RestoreProgress};
 use merge::{Merge, MergeScope};
 
 pub use adoption::adopt_files;
@@ -118,6 +119,8 @@ pub struct Restore<'a> {
     pub read_secret: Box<dyn Fn() -> Result<BucketSecret, SecretError> + Send + Sync + 'a>,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
+    /// Receives the current phase and its count.
+    pub progress: RestoreProgress,
 }
 
 impl Restore<'_> {
@@ -129,6 +132,7 @@ impl Restore<'_> {
             if !self.bucket.needs_migration().await? {
                 return Ok(None);
             }
+            self.progress.begin(RestorePhase::Conversion);
             let secret = self.secret()?;
             let migration = Migration::read(self.bucket, &secret).await?;
             let report = migration.report();
@@ -169,6 +173,7 @@ impl Restore<'_> {
                 // Only one process may run the recovery: the one that acquires the lease of shard 0.
                 let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
                 let AcquireOutcome::Acquired(first) = first.await? else {
+                    self.progress.begin(RestorePhase::Waiting);
                     tokio::time::sleep(POLL_INTERVAL).await;
                     continue;
                 };
@@ -179,7 +184,6 @@ impl Restore<'_> {
                 tracing::info!("merging the bucket's spaces and subscriptions into the database");
                 let merge = Merge::lock(self, first).await?;
                 let steps = async {
-                    merge.invalidate_shards().await?;
                     let restored = merge.run(MergeScope::Recovery).await?;
                     status.repair_slots(bucket).await?;
                     store.finish_recovery(watermark.epoch).await?;

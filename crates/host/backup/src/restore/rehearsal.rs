@@ -1,6 +1,6 @@
 //! Reads everything that a restore would read, and writes nothing.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_hosting::document::BucketSecret;
@@ -11,11 +11,9 @@ use store::RecordKind;
 
 use crate::error::BucketError;
 use crate::host_bucket::HostBucket;
+use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::RecordPass;
-use crate::segments::parse_segment;
-
-/// The number of spaces that are read concurrently. Each holds one segment in memory.
-const CONCURRENT_SPACES: usize = 4;
+use crate::segments::{SegmentBudget, parse_segment};
 
 /// The maximum number of times that a space's segments are listed. The listing is repeated if a listed
 /// segment is gone, because a running host may have compacted it.
@@ -64,17 +62,33 @@ impl HostBucket {
     pub async fn rehearse_restore(
         &self,
         secret: &BucketSecret,
+        progress: &RestoreProgress,
     ) -> Result<RehearsalReport, BucketError> {
-        let mut total = RehearsalReport::default();
-        let mut ids: HashSet<ContentId> = super::listed_spaces(self).try_collect().await?;
-        for space in self.pending_purges().await? {
-            if self.may_resume_purge(&space).await? {
+        progress.begin(RestorePhase::Listing);
+        let listed = super::listed_spaces(self).inspect_ok(|_| progress.add(1));
+        let mut ids: BTreeSet<ContentId> = listed.try_collect().await?;
+
+        progress.begin(RestorePhase::Deletions);
+        let purges = stream::iter(self.pending_purges().await?).map(|space| async move {
+            let may_resume = self.may_resume_purge(&space).await;
+            may_resume.map(|may_resume| (space, may_resume))
+        });
+        let mut purges = purges.buffer_unordered(self.concurrent_reads());
+        while let Some((space, may_resume)) = purges.try_next().await? {
+            progress.add(1);
+            if may_resume {
                 ids.remove(&space);
             }
         }
-        let spaces = stream::iter(ids).map(async |space| self.rehearse_space(&space).await);
-        let mut spaces = std::pin::pin!(spaces.buffer_unordered(CONCURRENT_SPACES));
+
+        progress.begin(RestorePhase::Spaces);
+        let mut total = RehearsalReport::default();
+        let budget = &SegmentBudget::new();
+        let spaces =
+            stream::iter(ids).map(|space| async move { self.rehearse_space(&space, budget).await });
+        let mut spaces = spaces.buffer_unordered(self.concurrent_reads());
         while let Some(space) = spaces.try_next().await? {
+            progress.add(1);
             total.unreadable_documents += space.unreadable_documents;
             total.unlisted_spaces += space.unlisted_spaces;
             total.spaces += space.spaces;
@@ -86,6 +100,8 @@ impl HostBucket {
             total.absent_files += space.absent_files;
             total.empty_spaces += space.empty_spaces;
         }
+
+        progress.begin(RestorePhase::Records(RecordKind::Subscription));
         let records = Box::pin(RecordPass::rehearse(self, secret)).await?;
         total.subscriptions = records.counts(RecordKind::Subscription).backed_up;
         total.ledger_entries = records.counts(RecordKind::LedgerEntry).backed_up;
@@ -94,7 +110,11 @@ impl HostBucket {
         Ok(total)
     }
 
-    async fn rehearse_space(&self, space: &ContentId) -> Result<RehearsalReport, BucketError> {
+    async fn rehearse_space(
+        &self,
+        space: &ContentId,
+        budget: &SegmentBudget,
+    ) -> Result<RehearsalReport, BucketError> {
         let mut found = RehearsalReport::default();
         let mut versions = HashSet::new();
         match self.get_metadata(space).await {
@@ -104,10 +124,17 @@ impl HostBucket {
             Err(error) => return Err(error),
         }
         let mut referenced = HashSet::new();
+        let mut reserved = None;
         for _ in 0..MAX_LISTINGS {
             let mut missing = 0;
             found.unreadable_segments = 0;
-            for segment in self.list_segments(space).await? {
+            let segments = self.list_segments(space).await?;
+            if reserved.is_none() {
+                // The reservation covers the whole space, because the sets of ids grow with it.
+                let bytes = segments.iter().map(|segment| segment.bytes).sum();
+                reserved = budget.reserve(bytes).await;
+            }
+            for segment in segments {
                 let entries = match self
                     .get_segment(space, &segment.writer, &segment.name)
                     .await

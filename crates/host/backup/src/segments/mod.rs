@@ -3,6 +3,7 @@
 //! A flush writes new segments, and compaction rewrites them. This file has the
 //! operations on single segments.
 
+mod budget;
 mod compact;
 mod entry;
 mod flush;
@@ -21,11 +22,13 @@ use crate::error::BucketError;
 use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome, read_object};
 use crate::keys::{self, WriterId};
 
+pub(crate) use budget::SegmentBudget;
 pub use compact::{Compaction, CompactionStats};
 pub use entry::{SegmentEntry, parse_segment};
 pub use flush::{FlushStats, PendingSegment, flush_space};
 pub use flush_policy::{FlushBacklog, FlushPolicy};
 pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
+pub(crate) use unrecorded::unrecorded_segments_within;
 pub use unrecorded::{UnrecordedSegments, unrecorded_segments};
 
 /// The size limit of a segment, in bytes. A larger object counts as corrupt and is not read into memory.

@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use rows::RowQuery;
 use store::{SegmentKey, SegmentRow, Store};
 
-use super::{ListedSegment, READ_BATCH_SIZE, SegmentEntry, parse_segment};
+use super::{ListedSegment, READ_BATCH_SIZE, SegmentBudget, SegmentEntry, parse_segment};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::metadata::Writers;
@@ -28,6 +28,16 @@ pub async fn unrecorded_segments(
     bucket: &HostBucket,
     space: &ContentId,
 ) -> Result<UnrecordedSegments, BackupError> {
+    unrecorded_segments_within(store, bucket, space, &SegmentBudget::new()).await
+}
+
+/// Like [`unrecorded_segments`], for one of many concurrent calls that share `budget`.
+pub(crate) async fn unrecorded_segments_within(
+    store: &Store,
+    bucket: &HostBucket,
+    space: &ContentId,
+    budget: &SegmentBudget,
+) -> Result<UnrecordedSegments, BackupError> {
     let listed = bucket.list_segments(space).await?;
     let own = Writers::read(store, bucket, space).await?.own;
     let mut recorded: HashSet<_> = store.segment_keys(space).await?.into_iter().collect();
@@ -39,6 +49,7 @@ pub async fn unrecorded_segments(
         if recorded.contains(&key) || !own.contains(&key.writer) {
             continue;
         }
+        let _reserved = budget.reserve(segment.bytes).await;
         match classify_unrecorded(store, bucket, space, segment, &removed).await? {
             UnrecordedSegment::Redundant(_) => found.redundant += 1,
             UnrecordedSegment::Newer => found.newer.push(key),

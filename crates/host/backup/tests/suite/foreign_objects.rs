@@ -70,7 +70,9 @@ async fn assert_lists_only_host_data(bucket: &HostBucket) {
     assert_eq!(bucket.hosted_space_ids().count().await, 0);
     let secret = BucketSecret::from_host_seed(&[1; _]);
     assert_eq!(bucket.list_subscriptions(&secret).count().await, 0);
-    assert!(bucket.latest_marker_times().await.unwrap().is_empty());
+    let progress = backup::RestoreProgress::default();
+    let times = bucket.latest_marker_times(&progress).await.unwrap();
+    assert_eq!(times, backup::MarkerTimes::default());
     assert!(bucket.marked_writers(&space).await.unwrap().is_empty());
     assert!(bucket.list_files(&space).await.unwrap().is_empty());
 

@@ -11,6 +11,7 @@ mod backends;
 mod checkpoint;
 mod files;
 mod foreign_objects;
+mod merge;
 mod migration;
 mod objects;
 mod remote;

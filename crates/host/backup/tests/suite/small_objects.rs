@@ -75,6 +75,7 @@ impl Setup {
             policy: Policy::paid(),
             read_secret: Box::new(|| Ok(BucketSecret::from_host_seed(&[1; 32]))),
             clock: || 1,
+            progress: backup::RestoreProgress::default(),
         };
         Box::pin(restore.recover(Holder([1; 16])))
             .await

@@ -251,7 +251,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
     assert_eq!(paths.len(), 5);
     let rehearsal = fixture
         .bucket
-        .rehearse_restore(&fixture.secret)
+        .rehearse_restore(&fixture.secret, &backup::RestoreProgress::default())
         .await
         .unwrap();
     assert_eq!(

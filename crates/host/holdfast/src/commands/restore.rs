@@ -1,11 +1,11 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
 use anyhow::{Context, Result, bail, ensure};
-use backup::MigrationReport;
+use backup::{MigrationReport, RestoreProgress, RestoreStatus};
 use clap::Args;
 
 use super::output::{eprint_line, print_line};
-use super::storage_checks::{check_sqlite_file, describe_strays, find_strays};
+use super::storage_checks::{check_sqlite_file, describe_strays, find_strays_with_progress};
 use server::config::{Config, ConfigArgs};
 use server::storage::recovery;
 use store::IntegrityCheck;
@@ -25,22 +25,29 @@ pub struct RestoreArgs {
     config: ConfigArgs,
 }
 
-/// Runs [`recovery::restore`] and prints its summary.
+/// Runs [`recovery::restore`] and prints its summary. Writes its progress to standard error.
 ///
 /// # Errors
 /// The restore failed, or the bucket has unreadable documents, misnamed objects or a newer copy of
 /// itself.
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
+    let progress = RestoreProgress::default();
+    let steps = Box::pin(run_steps(args, config, &progress));
+    let print = |status: RestoreStatus| eprint_line(format!("Progress: {status}"));
+    progress.report_during(steps, print).await
+}
+
+async fn run_steps(args: &RestoreArgs, config: &Config, progress: &RestoreProgress) -> Result<()> {
     let restored = if args.dry_run {
-        rehearse(config).await
+        rehearse(config, progress).await
     } else {
         check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
-        restore(args, config).await
+        restore(args, config, progress).await
     };
     // This lists every object, which is slow in a large bucket. It comes last so that the host can
     // start in the meantime, and it also follows a failure, which the names may explain.
     eprint_line("Checking the names of all objects in the bucket.");
-    let strays = find_strays(config).await;
+    let strays = find_strays_with_progress(config, progress).await;
     for line in strays.iter().flat_map(describe_strays) {
         print_line(line)?;
     }
@@ -60,8 +67,8 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
     Ok(())
 }
 
-async fn restore(args: &RestoreArgs, config: &Config) -> Result<()> {
-    let restored = recovery::restore(config, args.all).await?;
+async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress) -> Result<()> {
+    let restored = recovery::restore_with_progress(config, args.all, progress.clone()).await?;
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;
     }
@@ -105,8 +112,8 @@ async fn restore(args: &RestoreArgs, config: &Config) -> Result<()> {
     Ok(())
 }
 
-async fn rehearse(config: &Config) -> Result<()> {
-    let found = recovery::rehearse(config).await?;
+async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<()> {
+    let found = recovery::rehearse(config, progress).await?;
     print_line(format!(
         "A restore would bring back {} with {} and {} ({} bytes), {}, {} and {}. Nothing was changed.",
         plural(found.spaces, "space"),

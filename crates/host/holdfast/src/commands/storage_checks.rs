@@ -1,7 +1,7 @@
 //! Checks of the SQLite file and of the bucket's names, which several commands share.
 
 use anyhow::{Result, ensure};
-use backup::{NameSample, StrayScope, Strays};
+use backup::{NameSample, RestoreProgress, StrayScope, Strays};
 use server::config::Config;
 use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
@@ -32,11 +32,22 @@ pub(super) async fn check_sqlite_file(config: &Config, depth: IntegrityCheck) ->
 /// # Errors
 /// The bucket cannot be listed.
 pub(super) async fn find_strays(config: &Config) -> Result<Strays> {
+    find_strays_with_progress(config, &RestoreProgress::default()).await
+}
+
+/// Like [`find_strays`], and counts the listed objects in `progress`.
+pub(super) async fn find_strays_with_progress(
+    config: &Config,
+    progress: &RestoreProgress,
+) -> Result<Strays> {
     if config.remote_bucket()?.is_none() && !config.bucket_folder().try_exists()? {
         return Ok(Strays::default());
     }
     let opened = CommandBucket::open(config).await?;
-    let strays = opened.bucket.find_strays(StrayScope::Bucket).await;
+    let strays = opened
+        .bucket
+        .find_strays_with_progress(StrayScope::Bucket, progress)
+        .await;
     opened.close().await;
     Ok(strays?)
 }

@@ -27,6 +27,7 @@ pub use error::ConfigError;
 pub use help::{hide_settings, list_settings};
 pub use keys::nearest_flag;
 pub use load::{ConfigArgs, LoadedConfig};
+pub(crate) use resources::bucket_descriptors;
 pub use resources::{DescriptorLimitError, LimitReport, Resources, raise_descriptor_limit};
 pub use secret::SecretError;
 pub use settings::bucket::{BucketAddressing, BucketConfig, BucketConfigError};

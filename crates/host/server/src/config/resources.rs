@@ -78,12 +78,26 @@ pub fn raise_descriptor_limit() {
     let _ = setrlimit(Resource::Nofile, limit);
 }
 
+fn descriptor_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// The part of a limit of `limit` descriptors that is reserved for the bucket.
+fn bucket_share(limit: u64) -> u64 {
+    (limit / 8).min(1_024)
+}
+
+/// The number of descriptors that this process reserves for the bucket.
+pub(crate) fn bucket_descriptors() -> u64 {
+    bucket_share(descriptor_limit())
+}
+
 impl Resources {
     /// Reads the limits of this process, including those of its cgroup (v1 or v2).
     pub fn detect() -> Self {
         Self {
             memory: memory_limit(),
-            descriptors: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+            descriptors: descriptor_limit(),
             cpus: cores(),
         }
     }
@@ -296,7 +310,7 @@ impl LoadedConfig {
     }
 
     fn fit_descriptors(&mut self, limit: u64) -> Result<LimitReport, DescriptorLimitError> {
-        let for_bucket = (limit / 8).min(1_024);
+        let for_bucket = bucket_share(limit);
         let for_postgres = if self.config.uses_postgres() {
             // A TLS connection is relayed through a socket pair.
             3 * u64::from(self.config.store.connections)

@@ -11,7 +11,7 @@ use minca_record::hex;
 
 use super::bucket_writer::{self, BUCKET_WRITER_FILE};
 use super::data_folder::{AccessError, check_writable};
-use crate::config::{BucketConfigError, Config};
+use crate::config::{BucketConfigError, Config, bucket_descriptors};
 use crate::random::random;
 
 /// Why the bucket cannot be opened.
@@ -51,7 +51,7 @@ pub enum OpenBucketError {
 pub fn open_bucket(config: &Config) -> BoxFuture<'_, Result<HostBucket, OpenBucketError>> {
     Box::pin(async move {
         if let Some(remote) = config.remote_bucket()? {
-            return Ok(remote.open()?.into());
+            return Ok(host_bucket(remote.open()?));
         }
         check_writable(&config.bucket_folder())?;
         let writer = bucket_writer::open_or_create(&config.data, &random()?).map_err(|source| {
@@ -59,8 +59,12 @@ pub fn open_bucket(config: &Config) -> BoxFuture<'_, Result<HostBucket, OpenBuck
             OpenBucketError::Writer { path, source }
         })?;
         let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
-        Ok(Bucket::in_folder(Arc::new(folder))?.into())
+        Ok(host_bucket(Bucket::in_folder(Arc::new(folder))?))
     })
+}
+
+fn host_bucket(objects: Bucket) -> HostBucket {
+    HostBucket::from(objects).with_descriptors(bucket_descriptors())
 }
 
 /// The bucket, opened for a command. Safe to use while the host is running.
@@ -76,14 +80,14 @@ impl CommandBucket {
     pub async fn open(config: &Config) -> Result<CommandBucket, OpenBucketError> {
         if let Some(remote) = config.remote_bucket()? {
             return Ok(CommandBucket {
-                bucket: remote.open()?.into(),
+                bucket: host_bucket(remote.open()?),
                 folder: None,
             });
         }
         let writer = format!("command-{}", hex::encode(&random::<8>()?));
         let folder = FolderStore::open(config.bucket_folder(), &writer).await?;
         Ok(CommandBucket {
-            bucket: HostBucket::new(Arc::new(folder.clone()), "")?,
+            bucket: host_bucket(Bucket::new(Arc::new(folder.clone()), "")?),
             folder: Some(folder),
         })
     }

@@ -1,7 +1,9 @@
 //! Runs a [`Restore`] on the database, bucket and host key that the settings name.
 
 use anyhow::{Result, bail};
-use backup::{HostBucket, RehearsalReport, Restore, RestoreSummary};
+use backup::{
+    HostBucket, RehearsalReport, Restore, RestoreProgress, RestoreStatus, RestoreSummary,
+};
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
 use store::{Holder, Shard};
@@ -19,27 +21,45 @@ use crate::random::random;
 /// # Errors
 /// Workers are running, or the database, bucket or host key cannot be used.
 pub fn restore(config: &Config, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
+    restore_with_progress(config, all, RestoreProgress::default())
+}
+
+/// Like [`restore`], and keeps `progress` current.
+pub fn restore_with_progress(
+    config: &Config,
+    all: bool,
+    progress: RestoreProgress,
+) -> BoxFuture<'_, Result<RestoreSummary>> {
     Box::pin(async move {
         let database = Database::open(config).await?;
-        let restored = restore_into(config, &database, all).await;
+        let restored = restore_into(config, &database, all, progress).await;
         database.close().await;
         restored
     })
 }
 
-async fn restore_into(config: &Config, database: &Database, all: bool) -> Result<RestoreSummary> {
+async fn restore_into(
+    config: &Config,
+    database: &Database,
+    all: bool,
+    progress: RestoreProgress,
+) -> Result<RestoreSummary> {
     ensure_no_workers(database).await?;
     let bucket = open_bucket(config).await?;
     if bucket.is_empty().await? {
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
     ownership::open(config, database, &bucket, OpenMode::Restore).await?;
-    let migration = prepare(config, database, &bucket)?.migrate().await?;
+    let restore = prepare(config, database, &bucket, progress)?;
+    let migration = restore.migrate().await?;
     let restored = match &migration {
         Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),
-        _ => match recover(config, database, &bucket).await? {
+        _ => match restore.recover(Holder(random()?)).await? {
             Some(restored) => restored,
-            None => merge(config, database, &bucket, all).await?,
+            None => {
+                let first = acquire_lease(config, database, Shard(0)).await?;
+                restore.merge(first, all).await?
+            }
         },
     };
     Ok(RestoreSummary {
@@ -52,7 +72,7 @@ async fn restore_into(config: &Config, database: &Database, all: bool) -> Result
 ///
 /// # Errors
 /// The bucket cannot be read or is empty, or the host key is another host's.
-pub async fn rehearse(config: &Config) -> Result<RehearsalReport> {
+pub async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<RehearsalReport> {
     let key_file = config.host_key_file();
     let did = read_did(&key_file)?;
     let secret = read_bucket_secret(&key_file)?;
@@ -71,36 +91,24 @@ pub async fn rehearse(config: &Config) -> Result<RehearsalReport> {
         } else if found.needs_migration() {
             bail!("the bucket has a reference host's data; `holdfast verify` reports its contents");
         }
-        Ok(bucket.rehearse_restore(&secret).await?)
+        Ok(bucket.rehearse_restore(&secret, progress).await?)
     };
     let rehearsal = Box::pin(rehearsal).await;
     opened.close().await;
     rehearsal
 }
 
-/// See [`Restore::recover`].
+/// Runs [`Restore::recover`], and logs its progress.
 pub fn recover<'a>(
     config: &'a Config,
     database: &'a Database,
     bucket: &'a HostBucket,
 ) -> BoxFuture<'a, Result<Option<RestoreSummary>>> {
     Box::pin(async move {
-        let restore = prepare(config, database, bucket)?;
-        Ok(restore.recover(Holder(random()?)).await?)
-    })
-}
-
-/// See [`Restore::merge`].
-fn merge<'a>(
-    config: &'a Config,
-    database: &'a Database,
-    bucket: &'a HostBucket,
-    all: bool,
-) -> BoxFuture<'a, Result<RestoreSummary>> {
-    Box::pin(async move {
-        let restore = prepare(config, database, bucket)?;
-        let first = acquire_lease(config, database, Shard(0)).await?;
-        Ok(restore.merge(first, all).await?)
+        let restore = prepare(config, database, bucket, RestoreProgress::default())?;
+        let recovery = restore.recover(Holder(random()?));
+        let log = |status: RestoreStatus| tracing::info!("recovering the database: {status}");
+        Ok(restore.progress.report_during(recovery, log).await?)
     })
 }
 
@@ -108,6 +116,7 @@ fn prepare<'a>(
     config: &'a Config,
     database: &'a Database,
     bucket: &'a HostBucket,
+    progress: RestoreProgress,
 ) -> Result<Restore<'a>> {
     Ok(Restore {
         store: database.store(),
@@ -116,5 +125,6 @@ fn prepare<'a>(
         policy: config.hosting()?.unwrap_or_else(Policy::paid),
         read_secret: Box::new(|| Ok(read_bucket_secret(&config.host_key_file())?)),
         clock: clock::unix_seconds,
+        progress,
     })
 }

@@ -50,7 +50,9 @@ pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
 pub use record::{
     BackupFilter, BackupKind, BackupState, PendingBackup, RecordKey, RecordKind, RecordScrub,
 };
-pub use recovery::{IntegrityCheck, RollbackDetector, Watermark};
+pub use recovery::{
+    IntegrityCheck, InvalidatedPage, RollbackDetector, SpaceRecoveryState, Watermark,
+};
 pub use reference::{
     ChangedPass, HostingState, PassTarget, RetainingSubscription, SpaceReferences,
     referencing_subscription,

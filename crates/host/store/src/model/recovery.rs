@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 
 use super::Shard;
@@ -34,6 +35,35 @@ pub struct Watermark {
     /// Whether a recovery from a database rollback has begun and not finished. No host may serve until the
     /// recovery has finished.
     pub is_recovering: bool,
+}
+
+/// The result of one call of [`Store::invalidate_spaces`](crate::Store::invalidate_spaces).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InvalidatedPage {
+    /// The number of spaces in the page. The last page has fewer than the limit.
+    pub spaces: usize,
+    /// Whether a device has written to one of the spaces, or a worker has restored one. This is
+    /// false for every page of a database that replaces a lost one.
+    pub has_served: bool,
+    /// The number of the page's last space.
+    pub(crate) last: i64,
+}
+
+/// The columns of a space's row from which a recovery decides whether to read the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpaceRecoveryState {
+    /// The space's id.
+    pub space: ContentId,
+    /// Whether the space is hosted.
+    pub is_hosted: bool,
+    /// Whether the space is hosted, suspended or retained.
+    pub is_kept: bool,
+    /// Whether the operator references the space.
+    pub by_operator: bool,
+    /// Whether the space's metadata backup must be written or deleted.
+    pub has_pending_backup: bool,
+    /// Whether the space is scheduled for restore.
+    pub needs_restore: bool,
 }
 
 /// Detects a rollback of the database, by remembering the highest committed counters that this store has

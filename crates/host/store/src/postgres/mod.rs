@@ -73,6 +73,10 @@ impl Backend for PostgresBackend {
         self.shards
     }
 
+    fn concurrent_operations(&self) -> usize {
+        self.pool.general_connections()
+    }
+
     fn detector(&self) -> &RollbackDetector {
         self.pool.detector()
     }

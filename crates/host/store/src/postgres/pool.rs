@@ -199,6 +199,11 @@ impl Pool {
         &self.detector
     }
 
+    /// The number of connections that all requests share.
+    pub(super) fn general_connections(&self) -> usize {
+        self.general.size as usize
+    }
+
     pub(super) fn sessions(&self) -> &Sessions {
         &self.sessions
     }

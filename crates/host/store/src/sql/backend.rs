@@ -141,6 +141,11 @@ impl From<StoreError> for WriteError {
 #[async_trait]
 pub(crate) trait Backend: Coordinator + Send + Sync {
     fn shards(&self) -> u32;
+    /// See [`Store::concurrent_operations`](crate::Store::concurrent_operations). The default suits
+    /// SQLite, which has one writer.
+    fn concurrent_operations(&self) -> usize {
+        1
+    }
     fn detector(&self) -> &RollbackDetector;
     /// Wraps an operation in the backend's time limit. If the operation may have read a write of this
     /// process that is not durable yet, its result is delayed until that write is durable.

@@ -69,6 +69,11 @@ impl Store {
         }
     }
 
+    /// Returns how many operations can run at once without waiting for a connection.
+    pub fn concurrent_operations(&self) -> usize {
+        self.backend.concurrent_operations()
+    }
+
     /// Runs the body of an operation under the backend's timeout and the middleware.
     fn run<'a, T: Send + 'a>(
         &'a self,

@@ -8,7 +8,7 @@ use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{Binding, ListStatement};
 use crate::sql::operations::backup::{
-    compaction, flush, quarantine, records, restore, scrub, scrub_schedule,
+    compaction, flush, quarantine, records, recovery, restore, scrub, scrub_schedule,
 };
 use crate::sql::operations::hosting::{
     attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
@@ -143,6 +143,11 @@ async fn statements_read_only_the_requested_rows() {
         references::ORPHAN_UNCLAIMED,
         references::REFERENCES,
         references::UNCLAIMED,
+        recovery::INVALIDATE[0],
+        recovery::INVALIDATE[1],
+        recovery::INVALIDATE[2],
+        recovery::RECOVERY_STATES,
+        recovery::TO_INVALIDATE,
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
         reviews::HISTORY,
@@ -220,6 +225,7 @@ async fn statements_read_only_the_requested_rows() {
     for text in texts {
         lists.extend(commit::map_statements(text));
         lists.extend(crate::sql::backup_writes::map_statements(text));
+        lists.push(text(&recovery::update_stale_statement(&[])));
         lists.push(text(&versions::read_statement(&[])));
         lists.push(text(&lifecycle::read_policies_statement(&[])));
     }

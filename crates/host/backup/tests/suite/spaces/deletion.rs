@@ -123,7 +123,11 @@ async fn damaged_metadata_blocks_deletion_after_a_rollback(backend: Backend) {
     let (host, _) = host_with_pending_deletion(backend).await;
     let key = damage_metadata(&host).await;
     let before = host.all_keys().await;
-    host.store.invalidate_shard(&host.lease).await.unwrap();
+    let leases = [host.lease];
+    host.store
+        .invalidate_spaces(&leases, None, 9)
+        .await
+        .unwrap();
     assert!(host.delete().await.is_err());
     assert_eq!(host.all_keys().await, before);
     host.objects.delete(&key).await.unwrap();

@@ -37,7 +37,7 @@ mod compaction;
 mod deletion;
 mod faults;
 mod files;
-mod fixture;
+pub(crate) mod fixture;
 mod metadata;
 mod provider_faults;
 

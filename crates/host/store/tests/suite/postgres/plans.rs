@@ -792,3 +792,75 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
         .collect();
     assert!(excessive.is_empty(), "read too many entries: {excessive:?}");
 }
+
+/// Runs every statement of a recovery on one page of `count` spaces, starting at number `from`.
+async fn exercise_recovery(store: &Store, leases: &[Lease], from: u32, count: u32) {
+    let backup = |number| BackedUpSpace {
+        space: new_space(number),
+        revision: u64::from(count),
+        last_written_at: 0,
+        by_operator: true,
+    };
+    let backups: Vec<_> = (from..from + count).map(backup).collect();
+    let ids: Vec<_> = backups.iter().map(|backup| backup.space.space).collect();
+    let limit = ids.len();
+
+    let first = store.invalidate_spaces(leases, None, limit).await.unwrap();
+    let second = store.invalidate_spaces(leases, Some(first), limit);
+    second.await.unwrap();
+    store.unknown_spaces(&ids).await.unwrap();
+    store.tombstones(&ids).await.unwrap();
+    let selection = SpacesToRestore::UnknownAndKept;
+    let scheduled = store.schedule_restores_in_shards(leases, &backups, selection);
+    assert_eq!(scheduled.await.unwrap(), u64::from(count));
+    store.update_stale_spaces(leases, &backups).await.unwrap();
+    let states = store.space_recovery_states(Some(ids[0]), limit);
+    states.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn a_page_of_a_recovery_reads_only_its_own_rows() {
+    const PAGE: u32 = 10;
+    const STORED: u32 = 3_000;
+    let server = Server::with_settings(&["autovacuum=off"]);
+    // A single connection, so that the plans that it made for empty tables stay cached.
+    let options = PostgresOptions::new(&server.url(), 1, AN_HOUR).unwrap();
+    migrate(&options, Some(4)).await.unwrap();
+    let store = open_store(&options).await;
+    let mut session = SqlSession::connect(&server).await;
+    let shards = [0, 1, 2, 3].map(store::Shard);
+    let leases = store.acquire_leases(holder(1), &shards, AN_HOUR).await;
+    let leases = leases.unwrap();
+    exercise_recovery(&store, &leases, 0, PAGE).await;
+    exercise_recovery(&store, &leases, PAGE, STORED).await;
+    let fill = "UPDATE spaces SET restore_priority = NULL, is_hosted = false;
+        INSERT INTO flush_queue (space, version, since, in_bucket)
+            SELECT space, 1, now(), true FROM spaces;
+        INSERT INTO replaced_segments (space, counter, writer, name)
+            SELECT space, 1, substring(id FOR 16), '' FROM spaces";
+    session.run(fill).await;
+    // Pending statistics are flushed by the first statement that runs at least a second later.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    store.host_property("did").await.unwrap();
+    session.run("SELECT 1").await;
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    session.run("SELECT pg_stat_reset()").await;
+
+    exercise_recovery(&store, &leases, 1_000, PAGE).await;
+    flush_statistics(&store, &mut session).await;
+    let read: Vec<(String, i64)> = sqlx::query_as(
+        "SELECT indexrelname::text, idx_tup_read FROM pg_stat_user_indexes
+         UNION ALL SELECT relname::text, seq_tup_read FROM pg_stat_user_tables",
+    )
+    .fetch_all(&mut session.0)
+    .await
+    .unwrap();
+    let most = read.iter().max_by_key(|(_, tuples)| *tuples).unwrap();
+    assert!((1..i64::from(50 * PAGE)).contains(&most.1), "{most:?}");
+
+    // The invalidation covered two pages, and the merge cleared the flags of one more.
+    let counts = "SELECT (SELECT count(*) FROM replaced_segments) = 2990
+        AND (SELECT count(*) FROM flush_queue WHERE in_bucket) = 2980";
+    assert!(session.is_true(counts).await);
+}

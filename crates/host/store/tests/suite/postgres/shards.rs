@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use store::{BatchError, Shard, StoreError};
+use store::{BackedUpSpace, BatchError, Shard, SpacesToRestore, StoreError};
 
 use super::migrate_and_open;
 use super::{SqlSession, batch_for};
 use crate::conformance::cluster::acquire;
 use crate::conformance::model::{Model, commit, insert_batch, version};
-use crate::conformance::{holder, host_space, lease_for_holder, new_space, space};
+use crate::conformance::{AN_HOUR, holder, host_space, lease_for_holder, new_space, space};
 use testkit::postgres_server::Server;
 
 const SHARDS: u32 = 64;
@@ -135,4 +135,38 @@ async fn a_commit_across_shards_blocks_the_takeover_of_each() {
         assert_eq!(acquire(&store, 2, &shards).await, []);
         session.unblock_commits().await;
     });
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres"]
+async fn a_page_of_a_recovery_needs_the_lease_of_each_of_its_shards() {
+    let server = Server::start();
+    let store = migrate_and_open(&server, 2).await;
+    let shards = [0, 1].map(Shard);
+    let leases = store.acquire_leases(holder(1), &shards, AN_HOUR).await;
+    let leases = leases.unwrap();
+    let backup = |number| BackedUpSpace {
+        space: new_space(number),
+        revision: 1,
+        last_written_at: 0,
+        by_operator: true,
+    };
+    let backups: Vec<_> = (0..20).map(backup).collect();
+    store.release_lease(&leases[1]).await.unwrap();
+
+    // The second lease is first missing, and then no longer current.
+    for leases in [&leases[..1], &leases[..]] {
+        let selection = SpacesToRestore::Unknown;
+        let results = [
+            store.invalidate_spaces(leases, None, 9).await.map(drop),
+            store.update_stale_spaces(leases, &backups).await.map(drop),
+            (store
+                .schedule_restores_in_shards(leases, &backups, selection)
+                .await)
+                .map(drop),
+        ];
+        for result in results {
+            assert!(matches!(result, Err(StoreError::Fenced)));
+        }
+    }
 }

@@ -351,7 +351,10 @@ async fn a_retained_space_is_scrubbed_rewritten_rebuilt_and_rehearsed() {
 
     let bucket = HostBucket::new(std::sync::Arc::new(world.provider.clone()), "").unwrap();
     let secret = BucketSecret::from_host_seed(&[1; 32]);
-    let found = bucket.rehearse_restore(&secret).await.unwrap();
+    let found = bucket
+        .rehearse_restore(&secret, &backup::RestoreProgress::default())
+        .await
+        .unwrap();
     assert_eq!(
         (found.spaces, found.unlisted_spaces, found.versions),
         (0, 1, 2)
@@ -359,7 +362,7 @@ async fn a_retained_space_is_scrubbed_rewritten_rebuilt_and_rehearsed() {
     flip_bit(&segments(world.root())[0]);
     assert_eq!(
         bucket
-            .rehearse_restore(&secret)
+            .rehearse_restore(&secret, &backup::RestoreProgress::default())
             .await
             .unwrap()
             .unreadable_segments,

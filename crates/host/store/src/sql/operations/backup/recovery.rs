@@ -1,17 +1,24 @@
 //! Detects a database rollback and recovers from it. The *watermark* is the row that records the database's
 //! position in its history: the checkpoint, and an *epoch* that each recovery increments.
 
+use std::collections::HashSet;
+
 use minca_record::content_id::ContentId;
 
 use crate::codec;
-use crate::error::{StoreFuture, StoreResult};
+use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{BackedUpSpace, CounterRow, Lease, RollbackDetector, Watermark};
+use crate::model::{
+    BackedUpSpace, CounterRow, InvalidatedPage, Lease, RollbackDetector, SpaceRecoveryState,
+    Watermark,
+};
 use crate::sql::Store;
-use crate::sql::backend::TransactionKind;
+use crate::sql::backend::{Fence, TransactionKind};
+use crate::sql::list::{List, ListStatement};
 use crate::sql::operations::hosting::hosting_state;
-use crate::sql::param::{Params, column};
+use crate::sql::param::{column, id_cursor};
 use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::transaction::Transaction;
 
 /// Selects the input of [`RollbackDetector::check`].
 pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
@@ -36,24 +43,53 @@ const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch
 const REVOKE_LEASES: &str =
     "UPDATE leases SET holder = NULL, writer_term = term + 1 WHERE shard >= 0";
 
-/// Schedules every space of the shard `$1` for restore, and cancels the pending deletions of their
-/// segments. Spaces that are not hosted are included, in case they are hosted again.
-const INVALIDATE_SHARD: [&str; 2] = [
-    "UPDATE spaces SET restore_priority = 0 WHERE shard = $1 AND restore_priority IS NULL",
-    "DELETE FROM replaced_segments WHERE space IN (SELECT space FROM spaces WHERE shard = $1)",
+/// Selects the numbers of the `$2` spaces after the number `$1`, and whether each space has been
+/// written to or restored in this database.
+pub(crate) const TO_INVALIDATE: &str =
+    "SELECT space, written_at IS NOT NULL OR restored_at IS NOT NULL
+    FROM spaces WHERE space > $1 ORDER BY space LIMIT $2";
+
+/// Schedules the spaces with numbers above `$1` and up to `$2` for restore, clears their
+/// `in_bucket` flags, and cancels the pending deletions of their segments. Spaces that are not
+/// hosted are included, in case they are hosted again.
+pub(crate) const INVALIDATE: [&str; 3] = [
+    "UPDATE spaces SET restore_priority = coalesce(written_at, 0)
+        WHERE space > $1 AND space <= $2 AND restore_priority IS NULL",
+    "UPDATE flush_queue SET in_bucket = false WHERE space > $1 AND space <= $2 AND in_bucket",
+    "DELETE FROM replaced_segments WHERE space > $1 AND space <= $2",
 ];
 
-/// Updates the row of the space `$1` from its metadata backup, if the backup is newer than the row. The
-/// backup's revision `$2` is normally compared with the row's `revision`, with two exceptions. If the row
-/// says that the backup was deleted, an existing backup is newer whatever its revision. If the backup has
-/// the operator's reference (`$4`) and the row does not, `$2` is compared with `backup_revision`, because
-/// applying the operators' decisions again may have raised `revision`.
-const UPDATE_STALE_SPACE: &str = "UPDATE spaces SET
-        revision = $2, backup_revision = $2, read_key = $3, by_operator = $4, is_unclaimed = NOT $4,
-        restore_priority = coalesce(restore_priority, 0)
-    WHERE id = $1 AND (revision < $2 OR (backup_revision = revision AND NOT is_hosted)
-        OR (backup_revision < $2 AND $4 AND NOT by_operator AND deleting_since IS NULL))
-    RETURNING deleting_since IS NOT NULL";
+/// Selects a page of [`SpaceRecoveryState`]. The statement has no filter, because a filter could
+/// make it read any number of rows for one page.
+pub(crate) const RECOVERY_STATES: &str = "SELECT id, is_hosted, is_kept, by_operator,
+        backup_revision <> revision, restore_priority IS NOT NULL
+    FROM spaces WHERE id > $1 ORDER BY id LIMIT $2";
+
+/// Updates the row of each listed space from its metadata backup, if the backup is newer than the
+/// row. The backup's revision is normally compared with the row's `revision`, with two exceptions.
+/// If the row says that the backup was deleted, an existing backup is newer whatever its revision.
+/// If the backup has the operator's reference and the row does not, the backup's revision is
+/// compared with `backup_revision`, because applying the operators' decisions again may have raised
+/// `revision`.
+const UPDATE_STALE_SPACES: &str = "UPDATE spaces AS s SET
+        revision = requested.revision, backup_revision = requested.revision,
+        read_key = requested.read_key, by_operator = requested.by_operator,
+        is_unclaimed = NOT requested.by_operator, restore_priority = coalesce(s.restore_priority, 0)
+    FROM $rows
+    WHERE s.id = requested.space_id AND (s.revision < requested.revision
+        OR (s.backup_revision = s.revision AND NOT s.is_hosted)
+        OR (s.backup_revision < requested.revision AND requested.by_operator AND NOT s.by_operator
+            AND s.deleting_since IS NULL))
+    RETURNING id, deleting_since IS NOT NULL";
+
+pub(crate) fn update_stale_statement<'a>(backups: &'a [&'a BackedUpSpace]) -> ListStatement<'a> {
+    List::of(backups)
+        .with("space_id", |backup| backup.space.space)
+        .with("revision", |backup| backup.revision)
+        .with("read_key", |backup| backup.space.read_key)
+        .with("by_operator", |backup| backup.by_operator)
+        .statement(UPDATE_STALE_SPACES)
+}
 
 /// The store operations that detect a rollback and recover from it.
 impl Store {
@@ -108,57 +144,114 @@ impl Store {
         })
     }
 
-    /// Schedules every space of a shard for restore, and cancels its pending segment deletions.
-    pub fn invalidate_shard<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
-        let op = Operation::new("invalidate_shard", "recovery");
+    /// Schedules the next `limit` spaces for restore, and cancels their pending segment deletions. A
+    /// space's priority is the time of its last write. Repeating a page is safe.
+    ///
+    /// `leases` must have the lease of every shard. `after` is the previous page, if there is one.
+    pub fn invalidate_spaces<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        after: Option<InvalidatedPage>,
+        limit: usize,
+    ) -> StoreFuture<'a, InvalidatedPage> {
+        let op = Operation::new("invalidate_spaces", "recovery");
         self.run(op, async move {
-            let mut tx = self
-                .begin_fenced(TransactionKind::Plain, lease, &[])
-                .await?;
-            for sql in INVALIDATE_SHARD {
-                tx.execute(sql, &[&lease.shard]).await?;
+            let shards: HashSet<_> = leases.iter().map(|lease| lease.shard.0).collect();
+            if !(0..self.shards()).all(|shard| shards.contains(&shard)) {
+                return Err(StoreError::Fenced);
             }
-            tx.commit().await
+            let fence = Fence {
+                leases,
+                ..Fence::default()
+            };
+            let mut tx = Transaction::begin(self, TransactionKind::Plain, Some(fence)).await?;
+
+            let after = after.map_or(i64::MIN, |page| page.last);
+            let rows: Vec<(i64, bool)> = tx.fetch_all(TO_INVALIDATE, &[&after, &limit]).await?;
+            let last = rows.last().map_or(after, |(number, _)| *number);
+            for sql in INVALIDATE {
+                tx.execute(sql, &[&after, &last]).await?;
+            }
+            tx.commit().await?;
+
+            Ok(InvalidatedPage {
+                spaces: rows.len(),
+                has_served: rows.iter().any(|(_, has_served)| *has_served),
+                last,
+            })
+        })
+    }
+
+    /// Returns the state of at most `limit` spaces with ids after `after`, ordered by the ids'
+    /// binary form. Every row counts, including those of deleted and quarantined spaces.
+    pub fn space_recovery_states(
+        &self,
+        after: Option<ContentId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<SpaceRecoveryState>> {
+        let op = Operation::new("space_recovery_states", "recovery");
+        self.run(op, async move {
+            self.read_all(RECOVERY_STATES, &[&id_cursor(after.as_ref()), &limit])
+                .await
         })
     }
 
     /// Updates the rows of those `spaces` whose metadata backup is newer than the row. Returns the updated
     /// spaces whose rows are marked for deletion. The caller can give such a space a new row with
     /// [`Store::quarantine`](crate::Store::quarantine).
+    ///
+    /// `leases` must have the lease of each space's shard.
     pub fn update_stale_spaces<'a>(
         &'a self,
-        lease: &'a Lease,
+        leases: &'a [Lease],
         spaces: &'a [BackedUpSpace],
     ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("update_stale_spaces", "recovery");
         self.run(op, async move {
             let ids = column(spaces, |backup| backup.space.space);
-            let kind = TransactionKind::ChangeReferences;
-            let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let mut tx = self.begin_merge(leases, &ids).await?;
             let existing = tx.fenced_spaces(&ids).await?;
+            let has_row = |backup: &&BackedUpSpace| existing.contains_key(&backup.space.space);
+            let backups: Vec<_> = spaces.iter().filter(has_row).collect();
+
             let mut updated = Vec::new();
             let mut deleting = Vec::new();
-            for backup in spaces {
-                let id = backup.space.space;
-                if !existing.contains_key(&id) {
-                    continue;
-                }
-                let params: Params = &[
-                    &id,
-                    &backup.revision,
-                    &backup.space.read_key,
-                    &backup.by_operator,
-                ];
-                match tx.fetch_optional(UPDATE_STALE_SPACE, params).await? {
-                    Some(true) => deleting.push(id),
-                    Some(false) => updated.push(id),
-                    None => {}
+            for row in tx.fetch_rows(&update_stale_statement(&backups)).await? {
+                let (id, is_deleting) = <(ContentId, bool)>::from_row(row)?;
+                if is_deleting {
+                    deleting.push(id);
+                } else {
+                    updated.push(id);
                 }
             }
-            hosting_state::recompute_locked(&mut tx, &updated).await?;
+            if !updated.is_empty() {
+                hosting_state::recompute_locked(&mut tx, &updated).await?;
+            }
             tx.commit().await?;
             Ok(deleting)
         })
+    }
+
+    /// Begins a transaction that changes the references to `spaces`, which may be in many shards,
+    /// and locks their rows. Fails unless `leases` has a current lease for each space's shard.
+    pub(super) async fn begin_merge(
+        &self,
+        leases: &[Lease],
+        spaces: &[ContentId],
+    ) -> StoreResult<Transaction<'_>> {
+        // Postgres takes a lock for each lease, so leave out the shards that have none of the spaces.
+        let mut shards: HashSet<_> = spaces.iter().map(|space| self.shard_of(space).0).collect();
+        let mut leases = leases.to_vec();
+        leases.retain(|lease| shards.remove(&lease.shard.0));
+        if !shards.is_empty() {
+            return Err(StoreError::Fenced);
+        }
+        let fence = Fence {
+            leases: &leases,
+            spaces,
+            ..Fence::default()
+        };
+        Transaction::begin(self, TransactionKind::ChangeReferences, Some(fence)).await
     }
 
     /// Marks a rollback recovery as finished. `epoch` is the number that the recovery gave the database.
@@ -178,6 +271,15 @@ impl_from_row!(Watermark {
     checkpoint,
     epoch,
     is_recovering
+});
+
+impl_from_row!(SpaceRecoveryState {
+    space,
+    is_hosted,
+    is_kept,
+    by_operator,
+    has_pending_backup,
+    needs_restore
 });
 
 impl FromRow for CounterRow {

@@ -8,7 +8,6 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
 use crate::model::{BackedUpSpace, Lease, Shard, SpacesToRestore};
 use crate::sql::Store;
-use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::operations::spaces::tombstones;
@@ -16,17 +15,20 @@ use crate::sql::param::{Params, Repeated, column};
 use crate::sql::transaction::Transaction;
 
 /// Inserts the rows of unknown spaces, and schedules them for restore. If `$2` is true, also schedules
-/// the kept spaces that already have rows. Affects one row per scheduled space.
+/// the kept spaces that already have rows. Affects one row per scheduled space. A space that is already
+/// scheduled keeps its priority if that is higher.
 const SCHEDULE: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
                 read_key, revision, backup_revision, restore_priority)
-            SELECT id, $1, true, by_operator, NOT by_operator, pass_key,
+            SELECT id, shard, true, by_operator, NOT by_operator, pass_key,
                 read_key, revision, revision, restore_priority
-            FROM unnest($3::bytea[], $4::boolean[], $5::text[], $6::text[], $7::bigint[], $8::bigint[])
-                AS backup (id, by_operator, pass_key, read_key, revision, restore_priority)
+            FROM unnest($1::integer[], $3::bytea[], $4::boolean[], $5::text[], $6::text[],
+                    $7::bigint[], $8::bigint[])
+                AS backup (shard, id, by_operator, pass_key, read_key, revision, restore_priority)
             ORDER BY id
-            ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+            ON CONFLICT (id) DO UPDATE
+            SET restore_priority = greatest(s.restore_priority, excluded.restore_priority)
             WHERE $2 AND s.is_kept
             RETURNING s.space, s.id
         ), inserted AS (
@@ -39,7 +41,8 @@ const SCHEDULE: Sql = Sql::PerDatabase {
     sqlite: "INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
             read_key, revision, backup_revision, restore_priority, constitution)
         VALUES ($3, $1, true, $4, NOT $4, $5, $6, $7, $7, $8, $9)
-        ON CONFLICT (id) DO UPDATE SET restore_priority = excluded.restore_priority
+        ON CONFLICT (id) DO UPDATE
+        SET restore_priority = max(coalesce(restore_priority, 0), excluded.restore_priority)
         WHERE $2 AND is_kept",
 };
 
@@ -97,14 +100,24 @@ impl Store {
         spaces: &'a [BackedUpSpace],
         selection: SpacesToRestore,
     ) -> StoreFuture<'a, u64> {
+        self.schedule_restores_in_shards(std::slice::from_ref(lease), spaces, selection)
+    }
+
+    /// Like [`Store::schedule_restores`], for spaces of any shards. `leases` must have the lease of
+    /// each space's shard.
+    pub fn schedule_restores_in_shards<'a>(
+        &'a self,
+        leases: &'a [Lease],
+        spaces: &'a [BackedUpSpace],
+        selection: SpacesToRestore,
+    ) -> StoreFuture<'a, u64> {
         let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
         self.run(op, async move {
             let include_known = selection == SpacesToRestore::UnknownAndKept;
             let ids = column(spaces, |backup| backup.space.space);
-            let kind = TransactionKind::ChangeReferences;
-            let mut tx = self.begin_fenced(kind, lease, &ids).await?;
+            let mut tx = self.begin_merge(leases, &ids).await?;
             let params: Params = &[
-                &lease.shard,
+                &column(&ids, |id| self.shard_of(id)),
                 &include_known,
                 &ids,
                 &column(spaces, |backup| backup.by_operator),
