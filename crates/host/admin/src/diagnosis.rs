@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use control_plane::explanation::ExplainError;
 use control_plane::web::FormatNumber;
 use minca_hosting::retention::{Cause, Ending};
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{DecisionKey, SpaceCondition, SpaceReferences, SuspensionTarget};
@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 use super::error::AdminError;
 use super::space_state::describe_state;
 use super::spaces::parse_space;
+use super::suspensions::targets_of;
 use super::{
     Admin, ClusterView, HostStatus, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView,
 };
@@ -131,8 +132,14 @@ impl Admin {
             SuspensionTarget::Space(_) => "space",
             SuspensionTarget::Address(_) => "address",
         };
+        let pending = if self.is_suspension_pending(&[*target]).await? {
+            " The suspension is pending: the account's spaces are served until the restore has read \
+             its passes."
+        } else {
+            ""
+        };
         let text = format!(
-            "The {subject} was suspended by {} on {}. Reason: {}",
+            "The {subject} was suspended by {} on {}.{pending} Reason: {}",
             suspension.by,
             suspension.at.date(),
             suspension.reason.as_deref().unwrap_or("none given")
@@ -144,15 +151,8 @@ impl Admin {
         &self,
         subscription: &Subscription,
     ) -> Result<Vec<FindingView>, AdminError> {
-        let mut targets = vec![match subscription.id {
-            SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
-            SubscriptionId::Space(space) => SuspensionTarget::Space(space),
-        }];
-        if let Some(carry) = &subscription.carry {
-            targets.push(SuspensionTarget::Account(carry.account));
-        }
         let mut findings = Vec::new();
-        for target in &targets {
+        for target in &targets_of(subscription) {
             findings.extend(self.suspension_finding(target).await?);
         }
         Ok(findings)

@@ -230,6 +230,9 @@ impl AllowanceView {
 pub struct UsageView {
     /// Whether the subscribing account or space is suspended.
     pub is_suspended: bool,
+    /// Whether that suspension is not in effect yet, because a restore has yet to read the passes.
+    #[serde(default)]
+    pub is_suspension_pending: bool,
     /// Bytes that count against the quota.
     pub bytes: u64,
     /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
@@ -340,6 +343,7 @@ impl UsageView {
         });
         UsageView {
             is_suspended: lifecycle.is_on_hold(),
+            is_suspension_pending: false,
             bytes: report.bytes,
             quota: report.quota,
             is_full: report.is_full,

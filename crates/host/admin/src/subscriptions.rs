@@ -20,6 +20,7 @@ use super::spaces::parse_space;
 use super::subscription_views::{
     LimitsView, QuotaState, SubscriptionDetails, SubscriptionView, UsageView,
 };
+use super::suspensions::targets_of;
 use super::{Admin, PAGE_SIZE};
 
 /// The page size for listing the payers that have reached a limit. The page is small, because describing
@@ -295,6 +296,10 @@ impl Admin {
         let (usage, report) =
             quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
         let mut view = UsageView::new(&report, &usage, subscription);
+        view.is_suspension_pending = view.is_suspended
+            && self
+                .is_suspension_pending(&targets_of(subscription))
+                .await?;
         // `quota_usage` reports no size for a space whose pass was deleted, so look up the size separately.
         for space in view
             .spaces

@@ -2,6 +2,7 @@
 //!
 //! A takedown is the suspension of a known space with a reason, optionally followed by its erasure.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
-use store::{Decision, DecisionContent, Scope, SuspensionTarget, Topic};
+use store::{Decision, DecisionContent, DecisionKey, Scope, SuspensionTarget, Topic};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -41,6 +42,10 @@ pub struct SuspendedView {
     pub by: String,
     /// When that happened, in seconds since 1970.
     pub at: u64,
+    /// Whether the suspension is not in effect yet, because a restore has yet to read the account's
+    /// passes. The host reads them first, and then applies the suspension.
+    #[serde(default)]
+    pub is_pending: bool,
 }
 
 /// A request to take a space down.
@@ -93,6 +98,7 @@ impl SuspendedView {
             reason,
             by,
             at,
+            is_pending: false,
         }
     }
 }
@@ -126,9 +132,14 @@ pub(super) async fn list_suspensions(
 ) -> Result<Json<Vec<SuspendedView>>, AdminError> {
     let after = query.after.as_deref().map(parse_target).transpose()?;
     let targets = admin.store.suspensions(after.as_ref(), PAGE_SIZE).await?;
-    Ok(Json(
-        targets.into_iter().filter_map(SuspendedView::of).collect(),
-    ))
+    let pending = admin.pending_suspensions().await?;
+    let views = targets.into_iter().filter_map(|decision| {
+        Some(SuspendedView {
+            is_pending: pending.contains(&decision.content.key().id()),
+            ..SuspendedView::of(decision)?
+        })
+    });
+    Ok(Json(views.collect()))
 }
 
 /// Suspends an account (by its DID), one subscription (as `subscription:DID`), a space or an IP address.
@@ -217,8 +228,8 @@ pub(super) async fn lift_suspension(
 }
 
 impl Admin {
-    /// Suspends `target`, and waits until the suspension is in effect. If `reason` is `None`, an
-    /// existing suspension keeps its reason.
+    /// Suspends `target`, and waits until the suspension is in effect or is known to be pending. If
+    /// `reason` is `None`, an existing suspension keeps its reason.
     pub(super) async fn suspend(
         self: &Arc<Self>,
         target: SuspensionTarget,
@@ -244,7 +255,25 @@ impl Admin {
             }
             admin.propagate(target).await
         });
-        update.await.map(|()| view)
+        update.await?;
+        let is_pending = self.is_suspension_pending(&[target]).await?;
+        Ok(SuspendedView { is_pending, ..view })
+    }
+
+    /// Whether the suspension of any of `targets` is stored, but not in effect yet.
+    pub(super) async fn is_suspension_pending(
+        &self,
+        targets: &[SuspensionTarget],
+    ) -> Result<bool, AdminError> {
+        let pending = self.pending_suspensions().await?;
+        let is_pending = |target| pending.contains(&DecisionKey::suspension(target).id());
+        Ok(targets.iter().any(is_pending))
+    }
+
+    /// Returns the decision ids of the pending suspensions.
+    async fn pending_suspensions(&self) -> Result<HashSet<ContentId>, AdminError> {
+        let pending = self.store.pending_suspensions().await?;
+        Ok(pending.into_iter().map(|(id, _)| id).collect())
     }
 
     pub(super) async fn resume(
@@ -343,6 +372,18 @@ impl Admin {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the targets whose suspension affects `subscription`.
+pub(super) fn targets_of(subscription: &Subscription) -> Vec<SuspensionTarget> {
+    let mut targets = vec![match subscription.id {
+        SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
+        SubscriptionId::Space(space) => SuspensionTarget::Space(space),
+    }];
+    if let Some(carry) = &subscription.carry {
+        targets.push(SuspensionTarget::Account(carry.account));
+    }
+    targets
 }
 
 fn parse_reason(text: &str) -> Result<String, AdminError> {

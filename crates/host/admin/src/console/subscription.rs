@@ -77,6 +77,7 @@ struct SubscriptionPage {
     has_own_suspension: bool,
     /// The account that the subscription names, if that account is suspended.
     suspended_account: Option<String>,
+    is_suspension_pending: bool,
     plot: Option<Plot>,
     /// The cursor of the ledger's next page.
     next: Option<usize>,
@@ -215,6 +216,8 @@ impl SubscriptionPage {
             admission_note,
             has_own_suspension: admin.store.is_suspended(&suspension_target(*id)).await?,
             suspended_account: suspended_account.map(|did| did.to_string()),
+            is_suspension_pending: (details.usage.as_ref())
+                .is_some_and(|usage| usage.is_suspension_pending),
             layout,
             query,
             subscription: details.subscription,

@@ -197,7 +197,7 @@ impl PassApplier {
 
     /// Applies one page of a carry space's pending passes, oldest first. Returns false if no pass was
     /// pending or some could not be applied, and true if the caller should continue with the next
-    /// page.
+    /// page. If no pass was pending, completes the carry space's pending suspension, if it has one.
     pub(crate) async fn apply_page(
         &self,
         lease: &Lease,
@@ -210,6 +210,12 @@ impl PassApplier {
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
         let changed = self.hosting.read(changed).await?;
         if changed.is_empty() {
+            // A commit waits for this call, so an account that keeps writing passes cannot keep its
+            // queue from being empty here.
+            let completed = store.complete_suspension(&carry_space);
+            if self.hosting.read(completed).await? {
+                self.control.notify().await;
+            }
             return Ok(false);
         }
         // Read the access history after the pending passes, so that it includes the access changes

@@ -68,6 +68,7 @@ pub(super) struct Outbox {
     pub(super) restore: ScanQueue,
     pub(super) delete_space: ScanQueue,
     pub(super) passes: ScanQueue,
+    pub(super) suspend: ScanQueue,
 }
 
 impl Outbox {
@@ -154,6 +155,7 @@ impl Outbox {
                 .is_some_and(|state| state.policy.is_carry_space)
             {
                 self.passes.scan(shard);
+                self.suspend.scan(shard);
             }
         }
         let ids: Vec<_> = changes.iter().map(|change| change.id).collect();

@@ -28,6 +28,7 @@ mod repair;
 mod restore;
 mod scan;
 mod scrub;
+mod suspensions;
 
 use std::sync::Arc;
 
@@ -53,6 +54,7 @@ pub(crate) use queues::Queues;
 use repair::Repairer;
 use restore::Restorer;
 use scrub::Scrubber;
+use suspensions::Suspender;
 
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
@@ -94,8 +96,8 @@ impl Jobs {
         };
         start_sync(&runners, common, sync).await;
         let flusher = start_backup(&runners, common, sync);
-        start_repair(&runners.maintenance, common, sync);
-        start_hosting(&runners, common, hosting);
+        let restorer = start_repair(&runners.maintenance, common, sync);
+        start_hosting(&runners, common, hosting, restorer);
         spawn_retention_clock(&runners.maintenance, common.retention.clone(), metrics);
         Jobs {
             runners,
@@ -161,6 +163,7 @@ async fn start_sync(runners: &Runners, common: &CommonHandles, sync: &SyncHandle
         restore: queues.restore.clone(),
         delete_space: queues.delete_space.clone(),
         passes: queues.passes.clone(),
+        suspend: queues.suspend.clone(),
     };
     // Ignore a failure: the outbox job reads the outbox again once it has started.
     let _ = outbox.read().await;
@@ -173,8 +176,13 @@ async fn start_sync(runners: &Runners, common: &CommonHandles, sync: &SyncHandle
     sync.connections.spawn(&runners.backup);
 }
 
-/// Starts the jobs that apply passes, record users and expire orphaned spaces.
-fn start_hosting(runners: &Runners, common: &CommonHandles, hosting: Option<HostingHandles>) {
+/// Starts the jobs that apply passes and suspensions, record users and expire orphaned spaces.
+fn start_hosting(
+    runners: &Runners,
+    common: &CommonHandles,
+    hosting: Option<HostingHandles>,
+    restorer: Arc<Restorer>,
+) {
     let queues = &common.queues;
     let runner = &runners.maintenance;
     let orphans = OrphanCollector {
@@ -188,6 +196,9 @@ fn start_hosting(runners: &Runners, common: &CommonHandles, hosting: Option<Host
     };
     orphans.spawn(runner, &queues.expire, &queues.strip);
     if let Some(hosting) = hosting {
+        let passes = Arc::clone(&hosting.passes);
+        let suspender = Arc::new(Suspender { restorer, passes });
+        queues.suspend.spawn(runner, &common.leases, suspender);
         queues.passes.spawn(runner, &common.leases, hosting.passes);
         hosting.users.spawn(&runners.backup);
     }
@@ -284,8 +295,9 @@ fn start_backup(runners: &Runners, common: &CommonHandles, sync: &SyncHandles) -
     flusher
 }
 
-/// Starts the jobs that find missing or damaged data, and restore it from the other copy.
-fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) {
+/// Starts the jobs that find missing or damaged data, and restore it from the other copy. Returns
+/// the restore job.
+fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> Arc<Restorer> {
     let config = &common.config;
     let queues = &common.queues;
     let repairer = Arc::new(Repairer {
@@ -322,7 +334,9 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) {
         router: sync.router.clone(),
         scrubs: queues.scrub.spaces(),
     });
-    queues.restore.spawn(runner, &common.leases, restorer);
+    queues
+        .restore
+        .spawn(runner, &common.leases, Arc::clone(&restorer));
     let scrubber = Scrubber {
         repairer,
         interval: config.scrub_interval,
@@ -333,6 +347,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) {
         oldest_scrub: common.metrics.oldest_scrub.clone(),
     };
     scrubber.spawn(runner, config.lease);
+    restorer
 }
 
 /// Advances the retention clock periodically.

@@ -19,6 +19,7 @@ pub(crate) struct Queues {
     pub(super) metadata: ScanQueue,
     pub(super) restore: ScanQueue,
     pub(super) passes: ScanQueue,
+    pub(super) suspend: ScanQueue,
     pub(super) delete_space: ScanQueue,
     pub(super) delete_files: ScanQueue,
     pub(super) copy_files: ScanQueue,
@@ -42,6 +43,7 @@ impl Queues {
             metadata: ScanQueue::default(),
             restore: ScanQueue::default(),
             passes: ScanQueue::default(),
+            suspend: ScanQueue::default(),
             delete_space: ScanQueue::default(),
             delete_files: ScanQueue::default(),
             copy_files: ScanQueue::default(),
@@ -95,6 +97,7 @@ impl Queues {
         self.flush_requests.trigger(());
         self.flush.scan(shard);
         self.metadata.scan(shard);
+        self.suspend.scan(shard);
         self.restore.scan(shard);
         self.passes.scan(shard);
         self.delete_space.scan(shard);

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use reqwest::RequestBuilder;
 
-use super::{AdminPort, HOSTILE, Reply, TOKEN, did, priced, serve_admin};
+use super::{
+    AdminPort, HOSTILE, Reply, TOKEN, client, did, new_space, priced, serve_admin, with_free_tier,
+};
 use crate::NOW;
 
 /// A logged-in browser.
@@ -336,4 +338,39 @@ async fn the_badge_is_active_only_while_a_subscription_is_in_service() {
     let change = store::SubscriptionChange::new(&subscription, replaces);
     store.write_subscription(&change).await.unwrap();
     assert_badge("left").await;
+}
+
+#[tokio::test]
+async fn a_suspension_is_shown_as_pending_until_the_passes_are_restored() {
+    let port = AdminPort::start(with_free_tier(), || NOW).await;
+    let id = port.subscribe(1, NOW).await;
+    let carry_space = new_space("carry space 1").space;
+    port.host.store.reset_reviews().await.unwrap();
+    let session = port.log_in().await;
+    let path = format!("/console/subscriptions/{id}");
+
+    for (sql, is_pending) in [
+        ("UPDATE spaces SET restore_priority = 1 WHERE id = ?", true),
+        (
+            "UPDATE spaces SET restore_priority = NULL WHERE id = ?",
+            false,
+        ),
+    ] {
+        port.change_space(sql, &carry_space).await;
+        let url = format!("{}/admin/suspensions/subscription:{id}", port.origin);
+        let suspended = Reply::to(client().put(url).bearer_auth(TOKEN)).await;
+        assert_eq!(suspended.json()["is_pending"], is_pending);
+        assert_eq!(
+            port.api("suspensions").await.json()[0]["is_pending"],
+            is_pending
+        );
+        let details = port.api(&format!("subscriptions/{id}")).await.json();
+        assert_eq!(details["usage"]["is_suspension_pending"], is_pending);
+
+        let page = session.get(&format!("{path}?done=suspend")).await.text;
+        assert_eq!(page.contains("The suspension is in effect."), !is_pending);
+        assert_eq!(page.contains("The suspension is pending:"), is_pending);
+        let list = session.get("/console/spaces").await.text;
+        assert_eq!(list.contains("Pending until the restore"), is_pending);
+    }
 }

@@ -32,7 +32,7 @@ impl AdminPort {
     }
 
     /// Runs `sql`, whose parameter is the id of `space`.
-    async fn change_space(&self, sql: &'static str, space: &ContentId) {
+    pub(super) async fn change_space(&self, sql: &'static str, space: &ContentId) {
         let mut database = self.database().await;
         let query = sqlx::query(sql).bind(space.digest().to_vec());
         let result = query.execute(&mut database).await.unwrap();

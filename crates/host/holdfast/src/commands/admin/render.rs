@@ -150,7 +150,9 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
             describe_size(usage.carry_space_bytes)
         );
     }
-    if usage.is_suspended {
+    if usage.is_suspension_pending {
+        let _ = write!(out, "\nThe suspension is {PENDING}.");
+    } else if usage.is_suspended {
         let subject = if is_for_space {
             "space"
         } else {
@@ -272,6 +274,10 @@ impl Render for SpaceView {
     }
 }
 
+/// Describes a suspension that is not in effect yet.
+const PENDING: &str =
+    "pending: the account's spaces are served until the restore has read its passes";
+
 impl Render for SuspendedView {
     fn render(&self) -> String {
         let target = match self.kind {
@@ -280,7 +286,11 @@ impl Render for SuspendedView {
             SuspendedKind::Space => format!("space  {}", self.id),
             SuspendedKind::Address => format!("address  {}", self.id),
         };
-        format!("{target} {}", suspension_details(self))
+        let mut out = format!("{target} {}", suspension_details(self));
+        if self.is_pending {
+            let _ = write!(out, " ({PENDING})");
+        }
+        out
     }
 }
 

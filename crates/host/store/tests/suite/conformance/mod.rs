@@ -155,6 +155,8 @@ macro_rules! conformance_tests {
             metadata_backup::restored_metadata_needs_no_new_backup,
             reference_recovery::restored_spaces_stay_hosted_until_all_references_are_known,
             reference_recovery::nothing_is_orphaned_while_a_suspended_account_may_reference_it,
+            reference_recovery::a_suspension_is_pending_until_the_accounts_passes_are_known,
+            reference_recovery::a_restored_suspension_is_pending_and_can_be_lifted,
             reference_recovery::a_carry_space_known_only_from_a_subscription_backup_is_restored,
             references::a_shared_space_is_retained_until_the_latest_deletion_time,
             references::a_carry_space_is_hosted_until_its_last_subscription_detaches,

@@ -1,8 +1,8 @@
 //! Rebuilding references after a restore, and orphaning the spaces that have none.
 
-use minca_hosting::subscription::Subscription;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{
-    BackedUpSpace, NewSpace, PassTarget, SpacesToRestore, Store, SubscriptionChange,
+    BackedUpSpace, DecisionKey, NewSpace, PassTarget, SpacesToRestore, Store, SubscriptionChange,
     SuspensionTarget, WriteOutcome,
 };
 
@@ -10,7 +10,7 @@ use super::hosting_helpers::{
     account_of, apply_pass, attach_and_lease, changed_pass, hosted_numbers, pass_target,
     pass_version, with_carry_space,
 };
-use super::model::{commit, insert_batch};
+use super::model::{commit, did, insert_batch};
 use super::subscriptions::id;
 use super::{lease_for, new_space, space};
 
@@ -111,6 +111,78 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
     store.set_suspended(&account, false).await.unwrap();
     store.mark_restored(&lease, &space(1), &[]).await.unwrap();
     assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 1);
+}
+
+/// Starts a restore of two subscriptions, their carry spaces 1 and 2, and the space 7.
+async fn begin_restore(store: &Store) {
+    store.reset_reviews().await.unwrap();
+    let lease = lease_for(store, space(1)).await;
+    let spaces = [1, 2, 7].map(backed_up_space);
+    let scheduled = store.schedule_restores(&lease, &spaces, SpacesToRestore::Unknown);
+    scheduled.await.unwrap();
+    let mut backups = [subscription_backup(1, 1), subscription_backup(2, 2)];
+    backups[0].0.id = SubscriptionId::Account(did(1));
+    store.restore_subscriptions(&backups).await.unwrap();
+}
+
+pub(crate) async fn a_suspension_is_pending_until_the_accounts_passes_are_known(store: &Store) {
+    begin_restore(store).await;
+    let lease = lease_for(store, space(1)).await;
+    let target = SuspensionTarget::Subscription(did(1));
+    store.set_suspended(&target, true).await.unwrap();
+    let assert_pending = async || {
+        store.apply_pause(&space(1)).await.unwrap();
+        assert!(!store.complete_suspension(&space(1)).await.unwrap());
+        let expected = [(DecisionKey::suspension(&target).id(), space(1))];
+        assert_eq!(store.pending_suspensions().await.unwrap(), expected);
+        assert_eq!(hosted_numbers(store).await, [1, 2, 7]);
+    };
+    assert_pending().await;
+    commit(
+        store,
+        &lease,
+        space(1),
+        insert_batch(vec![pass_version(7, 1)]),
+    )
+    .await;
+    store.mark_restored(&lease, &space(1), &[]).await.unwrap();
+    assert_pending().await;
+
+    apply_pass(store, &lease, &changed_pass(1, 7, 1), Some(pass_target(7))).await;
+    assert!(store.complete_suspension(&space(1)).await.unwrap());
+    assert_eq!(store.pending_suspensions().await.unwrap(), []);
+    assert_eq!(hosted_numbers(store).await, [2]);
+
+    // Another subscriber's pass hosts the shared space again, without a charge for its time offline.
+    let shared = PassTarget {
+        unpaid_at: Some(store.database_clock().await.unwrap() + 60),
+        ..pass_target(7)
+    };
+    apply_pass(store, &lease, &changed_pass(2, 7, 1), Some(shared)).await;
+    assert_eq!(hosted_numbers(store).await, [2, 7]);
+    store.set_suspended(&target, false).await.unwrap();
+    assert_eq!(hosted_numbers(store).await, [1, 2, 7]);
+    assert!(store.is_restoring().await.unwrap());
+}
+
+pub(crate) async fn a_restored_suspension_is_pending_and_can_be_lifted(store: &Store) {
+    let target = SuspensionTarget::Account(account_of(&space(1)));
+    store.set_suspended(&target, true).await.unwrap();
+    begin_restore(store).await;
+    let pending = store.pending_suspensions().await.unwrap();
+    assert!(pending.contains(&(DecisionKey::suspension(&target).id(), space(1))));
+
+    store.set_suspended(&target, false).await.unwrap();
+    assert_eq!(store.pending_suspensions().await.unwrap(), []);
+    let lease = lease_for(store, space(1)).await;
+    store.mark_restored(&lease, &space(1), &[]).await.unwrap();
+    assert!(!store.complete_suspension(&space(1)).await.unwrap());
+    assert_eq!(hosted_numbers(store).await, [1, 2, 7]);
+
+    // The passes are known by now, so a review applies a new suspension at once.
+    store.set_suspended(&target, true).await.unwrap();
+    store.apply_pause(&space(1)).await.unwrap();
+    assert_eq!(hosted_numbers(store).await, [2, 7]);
 }
 
 pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_restored(store: &Store) {

@@ -127,6 +127,8 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         .await
         .unwrap();
     store.kept_space(&space_id).await.unwrap();
+    store.complete_suspension(&space_id).await.unwrap();
+    store.pending_suspensions().await.unwrap();
     store.next_collection(&space_id, 0).await.unwrap();
     store.run_page(&space_id, 1, None, 5).await.unwrap();
     store.version_ids(&space_id, None, 5).await.unwrap();

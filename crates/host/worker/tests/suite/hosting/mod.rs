@@ -8,4 +8,5 @@ mod limits;
 mod passes;
 mod state;
 mod strip;
+mod suspensions;
 mod users;

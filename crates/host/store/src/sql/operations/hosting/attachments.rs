@@ -2,6 +2,9 @@
 //! none of its subscriptions is in service, or while its account is suspended. It then hosts nothing, but
 //! its spaces are retained.
 //!
+//! During a restore, a suspension is *pending* until its carry space is paused. The pause must wait
+//! until the passes are known, because only they show which restored spaces belong to the account.
+//!
 //! A self-funded space is modelled as a synthetic carry space, [`Subscription::referrer_id`], with
 //! a single pass. Callers must have locked the carry spaces and the affected spaces.
 
@@ -87,6 +90,45 @@ pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account),
         EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
     FROM carry_spaces c WHERE c.carry_space = $1";
+
+/// An SQL condition that is true if a suspension requires the carry space `c` to be paused. Either
+/// its account is suspended, or one of its subscriptions is suspended and no other is in service.
+macro_rules! is_suspended {
+    () => {
+        "(EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account) OR (
+            EXISTS (
+                SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space
+                    AND (SELECT true FROM decisions WHERE kind = 4 AND name = u.id)
+            ) AND NOT EXISTS (
+                SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space AND NOT u.is_ended
+            )
+        ))"
+    };
+}
+pub(super) use is_suspended;
+
+/// Selects a row if the carry space `$1` has a pending suspension. The row says whether the carry
+/// space's passes are known, which means that the carry space is restored and no pass is queued.
+pub(crate) const PENDING_SUSPENSION: &str = concat!(
+    "SELECT NOT EXISTS (SELECT 1 FROM spaces WHERE id = $1 AND restore_priority IS NOT NULL)
+        AND NOT EXISTS (SELECT 1 FROM changed_passes WHERE carry_space = $1)
+    FROM carry_spaces c WHERE c.carry_space = $1 AND NOT c.is_paused AND ",
+    is_suspended!()
+);
+
+/// Selects the decision id and the carry space of each pending suspension. The statement starts
+/// from the suspensions, so its cost does not grow with the number of accounts.
+pub(crate) const PENDING_SUSPENSIONS: &str = concat!(
+    "SELECT d.id, c.carry_space FROM decisions d INNER JOIN carry_spaces c ON c.account = d.name
+    WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+        AND d.kind = 0 AND NOT c.is_paused
+    UNION ALL
+    SELECT d.id, c.carry_space FROM decisions d INNER JOIN subscriptions s ON s.id = d.name
+    INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
+    WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+        AND d.kind = 4 AND NOT c.is_paused AND ",
+    is_suspended!()
+);
 
 /// Hosts `space`, which is the subscription's carry space or its self-funded space. With
 /// [`InitialContents::FromBucket`], a space that has no row yet is scheduled for restore.
@@ -204,8 +246,8 @@ impl PauseChange {
     /// account is suspended. `written` is the new state of a subscription that the transaction is about to
     /// write, and takes the place of that subscription's stored row.
     ///
-    /// A carry space is never paused during a restore, because a restore reads only the passes of hosted
-    /// carry spaces.
+    /// This function pauses no carry space during a restore, because a restore reads only the passes
+    /// of hosted carry spaces. [`PauseChange::prepare_after_merge`] completes a pending suspension.
     pub(in crate::sql) async fn prepare(
         tx: &mut Transaction<'_>,
         carry_space: ContentId,
@@ -224,14 +266,42 @@ impl PauseChange {
         if is_paused == was_paused || (is_paused && is_restoring) {
             return Ok(None);
         }
+        PauseChange::new(tx, carry_space, is_paused).await.map(Some)
+    }
+
+    /// Like [`PauseChange::prepare`], but also completes a pending suspension whose passes are
+    /// known. If they are not known, asks the shard's owner to read them.
+    ///
+    /// A restore's merge must not call this function. The merge applies the decisions before it
+    /// schedules the carry spaces for restore, so outdated passes would count as known.
+    pub(super) async fn prepare_after_merge(
+        tx: &mut Transaction<'_>,
+        carry_space: ContentId,
+    ) -> StoreResult<Option<PauseChange>> {
+        match tx
+            .fetch_optional(PENDING_SUSPENSION, &[&carry_space])
+            .await?
+        {
+            Some(true) => return PauseChange::new(tx, carry_space, true).await.map(Some),
+            Some(false) => outbox::enqueue(tx, &[carry_space], ChangeKind::Hosting).await?,
+            None => {}
+        }
+        PauseChange::prepare(tx, carry_space, None).await
+    }
+
+    async fn new(
+        tx: &mut Transaction<'_>,
+        carry_space: ContentId,
+        is_paused: bool,
+    ) -> StoreResult<PauseChange> {
         let sql = "SELECT space FROM passes WHERE carry_space = $1";
         let mut spaces: Vec<ContentId> = tx.fetch_all(sql, &[&carry_space]).await?;
         spaces.push(carry_space);
-        Ok(Some(PauseChange {
+        Ok(PauseChange {
             carry_space,
             is_paused,
             spaces,
-        }))
+        })
     }
 
     pub(in crate::sql) async fn apply(

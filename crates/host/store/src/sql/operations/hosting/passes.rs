@@ -10,6 +10,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
+use super::attachments::is_suspended;
 use super::subscription_row::BY_CARRY_SPACE;
 use super::{hosting_state, reviews};
 use crate::codec;
@@ -172,14 +173,24 @@ const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
 /// the space went offline at or before the time `$3`. The withheld pass also retains the space if the
 /// account's previous carry space left the space without a reference, because otherwise nobody would be
 /// warned of the space's deletion. It does not retain a space that went offline at or before the time `$4`.
-const WITHHOLD_UNPAID: &str = "UPDATE passes
+///
+/// During a restore, a suspension can take a shared space offline before the passes of its other
+/// subscribers are read. Those passes are not withheld.
+const WITHHOLD_UNPAID: &str = concat!(
+    "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, end_cause = 'passDeleted', ended_at = (
         SELECT offline_since FROM spaces WHERE id = passes.space AND delete_at > $3
             AND offline_since > $4 AND last_payer IN (SELECT id FROM subscriptions WHERE carry_space = $1)
     )
     WHERE carry_space = $1 AND key = $2 AND NOT is_waiting
         AND (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = $1)
-        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
+        AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)
+        AND (NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring') OR (
+            SELECT true FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
+            WHERE other.space = passes.space AND other.is_waiting = false AND ",
+    is_suspended!(),
+    " LIMIT 1) IS NULL)"
+);
 
 /// A new pass that is withheld for its space's unpaid time offline can still retain the space, but only if
 /// the space has been offline for less than this many seconds. See [`WITHHOLD_UNPAID`].

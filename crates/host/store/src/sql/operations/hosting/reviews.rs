@@ -277,8 +277,8 @@ impl Store {
         })
     }
 
-    /// Whether the table of passes may still be incomplete after a restore. While it may be, no carry space
-    /// stops being served, no pass is withheld, and a pass for a stored space does not wait for quota.
+    /// Whether the table of passes may still be incomplete after a restore. While it may be, only a
+    /// suspension pauses a carry space, no pass is withheld, and a pass for a stored space does not wait for quota.
     pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restoring", "maintenance");
         self.run(op, async move {

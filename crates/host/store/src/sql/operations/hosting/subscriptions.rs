@@ -9,7 +9,9 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH};
 
-use super::attachments::{Detachment, PauseChange, attach};
+use super::attachments::{
+    Detachment, PENDING_SUSPENSION, PENDING_SUSPENSIONS, PauseChange, attach,
+};
 use super::hosting_state::InitialContents;
 use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions};
 use super::{ledger, reviews};
@@ -215,19 +217,45 @@ impl Store {
 
     /// Pauses a carry space, so that it hosts nothing, if none of its subscriptions is in service or its
     /// account is suspended. Otherwise resumes it. Writing a subscription normally does this. A separate
-    /// call is needed after a restore, during which no carry space is paused, and after the carry space's
-    /// last subscription in service was deleted.
+    /// call is needed after a restore, and after the carry space's last subscription in service was
+    /// deleted.
+    ///
+    /// During a restore, only a suspension pauses the carry space, and only if its passes are known.
+    /// Otherwise the suspension stays [pending](Self::pending_suspensions).
     pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("apply_pause", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
-            if let Some(pause) = PauseChange::prepare(&mut tx, *carry_space, None).await? {
+            if let Some(pause) = PauseChange::prepare_after_merge(&mut tx, *carry_space).await? {
                 let locked = tx.lock_spaces(&pause.spaces).await?;
                 pause.apply(&mut tx, &locked).await?;
             }
             tx.commit().await
         })
+    }
+
+    /// Pauses a carry space if it has a pending suspension and its passes are known. Returns whether
+    /// it had such a suspension. Costs one read otherwise.
+    pub async fn complete_suspension(&self, carry_space: &ContentId) -> StoreResult<bool> {
+        let op = Operation::new("pending_suspension", "subscriptions");
+        let read = async move { self.read_optional(PENDING_SUSPENSION, &[carry_space]).await };
+        let is_ready = self.run(op, read).await? == Some(true);
+        if is_ready {
+            self.apply_pause(carry_space).await?;
+        }
+        Ok(is_ready)
+    }
+
+    /// Returns the suspensions that are not in effect yet, because a restore has yet to read the
+    /// account's passes. Each entry is a [`DecisionKey::id`](crate::DecisionKey::id), and a carry
+    /// space that the suspension has yet to pause.
+    pub fn pending_suspensions(&self) -> StoreFuture<'_, Vec<(ContentId, ContentId)>> {
+        let op = Operation::new("pending_suspensions", "subscriptions");
+        self.run(
+            op,
+            async move { self.read_all(PENDING_SUSPENSIONS, &[]).await },
+        )
     }
 
     /// Atomically writes a subscription, records the signed request that changed it for replay protection,
