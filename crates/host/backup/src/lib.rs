@@ -60,8 +60,8 @@ pub use restore::{
 };
 pub use scrub::{
     CompletedChecks, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,
-    RepairOutcome, RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubResult,
-    ScrubThrottle, Scrubber, SegmentFault, Survey, scrub_space, survey_space,
+    RepairOutcome, RepairSource, ScrubCursor, ScrubPosition, ScrubReport, ScrubResources,
+    ScrubResult, ScrubThrottle, Scrubber, SegmentFault, Survey, scrub_space, survey_space,
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,

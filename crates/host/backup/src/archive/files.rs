@@ -16,7 +16,7 @@ use tar::Entry;
 use super::ArchiveError;
 use super::write::{ArchiveWriter, tar_header};
 use crate::error::BucketError;
-use crate::files::{FILE_PART_BYTES, SCAN_RANGE_BYTES};
+use crate::files::{FILE_PART_BYTES, ListedFile, SCAN_RANGE_BYTES, read_batch};
 use crate::host_bucket::{HostBucket, READ_ATTEMPTS};
 use crate::keys::{self, FileLocation, WriterId};
 
@@ -45,7 +45,8 @@ impl<W: Write> ArchiveWriter<W> {
 
     /// Adds the files of `space`, which must be the space that was added to the archive last. `writer` must
     /// be the store writer under which its versions were added. A file is included only if those versions
-    /// reference it and `bucket` contains it. Only one byte range of a file is in memory at a time.
+    /// reference it and `bucket` contains it. The export holds one batch of small files, or one byte
+    /// range of a large file, in memory at a time.
     ///
     /// # Errors
     /// [`ArchiveError`]. The partial archive must be discarded.
@@ -62,42 +63,53 @@ impl<W: Write> ArchiveWriter<W> {
         let mut corrupt = BTreeSet::new();
         let mut entries = 0;
         let mut stats = FileExportStats::default();
-        for listed in bucket.list_files(space).await? {
-            let id = listed.location.file;
-            let size = listed.size;
-            // A file that is being uploaded may have only its chunk list so far.
-            if size == 0 || !missing.contains(&id) {
-                continue;
-            }
-            let list = match bucket.chunk_list(&listed.location, size).await? {
-                Some(list) => Some(list),
-                // The chunk list is missing or damaged, but the file itself may still be intact.
-                None => bucket.compute_chunk_list(&listed.location, size).await?,
+        let mut listed = bucket.list_files(space).await?;
+        // A file that is being uploaded may have only its chunk list so far.
+        listed.retain(|file| file.size > 0 && missing.contains(&file.location.file));
+
+        let mut remaining = &listed[..];
+        while !remaining.is_empty() {
+            let read = |&file: &ListedFile| {
+                let is_needed = missing.contains(&file.location.file);
+                async move {
+                    let head = if is_needed {
+                        read_head(bucket, file).await?
+                    } else {
+                        None
+                    };
+                    Ok::<_, BucketError>((file, head))
+                }
             };
-            let Some(list) = list else {
-                corrupt.insert(id);
-                continue;
-            };
-            if !referenced.contains(&FileRef { id, size }) {
-                continue;
-            }
-            let location = FileLocation {
-                writer,
-                ..listed.location
-            };
-            self.append_entry(&keys::chunk_list(&location), list.as_bytes())?;
-            entries += 1;
-            let key = keys::file(&location);
-            if self
-                .copy_file(bucket, &listed.location, &key, &list)
-                .await?
-            {
-                missing.remove(&id);
-                corrupt.remove(&id);
-                stats.files += 1;
-                stats.bytes += size;
-            } else {
-                corrupt.insert(id);
+            let batch = read_batch(&mut remaining, |file| file.size, read).await?;
+            for (listed, head) in batch {
+                let id = listed.location.file;
+                let size = listed.size;
+                // Another copy of the file may be in the archive already.
+                if !missing.contains(&id) {
+                    continue;
+                }
+                let Some(head) = head else {
+                    corrupt.insert(id);
+                    continue;
+                };
+                if !referenced.contains(&FileRef { id, size }) {
+                    continue;
+                }
+                let location = FileLocation {
+                    writer,
+                    ..listed.location
+                };
+                self.append_entry(&keys::chunk_list(&location), head.list.as_bytes())?;
+                entries += 1;
+                let key = keys::file(&location);
+                if self.copy_file(bucket, &listed.location, &key, head).await? {
+                    missing.remove(&id);
+                    corrupt.remove(&id);
+                    stats.files += 1;
+                    stats.bytes += size;
+                } else {
+                    corrupt.insert(id);
+                }
             }
         }
         stats.corrupt = corrupt.len() as u64;
@@ -114,17 +126,23 @@ impl<W: Write> ArchiveWriter<W> {
         bucket: &HostBucket,
         source: &FileLocation,
         key: &str,
-        list: &ChunkList,
+        head: FileHead,
     ) -> Result<bool, ArchiveError> {
+        let FileHead {
+            list,
+            bytes,
+            mut is_intact,
+        } = head;
         let size = list.size();
         let mut header = tar_header(size, self.now);
         header.set_path(key)?;
         header.set_cksum();
         self.tar.get_mut().write_all(header.as_bytes())?;
-        let mut is_intact = true;
-        for start in (0..size).step_by(SCAN_RANGE_BYTES as usize) {
+        self.tar.get_mut().write_all(&bytes)?;
+        drop(bytes);
+        for start in (SCAN_RANGE_BYTES..size).step_by(SCAN_RANGE_BYTES as usize) {
             let range = start..size.min(start + SCAN_RANGE_BYTES);
-            let (bytes, is_valid) = read_verified_range(bucket, source, list, range).await?;
+            let (bytes, is_valid) = read_verified_range(bucket, source, &list, range).await?;
             is_intact &= is_valid;
             self.tar.get_mut().write_all(&bytes)?;
         }
@@ -132,6 +150,34 @@ impl<W: Write> ArchiveWriter<W> {
         std::io::copy(&mut std::io::repeat(0).take(padding), self.tar.get_mut())?;
         Ok(is_intact)
     }
+}
+
+/// A file's chunk list and its first range. For a small file, that range is the whole content.
+struct FileHead {
+    list: ChunkList,
+    bytes: Vec<u8>,
+    /// Whether `bytes` matches the chunk list.
+    is_intact: bool,
+}
+
+/// Reads the head of a file. Returns `None` if the chunk list can be neither read nor computed.
+async fn read_head(bucket: &HostBucket, file: ListedFile) -> Result<Option<FileHead>, BucketError> {
+    let ListedFile { location, size, .. } = file;
+    let list = match bucket.chunk_list(&location, size).await? {
+        Some(list) => Some(list),
+        // The chunk list is missing or damaged, but the file itself may still be intact.
+        None => bucket.compute_chunk_list(&location, size).await?,
+    };
+    let Some(list) = list else {
+        return Ok(None);
+    };
+    let range = 0..size.min(SCAN_RANGE_BYTES);
+    let (bytes, is_intact) = read_verified_range(bucket, &location, &list, range).await?;
+    Ok(Some(FileHead {
+        list,
+        bytes,
+        is_intact,
+    }))
 }
 
 /// Reads a chunk-aligned range of a file, retrying on a mismatch, and returns whether it matches

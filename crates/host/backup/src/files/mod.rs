@@ -4,6 +4,7 @@
 //! A single-part file is written with one request. Larger files use a multipart upload, whose parts
 //! are durable once written, so that any process can resume it.
 
+mod batch;
 mod gc;
 mod read;
 mod unrecorded;
@@ -24,6 +25,7 @@ use crate::error::BucketError;
 use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::{self, FileLocation, WriterId};
 
+pub(crate) use batch::{BATCH_FILES, SMALL_FILE_BYTES, read_batch};
 pub use gc::delete_dropped_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
 pub use rows::FILE_PART_BYTES;

@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
 use store::{Lease, Store, StoredFile};
 
 use crate::error::BackupError;
-use crate::files::{ListedFile, pending_copies};
+use crate::files::{ListedFile, pending_copies, read_batch};
 use crate::host_bucket::HostBucket;
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
@@ -16,13 +15,11 @@ use crate::metadata::Writers;
 /// Files per store query.
 const PAGE_SIZE: usize = 1_000;
 
-const CONCURRENT_LIST_READS: usize = 8;
-
 /// Finds the files of a space that the database records as yet to be fetched but that the bucket already
 /// has, and marks them as stored. Returns the number of files adopted in this way. Lists the bucket once.
 ///
 /// A file is adopted if it is under one of the host's own store writers and has a matching chunk
-/// list. Its content is left for the next scrub to verify.
+/// list. An adoption makes a full scrub due, which verifies the content.
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired. A retry resumes the work.
@@ -39,18 +36,26 @@ pub async fn adopt_files(
     }
     let own = Writers::read(store, bucket, space).await?.own;
     listed.retain(|file| file.has_list && own.contains(&file.location.writer));
-    let lookups =
-        stream::iter(pending_copies(store, space, &listed).await?).map(|file| async move {
-            let location = FileLocation::from_stored(space, &file);
-            let list = bucket.chunk_list(&location, file.file_ref.size).await;
-            list.map(|list| list.map(|_| file))
-        });
-    let found: Vec<_> = lookups
-        .buffered(CONCURRENT_LIST_READS)
-        .try_collect()
-        .await?;
+    let pending = pending_copies(store, space, &listed).await?;
+    let mut remaining = &pending[..];
+    let mut found = Vec::new();
+    let read_list = |&file: &StoredFile| async move {
+        let location = FileLocation::from_stored(space, &file);
+        let list = bucket.chunk_list(&location, file.file_ref.size).await;
+        list.map(|list| list.map(|_| file))
+    };
+    while !remaining.is_empty() {
+        // Every file counts as small, because its content is not read.
+        let batch = read_batch(&mut remaining, |_| 0, read_list).await?;
+        found.extend(batch.into_iter().flatten());
+    }
+
+    // Require the scrub first, because a retry does not find the files that are already adopted.
+    if !found.is_empty() {
+        store.require_full_scrub(lease, space).await?;
+    }
     let mut adopted = 0;
-    for file in found.into_iter().flatten() {
+    for file in found {
         let recorded = store.finish_file_upload(lease, space, &file.file_ref, file.writer);
         adopted += u64::from(recorded.await?);
     }

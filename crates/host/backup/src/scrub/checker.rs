@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rows::{RowSet, StoredVersion, VersionMeta};
 use store::Store;
 
+use super::ScrubResources;
 use super::report::InconsistencyKind;
 use crate::error::{BackupError, BucketError};
 use crate::history::{HistoryError, load_history};
@@ -43,8 +44,9 @@ impl VersionChecker {
         store: &Store,
         space: ContentId,
         constitution: Option<Constitution>,
+        resources: &ScrubResources,
     ) -> Result<VersionChecker, BackupError> {
-        let run = |step| async move { tokio::task::spawn_blocking(step).await.ok() };
+        let run = |step| async move { resources.spawn(step).await.await.ok() };
         let mut judge = None;
         if let Some(constitution) = constitution {
             match load_history(store, constitution, None, run).await {

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use std::ops::Bound;
 
 use minca_record::files::{ChunkList, FileId};
-use store::{KeptFile, KeptSpace, StoredFile};
+use store::{KeptFile, KeptSpace, StoreError, StoredFile};
 
 use super::report::{FileFault, InconsistencyKind, RepairSource, ScrubReport};
-use super::{ScrubPosition, Scrubber};
+use super::{REQUEST_BYTES, ScrubPosition, Scrubber};
 use crate::error::{BackupError, BucketError};
-use crate::files::{SCAN_RANGE_BYTES, pending_copies};
+use crate::files::{BATCH_FILES, SCAN_RANGE_BYTES, pending_copies, read_batch};
 use crate::host_bucket::{READ_ATTEMPTS, read_object};
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
@@ -30,41 +30,57 @@ impl Scrubber<'_> {
     /// # Errors
     /// The store or the bucket failed.
     pub async fn scrub_file(mut self, id: FileId) -> Result<(ScrubReport, u64), BackupError> {
-        let kept = self
-            .store
-            .next_kept_file(self.space, Bound::Included(id))
-            .await?;
-        let is_in_place = match kept.filter(|kept| kept.file.file_ref.id == id) {
-            Some(kept) => self.check_file(kept).await?,
+        let is_in_place = match self.kept_file(id).await? {
+            Some(kept) => {
+                let fault = self.verify_file(&kept.file).await?;
+                self.report_file(kept, fault).await?
+            }
             None => false,
         };
         if !is_in_place && let Some(row) = self.store.kept_space(self.space).await? {
             self.check_unrecorded_files(&row, Some(id)).await?;
         }
-        Ok((self.report, self.cost))
+        Ok((self.report, self.cost.into_inner()))
     }
 
-    pub(super) async fn check_next_file(
+    /// Checks the batch of files that follows `after`. The returned position is that of the batch's
+    /// last file.
+    pub(super) async fn check_next_files(
         &mut self,
         after: Option<[u8; 32]>,
     ) -> Result<Option<ScrubPosition>, BackupError> {
         let after = after
             .map(FileId::from_bytes)
             .map_or(Bound::Unbounded, Bound::Excluded);
-        let Some(kept) = self.store.next_kept_file(self.space, after).await? else {
-            return Ok(None);
-        };
-        self.check_file(kept).await?;
-        Ok(Some(ScrubPosition::Files(Some(
-            *kept.file.file_ref.id.as_bytes(),
-        ))))
+        let page = self
+            .store
+            .kept_files(self.space, after, BATCH_FILES)
+            .await?;
+        let files: Vec<_> = page.iter().map(|kept| kept.file).collect();
+        let faults = self.verify_batch(&mut &files[..]).await?;
+
+        let mut next = None;
+        for (kept, (file, fault)) in page.into_iter().zip(faults) {
+            self.report_file(kept, fault).await?;
+            next = Some(ScrubPosition::Files(Some(*file.file_ref.id.as_bytes())));
+        }
+        Ok(next)
     }
 
-    /// Verifies one file and reports any inconsistency. Returns whether the file's content is intact at
-    /// its recorded location.
-    async fn check_file(&mut self, kept: KeptFile) -> Result<bool, BackupError> {
+    async fn kept_file(&self, id: FileId) -> Result<Option<KeptFile>, StoreError> {
+        let from = Bound::Included(id);
+        let found = self.store.kept_files(self.space, from, 1).await?.pop();
+        Ok(found.filter(|kept| kept.file.file_ref.id == id))
+    }
+
+    /// Counts a verified file and reports any inconsistency. Returns whether the file's content is
+    /// intact at its recorded location.
+    async fn report_file(
+        &mut self,
+        kept: KeptFile,
+        fault: Option<FileFault>,
+    ) -> Result<bool, BackupError> {
         let KeptFile { file, is_lost } = kept;
-        let fault = self.verify_file(&file).await?;
         self.report.files += 1;
         self.report.file_bytes += file.file_ref.size;
         let (kind, source) = match fault {
@@ -84,8 +100,7 @@ impl Scrubber<'_> {
         };
         // Report the inconsistency only if the file's row is unchanged, because the file may have been
         // deleted or replaced during the check.
-        let from = Bound::Included(file.file_ref.id);
-        if self.store.next_kept_file(self.space, from).await? == Some(kept) {
+        if self.kept_file(file.file_ref.id).await? == Some(kept) {
             self.report.add(kind, source);
         }
         Ok(source == RepairSource::Bucket)
@@ -132,22 +147,26 @@ impl Scrubber<'_> {
         listed.retain(|file| {
             !stored.contains(&file.location) && writers.own.contains(&file.location.writer)
         });
+        let mut copies = Vec::new();
         for file in pending_copies(store, space, &listed).await? {
             // These files are in the bucket, although the database records them as yet to be fetched. Skip
             // a copy that is at the location that the database records for the file. In that case, either
-            // the file is marked as lost and `check_file` has already verified the copy, or the upload is
+            // the file is marked as lost and `check_next_files` has already verified the copy, or the upload is
             // still in progress.
             let recorded = store.file_upload(space, &file.file_ref).await?;
-            if recorded.is_none_or(|upload| upload.writer != file.writer)
-                && matches!(
-                    self.verify_file(&file).await?,
-                    None | Some(FileFault::ChunkList)
-                )
-            {
-                self.report.add(
-                    InconsistencyKind::FileNotInStore { file },
-                    RepairSource::Bucket,
-                );
+            if recorded.is_none_or(|upload| upload.writer != file.writer) {
+                copies.push(file);
+            }
+        }
+        let mut remaining = &copies[..];
+        while !remaining.is_empty() {
+            for (file, fault) in self.verify_batch(&mut remaining).await? {
+                if matches!(fault, None | Some(FileFault::ChunkList)) {
+                    self.report.add(
+                        InconsistencyKind::FileNotInStore { file },
+                        RepairSource::Bucket,
+                    );
+                }
             }
         }
         // Report the files that the database does not know. Skip a file without a chunk list, because its
@@ -179,11 +198,40 @@ impl Scrubber<'_> {
         }
     }
 
+    /// Removes the first batch from `files` and verifies it. Returns each file of the batch with its
+    /// fault, if any.
+    async fn verify_batch(
+        &self,
+        files: &mut &[StoredFile],
+    ) -> Result<Vec<(StoredFile, Option<FileFault>)>, BucketError> {
+        // A batch starts at once, so limit its cost to that of a slice. The rate limit would
+        // otherwise allow bursts of many seconds' worth of reads.
+        let mut cost = 0;
+        let is_affordable = |file: &&StoredFile| {
+            cost += file.file_ref.size + 2 * REQUEST_BYTES;
+            cost <= self.throttle.slice_bytes
+        };
+        let count = files
+            .iter()
+            .take(BATCH_FILES)
+            .take_while(is_affordable)
+            .count();
+        let mut affordable = &files[..count.max(1).min(files.len())];
+
+        let verify = |&file: &StoredFile| async move {
+            self.verify_file(&file).await.map(|fault| (file, fault))
+        };
+        let verified = read_batch(&mut affordable, |file| file.file_ref.size, verify).await?;
+        *files = &files[verified.len()..];
+        Ok(verified)
+    }
+
     /// Reads every chunk of a file and returns its fault, if any.
-    async fn verify_file(&mut self, file: &StoredFile) -> Result<Option<FileFault>, BucketError> {
+    async fn verify_file(&self, file: &StoredFile) -> Result<Option<FileFault>, BucketError> {
         let bucket = self.bucket;
         let location = FileLocation::from_stored(self.space, file);
         let size = file.file_ref.size;
+        let _permit = self.resources.admit_file(size).await;
         let list = read_object(bucket, || bucket.chunk_list(&location, size))
             .await?
             .flatten();

@@ -14,12 +14,14 @@ mod findings;
 pub(crate) mod metadata;
 mod repair;
 mod report;
+mod resources;
 mod segments;
 mod survey;
 mod versions;
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
@@ -38,6 +40,7 @@ pub use repair::{Repair, RepairOutcome};
 pub use report::{
     FileFault, Inconsistency, InconsistencyKind, RepairSource, ScrubReport, SegmentFault,
 };
+pub use resources::ScrubResources;
 pub use survey::{CompletedChecks, Survey, survey_space};
 
 /// The number of bytes that a scrub's rate limit charges for one request or one signature check; see
@@ -63,7 +66,7 @@ pub enum ScrubPosition {
     Coverage(Option<[u8; 32]>),
     /// Checks the first recorded segment at or after this store writer and counter.
     Segments(WriterId, u64),
-    /// Checks the first file after this file id, or the space's first file for `None`.
+    /// Checks a batch of files after this file id, or the space's first batch for `None`.
     Files(Option<[u8; 32]>),
     /// Looks for files that are in the bucket but not recorded as stored in the database.
     UnrecordedFiles,
@@ -120,10 +123,11 @@ pub struct Scrubber<'a> {
     bucket: &'a HostBucket,
     space: &'a ContentId,
     throttle: ScrubThrottle,
+    resources: Arc<ScrubResources>,
     started_at: Instant,
     /// The work done so far: the bytes read, plus a fixed charge for each request and signature check. See
     /// [`ScrubThrottle::bytes_per_second`].
-    cost: u64,
+    cost: AtomicU64,
     /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
     checked: CompletedChecks,
@@ -144,8 +148,9 @@ impl<'a> Scrubber<'a> {
             bucket,
             space,
             throttle,
+            resources: ScrubResources::new(throttle.threads),
             started_at: Instant::now(),
-            cost: 0,
+            cost: AtomicU64::new(0),
             checker: None,
             checked: CompletedChecks::default(),
             report: ScrubReport::default(),
@@ -156,6 +161,13 @@ impl<'a> Scrubber<'a> {
     /// avoids listing the same objects again.
     pub fn after_survey(self, checked: CompletedChecks) -> Scrubber<'a> {
         Scrubber { checked, ..self }
+    }
+
+    /// Makes the scrubber share `resources` with the scrubbers of other spaces. Each scrubber keeps
+    /// its own rate limit.
+    pub fn sharing(self, resources: &Arc<ScrubResources>) -> Scrubber<'a> {
+        let resources = Arc::clone(resources);
+        Scrubber { resources, ..self }
     }
 
     /// Scrubs from `position` until the budget of [`ScrubThrottle::slice_bytes`] is used up.
@@ -173,8 +185,12 @@ impl<'a> Scrubber<'a> {
                 next: Some(position),
                 ..ScrubReport::default()
             };
+            // A large space keeps its turn for the whole slice, because the slice caches the space's
+            // access history.
+            let resources = Arc::clone(&self.resources);
+            let mut turn = None;
             while let Some(position) = total.next
-                && self.cost < self.throttle.slice_bytes.max(1)
+                && *self.cost.get_mut() < self.throttle.slice_bytes.max(1)
             {
                 let Some(row) = self.store.kept_space(self.space).await? else {
                     return Ok(None);
@@ -183,6 +199,9 @@ impl<'a> Scrubber<'a> {
                     total.is_restore_pending = true;
                     total.next = None;
                 } else {
+                    if turn.is_none() {
+                        turn = resources.admit_space(&row).await;
+                    }
                     total.append(self.confirmed_step(position, &row).await?);
                 }
             }
@@ -234,6 +253,12 @@ impl<'a> Scrubber<'a> {
             report
                 .orphaned_files
                 .retain(|file| confirmed.contains(file));
+            // A new file can push others out of the second attempt's batch. Do not skip those.
+            if let (Some(ScrubPosition::Files(first)), Some(ScrubPosition::Files(second))) =
+                (report.next, again.next)
+            {
+                report.next = Some(ScrubPosition::Files(first.min(second)));
+            }
         }
         Ok(report)
     }
@@ -272,7 +297,7 @@ impl<'a> Scrubber<'a> {
             ScrubPosition::Unrestored => self.check_unrestored(row).await.map(|()| None),
             ScrubPosition::Coverage(after) => self.check_coverage(after).await,
             ScrubPosition::Segments(writer, counter) => self.check_segment((writer, counter)).await,
-            ScrubPosition::Files(after) => self.check_next_file(after).await,
+            ScrubPosition::Files(after) => self.check_next_files(after).await,
             ScrubPosition::UnrecordedFiles if self.checked.files => Ok(None),
             ScrubPosition::UnrecordedFiles => {
                 self.check_unrecorded_files(row, None).await.map(|()| None)
@@ -281,9 +306,10 @@ impl<'a> Scrubber<'a> {
     }
 
     /// Adds `bytes` and one request to the slice's cost, and sleeps as long as the rate limit requires.
-    async fn pace(&mut self, bytes: u64) {
-        self.cost += bytes + REQUEST_BYTES;
-        let seconds = self.cost as f64 / self.throttle.bytes_per_second.max(1) as f64;
+    async fn pace(&self, bytes: u64) {
+        let added = bytes + REQUEST_BYTES;
+        let cost = self.cost.fetch_add(added, Ordering::Relaxed) + added;
+        let seconds = cost as f64 / self.throttle.bytes_per_second.max(1) as f64;
         let due = self.started_at + Duration::from_secs_f64(seconds);
         if due > Instant::now() {
             tokio::time::sleep_until(due).await;

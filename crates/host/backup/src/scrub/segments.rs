@@ -238,7 +238,7 @@ impl Scrubber<'_> {
         let space = *self.space;
         let compared = row.clone();
         let check = move || compare(space, &compared, &stored, segment);
-        let mut found = join_check(tokio::task::spawn_blocking(check)).await?;
+        let mut found = join_check(self.resources.spawn(check).await).await?;
         if !found.absent.is_empty() {
             for stripped in self.store.removed_versions(self.space).await? {
                 found.absent.remove(&stripped);

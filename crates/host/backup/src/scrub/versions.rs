@@ -154,7 +154,7 @@ impl Scrubber<'_> {
                 found.extend(join_check(oldest).await?);
             }
             let checker = Arc::clone(&checker);
-            running.push_back(tokio::task::spawn_blocking(move || checker.check(&page)));
+            running.push_back(self.resources.spawn(move || checker.check(&page)).await);
         }
         for task in running {
             found.extend(join_check(task).await?);
@@ -209,7 +209,7 @@ impl Scrubber<'_> {
         let is_small =
             store.access_bytes(space).await? <= self.throttle.slice_bytes / HISTORY_BUDGET_DIVISOR;
         let constitution = parse_constitution(*space, &row.constitution).filter(|_| is_small);
-        let checker = VersionChecker::load(store, *space, constitution).await?;
+        let checker = VersionChecker::load(store, *space, constitution, &self.resources).await?;
         Ok(Arc::clone(self.checker.insert(Arc::new(checker))))
     }
 

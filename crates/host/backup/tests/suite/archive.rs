@@ -281,6 +281,53 @@ async fn files_are_verified_on_export_and_import() {
 }
 
 #[tokio::test]
+async fn export_reads_small_files_concurrently_and_writes_them_in_order() {
+    for (count, size, expected_peak) in [(12, 100, 8), (2, (1 << 20) + 1, 1)] {
+        let provider = FlakyBucket::without_faults(Arc::new(InMemory::new()));
+        let bucket = HostBucket::new(Arc::new(provider.clone()), "").unwrap();
+        let contents: Vec<_> = (0..count).map(|byte| vec![byte; size]).collect();
+        let list = |bytes: &Vec<u8>| ChunkList::from_file(bytes).unwrap();
+        let lists: Vec<_> = contents.iter().map(list).collect();
+        let (constitution, versions) = space_with_files(1, &lists.iter().collect::<Vec<_>>());
+        let space = constitution.id();
+        // The second writer has a copy of each file.
+        for writer in [[7; 16], [8; 16]] {
+            for (bytes, list) in contents.iter().zip(&lists) {
+                let file = list.id();
+                let location = FileLocation {
+                    space,
+                    writer,
+                    file,
+                };
+                let put = bucket.put_file(&location, vec![bytes.clone().into()]);
+                put.await.unwrap();
+                bucket.put_chunk_list(&location, list).await.unwrap();
+            }
+        }
+
+        let mut archive = start_export(&constitution, &versions).await;
+        let added = archive.add_files(&bucket, &space, SOURCE_WRITER).await;
+        assert_eq!(added.unwrap().files, u64::from(count));
+        assert_eq!(provider.max_concurrent_gets(), expected_peak);
+
+        let bytes = archive.finish().unwrap();
+        let mut archived = Vec::new();
+        for entry in tar::Archive::new(&bytes[..]).entries().unwrap() {
+            let mut entry = entry.unwrap();
+            let path = entry.path().unwrap().into_owned();
+            if path.starts_with("files") && path.extension().is_none() {
+                let mut content = Vec::new();
+                std::io::Read::read_to_end(&mut entry, &mut content).unwrap();
+                archived.push(list(&content).id());
+            }
+        }
+        let mut expected: Vec<_> = lists.iter().map(ChunkList::id).collect();
+        expected.sort();
+        assert_eq!(archived, expected);
+    }
+}
+
+#[tokio::test]
 async fn export_retries_a_corrupt_file_read() {
     let bytes = vec![7; 300_000];
     let list = ChunkList::from_file(&bytes).unwrap();

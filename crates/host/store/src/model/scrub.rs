@@ -30,6 +30,8 @@ pub struct KeptSpace {
     pub is_damaged: bool,
     /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
+    /// The size of the space's versions alone, in bytes.
+    pub record_bytes: u64,
     /// The number of references from the space's versions to files.
     pub file_refs: u64,
     /// The names of the segments that contain a version which the last restore could not store. `None` if

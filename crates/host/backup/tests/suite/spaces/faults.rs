@@ -10,8 +10,9 @@ use futures::stream::BoxStream;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
-    CopyOptions, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
-    ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult,
+    CopyOptions, GetOptions, GetRange, GetResult, ListResult, MultipartId, MultipartUpload,
+    ObjectMeta, ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload,
+    PutResult,
 };
 use store::{Middleware, Next, Operation, OperationKind, StoreError, StoreResult};
 
@@ -24,17 +25,53 @@ pub(crate) enum FaultTiming {
 
 /// Selects the call that fails. Calls to the store and the object store share one counter.
 #[derive(Debug, Default)]
-pub(crate) struct FaultInjector(Mutex<Option<(usize, FaultTiming)>>);
+pub(crate) struct FaultInjector {
+    fault: Mutex<Option<(usize, FaultTiming)>>,
+    /// The current and the peak load. `None` unless reads are measured.
+    reads: Mutex<Option<(ReadLoad, ReadLoad)>>,
+}
+
+/// The reads that are in flight.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadLoad {
+    pub(crate) requests: u64,
+    /// The total length of the requested ranges.
+    pub(crate) bytes: u64,
+}
 
 impl FaultInjector {
     /// Lets `step` calls pass, then fails one.
     pub(crate) fn fail_at(&self, step: usize, timing: FaultTiming) {
-        *self.0.lock().unwrap() = Some((step, timing));
+        *self.fault.lock().unwrap() = Some((step, timing));
+    }
+
+    /// Runs `work` with a latency on every read. Returns its result and the peak load.
+    pub(crate) async fn measure_reads<T>(&self, work: impl Future<Output = T>) -> (T, ReadLoad) {
+        *self.reads.lock().unwrap() = Some(Default::default());
+        let result = work.await;
+        (result, self.reads.lock().unwrap().take().unwrap().1)
+    }
+
+    async fn delay_read(&self, bytes: u64) {
+        match &mut *self.reads.lock().unwrap() {
+            Some((current, peak)) => {
+                current.requests += 1;
+                current.bytes += bytes;
+                peak.requests = peak.requests.max(current.requests);
+                peak.bytes = peak.bytes.max(current.bytes);
+            }
+            None => return,
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        if let Some((current, _)) = &mut *self.reads.lock().unwrap() {
+            current.requests -= 1;
+            current.bytes -= bytes;
+        }
     }
 
     /// Counts a call and returns its fault, if it should fail.
     pub(crate) fn step(&self) -> Option<FaultTiming> {
-        let mut remaining = self.0.lock().unwrap();
+        let mut remaining = self.fault.lock().unwrap();
         match *remaining {
             Some((0, timing)) => {
                 *remaining = None;
@@ -89,6 +126,11 @@ impl ObjectStore for FaultyBackend {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
+        let bytes = match &options.range {
+            Some(GetRange::Bounded(range)) => range.end - range.start,
+            _ => 0,
+        };
+        self.faults.delay_read(bytes).await;
         self.objects.get_opts(path, options).await
     }
 

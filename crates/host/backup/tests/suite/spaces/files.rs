@@ -1,8 +1,8 @@
 //! The store and the bucket converge on a space's files, even after interruptions.
 
 use backup::{
-    FileFault, FileLocation, InconsistencyKind, Repair, RepairSource, adopt_files,
-    delete_dropped_files, scrub_space,
+    FileFault, FileLocation, InconsistencyKind, Repair, RepairSource, ScrubPosition,
+    ScrubResources, ScrubThrottle, Scrubber, adopt_files, delete_dropped_files, scrub_space,
 };
 use bucket::BucketError;
 use bytes::Bytes;
@@ -30,7 +30,10 @@ pub(crate) struct TestFile {
 
 impl TestFile {
     fn new(host: &Host, text: &str) -> TestFile {
-        let bytes = Bytes::from(text.repeat(100_000));
+        TestFile::with_content(host, text.repeat(100_000).into())
+    }
+
+    fn with_content(host: &Host, bytes: Bytes) -> TestFile {
         let list = ChunkList::from_file(&bytes).unwrap();
         let file_ref = FileRef {
             id: list.id(),
@@ -325,6 +328,134 @@ async fn files_in_the_bucket_are_adopted(backend: Backend) {
             .iter()
             .any(|file| file.location == unreferenced.location)
     );
+}
+
+/// Stores one file of each size, and returns the files in the order of their ids.
+async fn store_files(host: &Host, sizes: &[usize]) -> Vec<TestFile> {
+    put_writer_marker(host).await;
+    let file = |(byte, size): (u8, &usize)| TestFile::with_content(host, vec![byte; *size].into());
+    let mut files: Vec<_> = (0..).zip(sizes).map(file).collect();
+    commit_references(host, &files.iter().collect::<Vec<_>>()).await;
+    for file in &files {
+        file.put_and_record(host).await;
+    }
+    files.sort_by_key(|file| file.file_ref.id);
+    files
+}
+
+fn scrubber(host: &Host, slice_bytes: u64) -> Scrubber<'_> {
+    let throttle = ScrubThrottle {
+        slice_bytes,
+        ..ScrubThrottle::unlimited()
+    };
+    Scrubber::new(&host.store, &host.bucket, &host.space, throttle)
+}
+
+#[tokio::test]
+async fn a_scrub_reads_small_files_concurrently_and_resumes_after_finished_ones() {
+    let host = Host::new(Backend::Folder).await;
+    let files = store_files(&host, &[100; 20]).await;
+    let missing = [files[1].location, files[7].location, files[19].location];
+    host.bucket.delete_files(&missing).await.unwrap();
+
+    // A file costs two requests of 64 KiB, so the second budget allows three files at once.
+    for (slice_bytes, expected_peak) in [(u64::MAX, 8), (400 << 10, 3), (1, 1)] {
+        let scrub = async {
+            let mut checked = 0;
+            let mut found = Vec::new();
+            let mut next = Some(ScrubPosition::Files(None));
+            while let Some(position @ ScrubPosition::Files(after)) = next {
+                let last = files[..checked].last();
+                assert_eq!(after, last.map(|file| *file.file_ref.id.as_bytes()));
+                let report = scrubber(&host, slice_bytes).slice(position).await;
+                let report = report.unwrap().unwrap();
+                checked += report.files as usize;
+                found.extend(report.inconsistencies.into_iter().map(|found| found.kind));
+                next = report.next;
+            }
+            (checked, found)
+        };
+        let ((checked, found), peak) = host.faults.measure_reads(scrub).await;
+        let expected = [1, 7, 19].map(|index| InconsistencyKind::File {
+            file: files[index].to_stored(),
+            fault: FileFault::Missing,
+        });
+        assert_eq!((checked, found), (20, expected.to_vec()));
+        assert_eq!(peak.requests, expected_peak);
+    }
+}
+
+#[tokio::test]
+async fn concurrent_scrubs_share_their_reads_and_take_turns_with_large_files() {
+    const LARGE: usize = (1 << 20) + 1;
+    for (sizes, requests, bytes) in [(&[100; 8][..], 9..=64, 6_400), (&[LARGE; 2], 1..=1, LARGE)] {
+        let host = Host::new(Backend::Folder).await;
+        store_files(&host, sizes).await;
+        let resources = ScrubResources::new(1);
+        let scrubs = (0..10).map(|_| {
+            let scrubber = scrubber(&host, u64::MAX).sharing(&resources);
+            scrubber.slice(ScrubPosition::Files(None))
+        });
+        let scrubs = futures::future::try_join_all(scrubs);
+        let (reports, peak) = host.faults.measure_reads(scrubs).await;
+        for report in reports.unwrap() {
+            assert_eq!(report.unwrap().files, sizes.len() as u64);
+        }
+        assert!(requests.contains(&peak.requests), "{peak:?}");
+        assert!((1..=bytes as u64).contains(&peak.bytes), "{peak:?}");
+    }
+}
+
+/// Whether the space's next scrub is due, and whether it would be a full one.
+async fn next_scrub(host: &Host) -> (bool, bool) {
+    let store = &host.store;
+    let now = store.database_clock().await.unwrap();
+    let row = store.kept_space(&host.space).await.unwrap().unwrap();
+    let is_skipped = store.skip_scrub(&host.lease, &host.space, 1, 7, now).await;
+    (
+        now - row.schedule.scrubbed_at >= 604_800,
+        !is_skipped.unwrap(),
+    )
+}
+
+#[tokio::test]
+async fn only_an_adoption_makes_a_full_scrub_due_even_if_it_is_interrupted() {
+    for step in 0.. {
+        let host = Host::new(Backend::Folder).await;
+        let Host {
+            store,
+            bucket,
+            lease,
+            space,
+            ..
+        } = &host;
+        put_writer_marker(&host).await;
+        let [stored, adopted] = ["a", "b"].map(|text| TestFile::with_content(&host, text.into()));
+        commit_references(&host, &[&stored, &adopted]).await;
+        stored.put_and_record(&host).await;
+        next_scrub(&host).await;
+        let now = store.database_clock().await.unwrap();
+        store.begin_scrub(space, now, None, u64::MAX).await.unwrap();
+        let end = store::ScrubEnd::default();
+        assert!(store.finish_scrub(lease, space, now, &end).await.unwrap());
+        let restore = async || {
+            store.schedule_restore(lease, space).await?;
+            adopt_files(store, bucket, lease, space).await?;
+            Ok::<_, backup::BackupError>(store.mark_restored(lease, space, &[]).await?)
+        };
+        restore().await.unwrap();
+        assert_eq!(next_scrub(&host).await, (false, false));
+
+        adopted.put(&host).await;
+        host.faults.fail_at(step, FaultTiming::After);
+        let is_done = restore().await.is_ok();
+        host.faults.fail_at(usize::MAX, FaultTiming::After);
+        restore().await.unwrap();
+        assert_eq!(next_scrub(&host).await, (true, true), "step {step}");
+        if is_done {
+            break;
+        }
+    }
 }
 
 on_every_backend!(

@@ -3,17 +3,17 @@
 mod records;
 mod repair;
 mod report;
+mod spaces;
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use backup::{
-    Findings, HostBucket, InconsistencyKind, Migration, ScrubPosition, ScrubThrottle, Scrubber,
-};
+use backup::{HostBucket, Migration};
 use bucket::BucketError;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
+use store::postgres::RESERVED_CONNECTIONS;
 use store::{IntegrityCheck, Store};
 
 use super::storage_checks::{check_sqlite_file, find_strays};
@@ -21,7 +21,8 @@ use server::config::{Config, ConfigArgs};
 use server::storage::bucket::CommandBucket;
 use server::storage::database::{Database, DatabaseError};
 use server::storage::ownership::{OpenMode, Ownership};
-use units::plural;
+
+use spaces::SpaceVerifier;
 
 pub use records::RecordReport;
 pub use report::{RecordRepairs, RepairView, Report, SpaceView};
@@ -122,7 +123,6 @@ async fn compare(
                 bucket: opened.bucket.clone(),
                 should_repair: args.repair,
                 progress_out,
-                printed_at: Instant::now(),
                 report: Report::default(),
             };
             let report = verifier.run(requested).await;
@@ -141,11 +141,10 @@ struct Verifier<'a> {
     bucket: HostBucket,
     should_repair: bool,
     progress_out: &'a mut dyn Write,
-    printed_at: Instant,
     report: Report,
 }
 
-impl Verifier<'_> {
+impl<'a> Verifier<'a> {
     async fn run(mut self, requested: Vec<ContentId>) -> Result<Report> {
         let ownership = Ownership::read(Some(self.database), Some(&self.bucket)).await?;
         ownership.check(self.config, OpenMode::Verify)?;
@@ -170,29 +169,39 @@ impl Verifier<'_> {
             .await?
             .needs_recovery();
         if !requested.is_empty() {
-            for space in requested {
-                if !self.verify(&space).await? {
-                    bail!("space {space} is not hosted here");
-                }
+            let spaces = self.into_space_verifier();
+            if let Some(space) = spaces.verify_all(&requested).await?.first() {
+                bail!("space {space} is not hosted here");
             }
-            return Ok(self.report);
+            return Ok(spaces.into_report());
         }
         self.count_unknown_spaces().await?;
         // Subscriptions are verified before the slow scan of spaces, so that a missing host key is
         // reported early.
         self.report.records = records::verify(self.config, self.database, &self.bucket).await?;
+        let store = self.database.store();
+        let spaces = self.into_space_verifier();
         let mut after = None;
         loop {
-            let page = self.store().kept_spaces(after, PAGE_SIZE).await?;
+            let page = store.kept_spaces(after, PAGE_SIZE).await?;
             after = page.last().copied();
-            for space in &page {
-                self.verify(space).await?;
-            }
+            spaces.verify_all(&page).await?;
             if page.len() < PAGE_SIZE {
                 break;
             }
         }
-        Ok(self.report)
+        Ok(spaces.into_report())
+    }
+
+    fn into_space_verifier(self) -> SpaceVerifier<'a> {
+        SpaceVerifier::new(
+            self.database.store(),
+            self.config.store.connections - RESERVED_CONNECTIONS,
+            self.database.is_shared(),
+            self.bucket,
+            self.report,
+            self.progress_out,
+        )
     }
 
     /// Reports the contents of a reference host's bucket. Only `holdfast restore` imports them.
@@ -222,56 +231,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// Whether a running worker has yet to write or remove the space's document.
-    async fn is_document_pending(&self, space: &ContentId) -> Result<bool> {
-        Ok(self.store().pending_metadata_backup(space).await?.is_some()
-            && self.database.has_workers().await?)
-    }
-
     fn store(&self) -> &Store {
         self.database.store()
-    }
-
-    /// Takes one pass over a space. False if the host does not keep it.
-    async fn verify(&mut self, space: &ContentId) -> Result<bool> {
-        let mut next = Some(ScrubPosition::default());
-        let mut findings = Findings::default();
-        let mut is_pending = self.is_document_pending(space).await?;
-        while let Some(position) = next {
-            let scrubber = Scrubber::new(
-                self.store(),
-                &self.bucket,
-                space,
-                ScrubThrottle::unlimited(),
-            );
-            let Some(mut slice) = scrubber.slice(position).await? else {
-                return Ok(false);
-            };
-            is_pending |= self.is_document_pending(space).await?;
-            slice.remove(|kind| is_pending && *kind == InconsistencyKind::MissingMetadata);
-            findings.add(&slice);
-            // A missing or unreadable version could reference any file.
-            slice.orphaned_files.retain(|_| findings.is_empty());
-            self.report.add_slice(&slice);
-            next = slice.next;
-            self.print_progress();
-        }
-        self.report.add_space(space, findings);
-        Ok(true)
-    }
-
-    fn print_progress(&mut self) {
-        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
-            self.printed_at = Instant::now();
-            // The pipe may be closed.
-            let _ = writeln!(
-                self.progress_out,
-                "Verified {}: {}, {}, {} MiB of files",
-                plural(self.report.spaces, "space"),
-                plural(self.report.versions, "version"),
-                plural(self.report.segments, "segment"),
-                self.report.file_bytes >> 20,
-            );
-        }
     }
 }

@@ -143,8 +143,7 @@ impl Report {
         self.pending_restores += u64::from(slice.is_restore_pending);
     }
 
-    pub(super) fn add_space(&mut self, space: &ContentId, findings: Findings) {
-        self.spaces += 1;
+    pub(super) fn add_findings(&mut self, space: &ContentId, findings: Findings) {
         if !findings.is_empty() {
             self.inconsistent_spaces.push(SpaceView {
                 space: space.to_string(),

@@ -311,9 +311,9 @@ pub(crate) async fn a_lost_file_is_fetched_again_and_not_deleted(store: &Store) 
     assert_eq!(subject.begin_deleting(9).await, []);
     assert!(subject.begin_upload(file(1), None).await);
     let kept = store
-        .next_kept_file(&subject.space, std::ops::Bound::Unbounded)
+        .kept_files(&subject.space, std::ops::Bound::Unbounded, 1)
         .await;
-    assert!(kept.unwrap().unwrap().is_lost);
+    assert!(kept.unwrap()[0].is_lost);
     assert!(
         store
             .may_file_reappear(&subject.space, &file(1).id)

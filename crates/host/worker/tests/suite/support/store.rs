@@ -197,7 +197,7 @@ impl Middleware for Faults {
                 self.killed.notify_one();
                 return std::future::pending().await;
             }
-            "next_kept_file" => _ = self.file_checks.fetch_add(1, Ordering::SeqCst),
+            "kept_files" => _ = self.file_checks.fetch_add(1, Ordering::SeqCst),
             "space_summaries" => {
                 self.stamp_reads.fetch_add(1, Ordering::SeqCst);
                 eventually!(!is_set(&self.delays_stamp_reads));

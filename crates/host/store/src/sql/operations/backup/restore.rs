@@ -66,16 +66,12 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
     SELECT space, no, clock_timestamp() FROM selected WHERE true
     ON CONFLICT (space, version) DO NOTHING";
 
-/// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease terms. If
-/// the space has files, the time of its last scrub is also set to at least a week ago. A last scrub that
-/// old makes the next one due. The scrub is needed because the restore did not verify the files' contents.
+/// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease terms.
 const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
-        skipped_scrubs = NULL, needs_compaction_since = clock_timestamp(),
+        needs_compaction_since = clock_timestamp(),
         restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
         unrestorable_segments = $2,
-        unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1),
-        scrubbed_at = CASE WHEN file_bytes > 0
-            THEN least(scrubbed_at, extract(epoch FROM now())::bigint - 604800) ELSE scrubbed_at END
+        unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
     WHERE space = $1";
 
 /// Restoring spaces from the bucket.

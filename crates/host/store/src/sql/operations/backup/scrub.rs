@@ -28,7 +28,7 @@ pub(crate) const KEPT_SPACE: &str = concat!(
     is_referenced!(),
     ", restore_priority IS NOT NULL, is_damaged, bytes + file_bytes, file_refs,
         CASE WHEN restored_versions = versions THEN unrestorable_segments END,
-        scrubbed_at, scrub_started_at, scrub_cursor
+        scrubbed_at, scrub_started_at, scrub_cursor, bytes
     FROM spaces s WHERE s.id = $1 AND s.is_kept"
 );
 
@@ -354,6 +354,7 @@ impl FromRow for KeptSpace {
             needs_restore: row.get(6)?,
             is_damaged: row.get(7)?,
             bytes: counter(8)?,
+            record_bytes: counter(14)?,
             file_refs: counter(9)?,
             unrestorable_segments: row.get::<Option<&str>>(10)?.map(split),
             schedule: ScrubSchedule {

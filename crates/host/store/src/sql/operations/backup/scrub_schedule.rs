@@ -34,6 +34,12 @@ const SKIP: &str = "UPDATE spaces SET scrub_digest = $2,
         scrubbed_at = CASE WHEN scrub_digest = $2 AND skipped_scrubs < $3 THEN $4 ELSE scrubbed_at END
     WHERE space = $1 AND scrub_started_at IS NULL RETURNING skipped_scrubs";
 
+/// Backdates the last scrub of the space `$1` to at least a week ago, which makes the next one due.
+/// That scrub cannot be skipped.
+const REQUIRE_FULL: &str = "UPDATE spaces SET skipped_scrubs = NULL,
+        scrubbed_at = least(scrubbed_at, extract(epoch FROM now())::bigint - 604800)
+    WHERE space = $1";
+
 const FINISH: &str = "UPDATE spaces SET scrubbed_at = scrub_started_at, scrub_started_at = NULL,
         scrub_cursor = NULL, scrub_result = $3, skipped_scrubs = $4
     WHERE space = $1 AND scrub_started_at = $2 AND restore_priority IS NULL";
@@ -143,6 +149,21 @@ impl Store {
             let skipped: Option<Option<i32>> = tx.fetch_optional(SKIP, params).await?;
             tx.commit().await?;
             Ok(skipped.flatten().is_some())
+        })
+    }
+
+    /// Makes a full scrub of a space due. If the space awaits a restore, the scrub follows it.
+    pub fn require_full_scrub<'a>(
+        &'a self,
+        lease: &'a Lease,
+        space: &'a ContentId,
+    ) -> StoreFuture<'a, ()> {
+        let op = Operation::new("require_full_scrub", "maintenance").with_kind(Space);
+        self.run(op, async move {
+            let (tx, number) = self.begin_for_space(lease, space).await?;
+            tx.execute_and_commit(REQUIRE_FULL, &[&number])
+                .await
+                .map(drop)
         })
     }
 

@@ -164,12 +164,12 @@ pub(crate) const STORED_FILES: Sql = Sql::PerDatabase {
         WHERE s.id = $1 AND s.is_kept ORDER BY f.id LIMIT $3",
 };
 
-/// Selects the first stored or lost file of the space `$1` whose id is at least `$2` and is not `$3`. The
-/// last column is true if the file is lost.
-pub(crate) const NEXT_KEPT_FILE: &str = "SELECT id, size, writer, stage = 0 FROM files
+/// Selects the first `$4` stored or lost files of the space `$1` whose id is at least `$2` and is not
+/// `$3`. The last column is true if the file is lost.
+pub(crate) const KEPT_FILES: &str = "SELECT id, size, writer, stage = 0 FROM files
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id >= $2 AND id <> $3
         AND stage < 2 AND is_complete
-    ORDER BY id LIMIT 1";
+    ORDER BY id LIMIT $4";
 
 /// Selects true if the file `$2` of the space `$1` is still to be fetched, but may have been in the bucket
 /// before. That is so if the file was once complete, or if it was already missing when its space was
@@ -505,28 +505,29 @@ impl Store {
         })
     }
 
-    /// Returns the stored or lost file with the lowest id in the range that begins at `from`.
-    pub fn next_kept_file<'a>(
+    /// Returns at most `limit` stored or lost files with ids from `from` on, ordered by id.
+    pub fn kept_files<'a>(
         &'a self,
         space: &'a ContentId,
         from: Bound<FileId>,
-    ) -> StoreFuture<'a, Option<KeptFile>> {
-        let op = Operation::new("next_kept_file", "files").with_kind(Read);
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<KeptFile>> {
+        let op = Operation::new("kept_files", "files").with_kind(Read);
         self.run(op, async move {
             let (first, excluded): (&[u8], &[u8]) = match &from {
                 Bound::Unbounded => (&[], &[]),
                 Bound::Included(id) => (id.as_bytes(), &[]),
                 Bound::Excluded(id) => (id.as_bytes(), id.as_bytes()),
             };
-            let row = self
-                .read_optional(NEXT_KEPT_FILE, &[space, &first, &excluded])
+            let rows: Vec<Row> = self
+                .read_all(KEPT_FILES, &[space, &first, &excluded, &limit])
                 .await?;
             let decode = |row: Row| {
                 let is_lost = row.get(3)?;
                 let file = StoredFile::from_row(row)?;
                 Ok(KeptFile { file, is_lost })
             };
-            row.map(decode).transpose()
+            rows.into_iter().map(decode).collect()
         })
     }
 

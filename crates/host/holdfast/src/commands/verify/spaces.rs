@@ -1,0 +1,197 @@
+//! Verifies several spaces at once. They share the validation threads, the memory for large spaces
+//! and files, and the database's connections.
+
+use std::cell::RefCell;
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::Result;
+use backup::{
+    Findings, HostBucket, InconsistencyKind, ScrubPosition, ScrubResources, ScrubThrottle, Scrubber,
+};
+use futures::{StreamExt, TryStreamExt, stream};
+use minca_record::content_id::ContentId;
+use store::{ConcurrencyLimit, Store};
+use units::plural;
+
+use super::{PROGRESS_INTERVAL, Report};
+
+/// A small space spends most of its time waiting for the bucket.
+const CONCURRENT_SPACES: usize = 16;
+
+/// Compares spaces with their backups, and adds the results to a report.
+pub(super) struct SpaceVerifier<'a> {
+    store: Arc<Store>,
+    is_shared: bool,
+    bucket: HostBucket,
+    throttle: ScrubThrottle,
+    resources: Arc<ScrubResources>,
+    progress: RefCell<Progress<'a>>,
+}
+
+struct Progress<'a> {
+    report: Report,
+    out: &'a mut dyn Write,
+    printed_at: Instant,
+}
+
+impl<'a> SpaceVerifier<'a> {
+    /// Uses at most `connections` of `store` at once. `is_shared` is whether a host may be running.
+    pub(super) fn new(
+        store: &Store,
+        connections: u32,
+        is_shared: bool,
+        bucket: HostBucket,
+        report: Report,
+        out: &'a mut dyn Write,
+    ) -> SpaceVerifier<'a> {
+        let limit = Arc::new(ConcurrencyLimit::new(connections as usize));
+        let throttle = ScrubThrottle::unlimited();
+        SpaceVerifier {
+            store: store.with_middleware(limit),
+            is_shared,
+            bucket,
+            throttle,
+            resources: ScrubResources::new(throttle.threads),
+            progress: RefCell::new(Progress {
+                report,
+                out,
+                printed_at: Instant::now(),
+            }),
+        }
+    }
+
+    pub(super) fn into_report(self) -> Report {
+        self.progress.into_inner().report
+    }
+
+    /// Verifies `spaces`, and reports them in that order. Returns those that the host does not keep.
+    pub(super) async fn verify_all(&self, spaces: &[ContentId]) -> Result<Vec<ContentId>> {
+        // Sort afterwards, because an ordered stream would make the other spaces wait for a slow one.
+        let checks = stream::iter(spaces.iter().enumerate()).map(|(index, space)| async move {
+            self.verify(space).await.map(|findings| (index, findings))
+        });
+        let mut results: Vec<_> = checks
+            .buffer_unordered(CONCURRENT_SPACES)
+            .try_collect()
+            .await?;
+        results.sort_unstable_by_key(|(index, _)| *index);
+
+        let report = &mut self.progress.borrow_mut().report;
+        let mut unknown = Vec::new();
+        for (space, (_, findings)) in spaces.iter().zip(results) {
+            match findings {
+                Some(findings) => report.add_findings(space, findings),
+                None => unknown.push(*space),
+            }
+        }
+        Ok(unknown)
+    }
+
+    /// Takes one pass over a space. Returns `None` if the host does not keep the space.
+    async fn verify(&self, space: &ContentId) -> Result<Option<Findings>> {
+        let mut next = Some(ScrubPosition::default());
+        let mut findings = Findings::default();
+        let mut is_pending = self.is_document_pending(space).await?;
+        while let Some(position) = next {
+            let scrubber = Scrubber::new(&self.store, &self.bucket, space, self.throttle);
+            let Some(mut slice) = scrubber.sharing(&self.resources).slice(position).await? else {
+                return Ok(None);
+            };
+            is_pending |= self.is_document_pending(space).await?;
+            slice.remove(|kind| is_pending && *kind == InconsistencyKind::MissingMetadata);
+            findings.add(&slice);
+            // A missing or unreadable version could reference any file.
+            slice.orphaned_files.retain(|_| findings.is_empty());
+            next = slice.next;
+
+            let mut progress = self.progress.borrow_mut();
+            progress.report.add_slice(&slice);
+            progress.report.spaces += u64::from(next.is_none());
+            progress.print();
+        }
+        Ok(Some(findings))
+    }
+
+    /// Whether a running worker has yet to write or remove the space's document.
+    async fn is_document_pending(&self, space: &ContentId) -> Result<bool> {
+        Ok(self.is_shared
+            && self.store.pending_metadata_backup(space).await?.is_some()
+            && !self.store.cluster_snapshot().await?.workers.is_empty())
+    }
+}
+
+impl Progress<'_> {
+    fn print(&mut self) {
+        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+            self.printed_at = Instant::now();
+            // The pipe may be closed.
+            let _ = writeln!(
+                self.out,
+                "Verified {}: {}, {}, {} MiB of files",
+                plural(self.report.spaces, "space"),
+                plural(self.report.versions, "version"),
+                plural(self.report.segments, "segment"),
+                self.report.file_bytes >> 20,
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::memory::InMemory;
+    use store::NewSpace;
+    use testkit::eventually;
+    use testkit::flaky_bucket::FlakyBucket;
+    use testkit::signer::{key, space};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn spaces_are_verified_concurrently_on_one_connection_and_reported_in_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open_sqlite(folder.path()).await.unwrap();
+        let mut spaces = Vec::new();
+        for number in 1..=20 {
+            let new = NewSpace::from(&space(&[&key(number)], &[]));
+            spaces.push(store.add_space(&new).await.unwrap().space);
+        }
+        let provider = FlakyBucket::without_faults(Arc::new(InMemory::new()));
+        let bucket = HostBucket::new(Arc::new(provider.clone()), "").unwrap();
+        let mut out = Vec::new();
+        let verifier = SpaceVerifier::new(&store, 1, false, bucket, Report::default(), &mut out);
+
+        // No space has a metadata backup. The first space finishes last.
+        provider.block_reads(&format!("{}.json", spaces[0]), 0);
+        let release = async {
+            provider.until_hung().await;
+            eventually!(verifier.progress.borrow().report.spaces == 19);
+            provider.release();
+        };
+        let (unknown, ()) = tokio::join!(verifier.verify_all(&spaces), release);
+        assert_eq!(unknown.unwrap(), []);
+
+        // If every request hangs, each running check makes exactly one.
+        provider.hang_after(0, false);
+        provider.take_counts();
+        let count_requests = async {
+            let mut requests = 0;
+            while requests < CONCURRENT_SPACES as u64 {
+                provider.until_hung().await;
+                requests += provider.take_counts().total();
+            }
+            requests
+        };
+        tokio::select! {
+            _ = verifier.verify_all(&spaces) => panic!("the bucket hangs"),
+            requests = count_requests => assert_eq!(requests, 16),
+        }
+
+        let reported = verifier.into_report().inconsistent_spaces;
+        let reported: Vec<_> = reported.into_iter().map(|view| view.space).collect();
+        let expected: Vec<_> = spaces.iter().map(ContentId::to_string).collect();
+        assert_eq!(reported, expected);
+    }
+}
