@@ -51,7 +51,7 @@ pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer};
 pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
-    Backup, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
+    Backup, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
 };
 pub use restore::{
     Migration, MigrationReport, ReferenceBilling, RehearsalReport, Restore, RestoreError,

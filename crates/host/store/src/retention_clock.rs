@@ -202,10 +202,10 @@ impl RetentionClock {
 }
 
 /// Whether the references to spaces are known well enough to delete unreferenced spaces. Two conditions
-/// must hold. No restore may be pending. Also, either no pass waits to be processed, or passes have been
+/// must hold. Neither a restore nor its backstop may be pending. Also, either no pass waits to be processed, or passes have been
 /// waiting without a break for at least an hour. `now` is the retention clock's reading.
 pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
-    let is_restored = store.is_restore_complete().await?;
+    let is_restored = store.is_restore_complete().await? && !store.is_backstop_pending().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;
     let since = store.track_pass_backlog(has_backlog.then_some(now)).await?;
     Ok(is_restored && since.is_none_or(|since| now.saturating_sub(since) >= MAX_BACKLOG_SECONDS))

@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 use minca_hosting::document::BucketSecret;
-use store::{AuditEntry, RecordKind, StoreError};
+use store::{AuditEntry, RecordKind, RecordRow, StoreError};
 
 use super::history::TOO_LARGE;
 use super::kind::{Kind, Row};
+use super::pass::write_all;
 use super::{RecordMode, Records};
 use crate::error::BucketError;
 use crate::keys::AUDIT_LOG;
@@ -43,15 +44,22 @@ impl Kind for AuditEntries {
         }
     }
 
+    fn intact_value(_: &Records<'_>, _: &u64, row: RecordRow) -> Option<AuditEntry> {
+        match row {
+            RecordRow::AuditEntry(value) => Some(value),
+            _ => None,
+        }
+    }
+
     async fn insert(
         records: &Records<'_>,
         backups: &[(u64, AuditEntry)],
         _: RecordMode,
     ) -> Result<(), StoreError> {
-        for (_, entry) in backups {
-            records.store.restore_audit_entry(entry).await?;
-        }
-        Ok(())
+        let writes = backups
+            .iter()
+            .map(|(_, entry)| records.store.restore_audit_entry(entry));
+        write_all(writes.collect()).await
     }
 
     async fn merge_tombstone(

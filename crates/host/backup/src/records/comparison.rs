@@ -1,10 +1,12 @@
 //! Compares one host record's database row with its backup, and resolves any difference.
 
-use store::{PendingBackup, RecordKey, StoreError};
+use futures::FutureExt;
+use store::{PendingBackup, RecordKey, RecordState, StoreError};
 
 use super::Records;
 use super::history::{Backup, BackupSnapshot, ExistingObject, History, UNREADABLE};
 use super::kind::{Kind, Outcome, RecordMode, Row};
+use super::pass::run_all;
 use crate::error::BackupError;
 use crate::host_bucket::DeletionKind;
 
@@ -35,7 +37,7 @@ pub(super) struct Comparison<'a, K: Kind> {
     records: &'a Records<'a>,
     history: History<'a, K>,
     key: RecordKey,
-    pending: Option<PendingBackup>,
+    state: RowState<K::Value>,
     snapshot: BackupSnapshot<K::Value>,
     action: Action<K::Value>,
 }
@@ -43,38 +45,106 @@ pub(super) struct Comparison<'a, K: Kind> {
 impl<'a, K: Kind> Comparison<'a, K> {
     /// Reads the record's row and its backup, and decides on an action. Changes nothing.
     pub(super) async fn read(records: &'a Records<'a>, id: &str) -> Result<Self, BackupError> {
-        let history = History::<K>::new(records.bucket, records.secret, id)?;
         let key = RecordKey::new(K::KIND, id);
-        let mut state = read_row::<K>(records, &key, &history.id).await?;
+        let parsed = History::<K>::new(records.bucket, records.secret, id)?.id;
+        let mut state = read_row::<K>(records, &key, &parsed).await?;
         for _ in 0..MAX_ATTEMPTS {
-            let snapshot = history.read().await?;
-            let action = decide::<K>(records, &state, &snapshot).await?;
-            // Before acting, read the row again. If a change was committed and backed up after the row was
-            // read but before the backup was read, the two would wrongly appear to differ. Skip the second
-            // read if the action only writes a revision that is waiting for its backup, because that write
-            // is safe even if the row has changed since.
-            let needs_confirmation = match (&action, &state.pending) {
-                (Action::None, None) => false,
-                (Action::Write(row), Some(pending)) => !is_change_to::<K>(pending, row),
-                _ => true,
-            };
-            if needs_confirmation {
-                let latest = read_row::<K>(records, &key, &history.id).await?;
-                if latest != state {
-                    state = latest;
-                    continue;
-                }
+            let found = Self::read_backup(records, id, state).await?;
+            if !found.needs_confirmation() {
+                return Ok(found);
             }
-            return Ok(Comparison {
-                records,
-                history,
-                key,
-                pending: state.pending,
-                snapshot,
-                action,
-            });
+            state = read_row::<K>(records, &key, &parsed).await?;
+            if state == found.state {
+                return Ok(found);
+            }
         }
         Err(kept_changing())
+    }
+
+    /// Like [`Comparison::read`] for a page of records, `concurrency` of them at once. `page` has each
+    /// record's id and its state from [`read_rows`]. The results are in no order.
+    pub(super) async fn read_page(
+        records: &'a Records<'a>,
+        page: Vec<(String, Option<RowState<K::Value>>)>,
+        concurrency: usize,
+    ) -> Result<Vec<Result<Self, BackupError>>, StoreError> {
+        let mut reads = Vec::new();
+        let mut one_by_one = Vec::new();
+        for (id, state) in page {
+            match state {
+                Some(state) => {
+                    reads.push(async move { Self::read_backup(records, &id, state).await }.boxed());
+                }
+                None => one_by_one.push(id),
+            }
+        }
+        let mut results = Vec::new();
+        let mut unconfirmed = Vec::new();
+        for read in run_all(reads, concurrency).await {
+            match read {
+                Ok(found) if found.needs_confirmation() => unconfirmed.push(found),
+                read => results.push(read),
+            }
+        }
+
+        let ids: Vec<_> = unconfirmed
+            .iter()
+            .map(|found| found.key.id.clone())
+            .collect();
+        let states = read_rows::<K>(records, &ids).await?;
+        for (found, state) in unconfirmed.into_iter().zip(states) {
+            if state.as_ref() == Some(&found.state) {
+                results.push(Ok(found));
+            } else {
+                one_by_one.push(found.key.id);
+            }
+        }
+
+        let read = |id: String| async move { Self::read(records, &id).await }.boxed();
+        let reads = one_by_one.into_iter().map(read).collect();
+        results.extend(run_all(reads, concurrency).await);
+        Ok(results)
+    }
+
+    /// Reads the record's backup, and decides on an action for the row in `state`.
+    async fn read_backup(
+        records: &'a Records<'a>,
+        id: &str,
+        state: RowState<K::Value>,
+    ) -> Result<Self, BackupError> {
+        let history = History::<K>::new(records.bucket, records.secret, id)?;
+        let snapshot = history.read().await?;
+        let action = decide::<K>(records, &state, &snapshot).await?;
+        Ok(Comparison {
+            records,
+            history,
+            key: RecordKey::new(K::KIND, id),
+            state,
+            snapshot,
+            action,
+        })
+    }
+
+    /// Whether the row must be read again before the action. If a change was committed and backed up after
+    /// the row was read but before the backup was read, the two would wrongly appear to differ. Writing a
+    /// revision that is waiting for its backup needs no second read, because that write is safe even if the
+    /// row has changed since.
+    fn needs_confirmation(&self) -> bool {
+        match (&self.action, &self.state.pending) {
+            (Action::None, None) => false,
+            (Action::Write(row), Some(pending)) => !is_change_to::<K>(pending, row),
+            _ => true,
+        }
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.key.id
+    }
+
+    /// Whether the record's row was lost, and `latest` shows that nothing is left to repair in `mode`.
+    pub(super) fn is_restored_in(&self, latest: &RowState<K::Value>, mode: RecordMode) -> bool {
+        matches!((&self.action, &latest.row), (Action::Insert(lost), Row::Present(row)) if lost == row)
+            && (mode == RecordMode::Restore || self.snapshot.is_complete)
     }
 
     /// Whether the bucket has a readable backup.
@@ -95,14 +165,6 @@ impl<'a, K: Kind> Comparison<'a, K> {
         let found = self.difference(mode);
         if mode == RecordMode::Verify || matches!(found, Outcome::Consistent | Outcome::Damaged) {
             return Ok(found);
-        }
-        // The caller usually restores all missing rows of a page of records in one batch before this call,
-        // so check whether this row is back already.
-        if let Some((id, value)) = self.lost_row()
-            && K::load(self.records, &id).await? == Row::Present(value)
-            && (mode == RecordMode::Restore || self.snapshot.is_complete)
-        {
-            return Ok(Outcome::Repaired);
         }
         for _ in 0..MAX_ATTEMPTS {
             self.apply(mode).await?;
@@ -126,7 +188,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
             // bucket, so it ignores outdated backups. And if the row's change is still queued for backup,
             // the backup job will write it.
             Action::Write(_) | Action::Delete(_)
-                if mode == RecordMode::Restore || self.pending.is_some() =>
+                if mode == RecordMode::Restore || self.state.pending.is_some() =>
             {
                 Outcome::Consistent
             }
@@ -158,7 +220,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
                     // If no backup is pending, this revision was written to the bucket before. Its object
                     // may exist although the read missed it, so keep a copy of anything that is
                     // overwritten.
-                    _ if self.pending.is_none() => {
+                    _ if self.state.pending.is_none() => {
                         history.write(row, ExistingObject::Quarantine).await?
                     }
                     _ => history.write(row, ExistingObject::Overwrite).await?,
@@ -203,7 +265,7 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
     let mut is_merged = false;
     for _ in 0..MAX_ATTEMPTS {
         let found = Comparison::<K>::read(records, id).await?;
-        let Some(pending) = &found.pending else {
+        let Some(pending) = &found.state.pending else {
             return Ok(is_merged);
         };
         found.apply(RecordMode::Repair).await?;
@@ -237,9 +299,36 @@ fn is_change_to<K: Kind>(pending: &PendingBackup, row: &K::Value) -> bool {
 
 /// A record's database row, and the change to the row that is waiting for a backup.
 #[derive(PartialEq)]
-struct RowState<V> {
-    row: Row<V>,
-    pending: Option<PendingBackup>,
+pub(super) struct RowState<V> {
+    pub(super) row: Row<V>,
+    pub(super) pending: Option<PendingBackup>,
+}
+
+/// Like [`read_row`] for a page of records, with a fixed number of queries. The result has one element for
+/// each of `ids`. That element is `None` if the row is damaged or could not be read with the page, and the
+/// caller must then read the record alone.
+pub(super) async fn read_rows<K: Kind>(
+    records: &Records<'_>,
+    ids: &[String],
+) -> Result<Vec<Option<RowState<K::Value>>>, StoreError> {
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let states = match records.store.record_states(K::KIND, ids).await {
+        Err(StoreError::Corrupt(_)) => return Ok(ids.iter().map(|_| None).collect()),
+        states => states?,
+    };
+
+    let convert = |(id, state): (&String, RecordState)| {
+        let id = K::parse_id(id)?;
+        let row = match state.row {
+            Some(row) => Row::Present(K::intact_value(records, &id, row)?),
+            None => state.deleted_at_revision.map_or(Row::Missing, Row::Deleted),
+        };
+        let pending = state.pending;
+        Some(RowState { row, pending })
+    };
+    Ok(ids.iter().zip(states).map(convert).collect())
 }
 
 /// Reads a record's row, and then checks whether a change to the row is waiting for a backup. A change

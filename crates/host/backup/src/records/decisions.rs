@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
-use store::{Decision, RecordKind, StoreError};
+use store::{Decision, RecordKind, RecordRow, StoreError};
 
 use super::history::TOO_LARGE;
 use super::kind::{Kind, Row};
@@ -44,6 +44,13 @@ impl Kind for Decisions {
                 Ok(revision.map_or(Row::Missing, Row::Damaged))
             }
             row => Ok(row?.map_or(Row::Missing, Row::Present)),
+        }
+    }
+
+    fn intact_value(_: &Records<'_>, _: &ContentId, row: RecordRow) -> Option<Decision> {
+        match row {
+            RecordRow::Decision(value) => Some(value),
+            _ => None,
         }
     }
 

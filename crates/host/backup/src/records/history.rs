@@ -9,12 +9,13 @@
 //! A subscription also has a *head*: a copy of its latest revision at the key that the protocol
 //! specifies. The head is only partly authenticated.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, future};
 use minca_hosting::document::BucketSecret;
+use minca_record::hash::sha256;
 use minca_record::hex;
 
 use super::kind::Kind;
@@ -70,9 +71,9 @@ pub(super) enum ExistingObject {
 /// One object of a [`History`]: a revision or a tombstone. A tombstone sorts after the revision that it
 /// deletes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct HistoryEntry {
-    revision: u64,
-    is_tombstone: bool,
+pub(super) struct HistoryEntry {
+    pub(super) revision: u64,
+    pub(super) is_tombstone: bool,
 }
 
 impl HistoryEntry {
@@ -354,27 +355,51 @@ impl<'a, K: Kind> History<'a, K> {
 /// A stream of host record ids, in no particular order.
 pub(super) type IdStream = BoxStream<'static, Result<String, BucketError>>;
 
+/// A digest of a record's id. It lets a pass remember a record in 16 bytes.
+pub(super) type IdDigest = [u8; 16];
+
+pub(super) fn id_digest(id: &str) -> IdDigest {
+    let digest = sha256(id.as_bytes());
+    std::array::from_fn(|index| digest[index])
+}
+
+/// An object in a listing: its record's id, and the revision or tombstone that its key names. The key of
+/// a head names neither.
+pub(super) type ListedObject = (String, Option<HistoryEntry>);
+
+/// Lists the objects of all host records of kind `K`, in no particular order.
+pub(super) fn list_objects<K: Kind>(
+    bucket: &HostBucket,
+) -> BoxStream<'static, Result<ListedObject, BucketError>> {
+    let objects = bucket.objects();
+    let entries = objects.list_parsed(K::PREFIX, |key, _| {
+        parse_entry_key::<K>(key).map(|(id, entry)| (id, Some(entry)))
+    });
+    let Some(heads) = K::HEAD_PREFIX else {
+        return entries;
+    };
+    let heads = objects.list_parsed(heads, |key, _| {
+        Some((unescape::<K>(key.strip_suffix(DOCUMENT_SUFFIX)?)?, None))
+    });
+    entries.chain(heads).boxed()
+}
+
 /// Lists the ids of the host records of kind `K` that have any object in the bucket: a revision, a
 /// tombstone, or a copy at the key that the protocol specifies.
 pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
-    let mut ids = list_revisions::<K>(bucket);
-    if let Some(heads) = K::HEAD_PREFIX {
-        let heads = bucket.objects().list_parsed(heads, |key, _| {
-            unescape::<K>(key.strip_suffix(DOCUMENT_SUFFIX)?)
-        });
-        ids = ids.chain(heads).boxed();
-    }
-    let mut seen = HashSet::new();
+    let ids = list_objects::<K>(bucket).map_ok(|(id, _)| id);
+    let mut seen = BTreeSet::new();
     let is_new = move |id: &String| {
+        let id = id_digest(id);
         // Remove duplicate ids. For most kinds, a record's objects are listed consecutively, so it is
         // enough to remember the last id. For subscriptions, all ids must be remembered, because an id can
         // recur later in the stream. One reason is that each subscription also has a copy in a second
         // folder, which is listed afterwards. The other is that an id can be escaped in two ways, which
         // gives it two folders.
-        if K::HEAD_PREFIX.is_none() && !seen.contains(id) {
+        if K::HEAD_PREFIX.is_none() && !seen.contains(&id) {
             seen.clear();
         }
-        future::ready(seen.insert(id.clone()))
+        future::ready(seen.insert(id))
     };
     ids.try_filter(is_new).boxed()
 }
@@ -388,11 +413,15 @@ pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> IdStream {
 
 /// Parses the record id from the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
 pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
+    parse_entry_key::<K>(key).map(|(id, _)| id)
+}
+
+fn parse_entry_key<K: Kind>(key: &str) -> Option<(String, HistoryEntry)> {
     if K::IS_IMMUTABLE {
-        return unescape::<K>(key);
+        return Some((unescape::<K>(key)?, HistoryEntry::document(0)));
     }
     let (name, entry) = key.rsplit_once('/')?;
-    HistoryEntry::parse(entry).and(unescape::<K>(name))
+    unescape::<K>(name).zip(HistoryEntry::parse(entry))
 }
 
 /// Escapes a record id for use in an object key. Only colons need escaping.

@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use minca_hosting::document::BucketSecret;
-use store::{RecordKey, RecordKind, StoreError};
+use store::{RecordKey, RecordKind, RecordRow, StoreError};
 
 use super::Records;
 use crate::error::{BackupError, BucketError};
@@ -13,7 +13,8 @@ use crate::error::{BackupError, BucketError};
 pub enum RecordMode {
     /// Changes nothing, and only reports differences.
     Verify,
-    /// Changes only the database.
+    /// Changes only the database. Does not read the backup of an intact ledger entry, unless that
+    /// backup is pending or the ledger's balance is wrong.
     Restore,
     /// Changes both the database and the bucket.
     Repair,
@@ -80,6 +81,9 @@ pub(super) trait Kind: Send + Sync + 'static {
     /// Reads a record's database row. A deleted record is returned as [`Row::Missing`], because the
     /// caller looks up deletions itself.
     async fn load(records: &Records<'_>, id: &Self::Id) -> Result<Row<Self::Value>, StoreError>;
+
+    /// Returns the value that [`Kind::load`] would return for `row`, or `None` if the row is damaged.
+    fn intact_value(records: &Records<'_>, id: &Self::Id, row: RecordRow) -> Option<Self::Value>;
 
     /// Inserts the rows that the database lacks from their backups.
     async fn insert(

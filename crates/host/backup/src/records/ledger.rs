@@ -9,11 +9,12 @@ use minca_hosting::billing::{Entry, LedgerState};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
-use store::{RecordKey, RecordKind, Store, StoreError};
+use store::{RecordKey, RecordKind, RecordRow, Store, StoreError};
 
 use super::history::{ExistingObject, History, TOO_LARGE, escape};
 use super::kind::{Kind, Outcome, Row};
-use super::{RecordMode, Records};
+use super::pass::{Selection, write_all};
+use super::{RecordMode, RecordPass, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::LEDGER;
@@ -102,6 +103,15 @@ impl Kind for LedgerEntries {
         })
     }
 
+    fn intact_value(_: &Records<'_>, (_, name): &Self::Id, row: RecordRow) -> Option<Entry> {
+        match row {
+            RecordRow::LedgerEntry(entry) if ContentId::of(entry.key.as_bytes()) == *name => {
+                Some(entry)
+            }
+            _ => None,
+        }
+    }
+
     async fn insert(
         records: &Records<'_>,
         backups: &[(Self::Id, Entry)],
@@ -111,13 +121,11 @@ impl Kind for LedgerEntries {
         for ((id, _), entry) in backups {
             ledgers.entry(*id).or_default().push(entry.clone());
         }
-        for (id, entries) in ledgers {
-            records
-                .store
-                .merge_into_ledger(&id, &entries, store::BackupState::BackedUp)
-                .await?;
-        }
-        Ok(())
+        let store = records.store;
+        let writes = ledgers.iter().map(|(id, entries)| {
+            store.merge_into_ledger(id, entries, store::BackupState::BackedUp)
+        });
+        write_all(writes.collect()).await
     }
 
     async fn merge_tombstone(
@@ -141,9 +149,19 @@ impl Kind for LedgerEntries {
         } else if mode == RecordMode::Verify {
             return Ok(Outcome::WrongInDatabase);
         }
+        let listed = list_ledger(records.bucket, id).await?;
+        if mode == RecordMode::Restore {
+            // A restore has not read the entries that look intact. One of them may be what is wrong, and
+            // the balance must not be recomputed from it.
+            let mut pass = RecordPass::default();
+            Box::pin(pass.compare::<Self>(records, &listed, Selection::All, mode)).await?;
+            if pass.total(|counts| counts.damaged) > 0 {
+                return pass.take_failure().map_or(Ok(Outcome::Damaged), Err);
+            }
+        }
         // Do not recompute the balance if the bucket has more entries than the database. The stored
         // balance may correctly include an entry that could not be restored.
-        if list_ledger(records.bucket, id).await?.len() > store.ledger_entries(id).await?.len() {
+        if listed.len() > store.ledger_entries(id).await?.len() {
             return Ok(Outcome::Damaged);
         }
         store

@@ -5,8 +5,10 @@
 //!   `decisions`, `audit` and `wallet` are the kinds.
 //! - `history` reads and writes the objects of one record.
 //! - `comparison` compares one record's row with its backup, and resolves their difference.
-//! - `pass` compares all records, page by page. The scrub, `verify`, a restore and its rehearsal
-//!   differ only in their [`RecordMode`].
+//! - `pass` compares all records, page by page. The scrub, `verify` and the backstop that follows a
+//!   restore differ only in their [`RecordMode`].
+//! - `recovery` merges the records before the host serves, and skips those that a listing shows to be
+//!   current.
 
 /// Dispatches on a `RecordKind`: evaluates `$body` with `$type` as an alias of the type that implements
 /// [`Kind`](kind::Kind) for `$kind`.
@@ -50,6 +52,7 @@ mod ledger;
 mod pass;
 mod recipient_document;
 mod recipients;
+mod recovery;
 mod subscriptions;
 mod wallet;
 
@@ -69,6 +72,8 @@ pub use kind::RecordMode;
 pub use pass::{RecordCounts, RecordPass};
 pub use recipient_document::{Recipient, encrypt_document};
 pub(crate) use recipients::parse_reference_token;
+pub use recovery::LedgerScope;
+pub(crate) use recovery::RecordRecovery;
 pub(crate) use subscriptions::parse_document_id;
 
 /// The context for backing up, comparing and restoring host records.

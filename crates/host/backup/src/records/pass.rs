@@ -4,9 +4,9 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use minca_hosting::document::BucketSecret;
 use serde::{Deserialize, Serialize};
-use store::{RecordKind, StoreError};
+use store::{RecordKind, StoreError, StoreFuture};
 
-use super::comparison::Comparison;
+use super::comparison::{Comparison, read_rows};
 use super::history::{self, Backup, History, IdStream};
 use super::kind::{Kind, Outcome, Row};
 use super::{RecordMode, Records};
@@ -15,9 +15,15 @@ use crate::host_bucket::HostBucket;
 
 const PAGE_SIZE: usize = 200;
 
-/// The number of records that are compared concurrently. A comparison spends most of its time waiting for
-/// the bucket.
+/// The number of records that are compared concurrently while the host may be serving. A comparison spends
+/// most of its time waiting for the bucket.
 const CONCURRENT_CHECKS: usize = 16;
+
+/// The page size of a restore. A page ends with its slowest read, so it must hold several rounds of reads.
+const RESTORE_PAGE_SIZE: usize = 1_000;
+
+/// The number of lost rows, or ledgers, that are written concurrently.
+const CONCURRENT_WRITES: usize = 8;
 
 /// The results of comparing the host records of one kind with their backups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +47,8 @@ pub(super) enum Selection {
     All,
     /// Only the records that have no database row.
     WithoutRow,
+    /// All records except those that have an intact row and no pending backup.
+    InDoubt,
 }
 
 /// The progress of a comparison of all host records with their backups. Each kind of record takes two
@@ -60,6 +68,9 @@ pub struct RecordPass {
     /// The first possibly transient error that occurred while a record was being checked.
     #[serde(skip)]
     failure: Option<BackupError>,
+    /// The number of concurrent bucket requests, if the host does not serve during this pass.
+    #[serde(skip)]
+    requests: Option<usize>,
 }
 
 impl RecordPass {
@@ -74,16 +85,26 @@ impl RecordPass {
         Ok(pass)
     }
 
-    /// Like [`RecordPass::run`], for the operators' decisions alone.
-    pub(crate) async fn run_decisions(
-        records: &Records<'_>,
-        mode: RecordMode,
-    ) -> Result<RecordPass, BackupError> {
-        let mut pass = RecordPass::default();
-        while RecordKind::ALL[pass.step / 2] == RecordKind::Decision {
-            pass.next_page(records, mode).await?;
+    /// Creates a pass for a host that is not serving, and that may therefore use all of the bucket's
+    /// descriptors.
+    pub(crate) fn before_service(bucket: &HostBucket) -> RecordPass {
+        RecordPass {
+            requests: Some(bucket.concurrent_reads()),
+            ..RecordPass::default()
         }
-        Ok(pass)
+    }
+
+    pub(super) fn page_size(&self) -> usize {
+        self.requests.map_or(PAGE_SIZE, |_| RESTORE_PAGE_SIZE)
+    }
+
+    /// Returns the number of records of kind `K` to compare at once.
+    pub(super) fn concurrency<K: Kind>(&self) -> usize {
+        // A record's head is read together with the listing of its revisions.
+        let requests_per_record = if K::HEAD_PREFIX.is_some() { 2 } else { 1 };
+        self.requests.map_or(CONCURRENT_CHECKS, |requests| {
+            (requests / requests_per_record).max(1)
+        })
     }
 
     /// Reads every backup and counts the results, without using the database or changing anything. A
@@ -133,6 +154,8 @@ impl RecordPass {
         };
         let selection = if is_listing {
             Selection::WithoutRow
+        } else if mode == RecordMode::Restore && kind == RecordKind::LedgerEntry {
+            Selection::InDoubt
         } else {
             Selection::All
         };
@@ -161,6 +184,10 @@ impl RecordPass {
         self.counts.iter().map(result).sum()
     }
 
+    pub(super) fn counts_mut(&mut self, kind: RecordKind) -> &mut RecordCounts {
+        &mut self.counts[kind as usize]
+    }
+
     /// Removes and returns the first possibly transient error that has occurred in a record's check since
     /// the last call. The affected record was counted as damaged.
     pub fn take_failure(&mut self) -> Option<BackupError> {
@@ -176,38 +203,62 @@ impl RecordPass {
         selection: Selection,
         mode: RecordMode,
     ) -> Result<(), BackupError> {
-        let mut reads: Vec<BoxFuture<'_, Result<_, BackupError>>> = Vec::new();
-        for id in ids {
-            reads.push(Box::pin(async move {
-                if selection == Selection::WithoutRow
-                    && let Some(id) = K::parse_id(id)
-                    && K::load(records, &id).await? != Row::Missing
-                {
-                    return Ok(None);
+        let concurrency = self.concurrency::<K>();
+        let mut page = Vec::new();
+        for (id, state) in ids.iter().zip(read_rows::<K>(records, ids).await?) {
+            let is_selected = match (selection, &state) {
+                (Selection::All, _) | (Selection::InDoubt, None) => true,
+                (Selection::InDoubt, Some(state)) => {
+                    state.pending.is_some() || !matches!(state.row, Row::Present(_))
                 }
-                Comparison::<K>::read(records, id).await.map(Some)
-            }));
-        }
-        let mut lost = Vec::new();
-        let mut repairs = Vec::new();
-        for read in run_all(reads).await {
-            match read {
-                Ok(None) => {}
-                Ok(Some(comparison)) => {
-                    self.counts[K::KIND as usize].backed_up += u64::from(comparison.has_backup());
-                    lost.extend(comparison.lost_row());
-                    repairs.push(comparison.resolve(mode).boxed());
-                }
-                Err(error) => self.count(K::KIND, Err(error))?,
+                (Selection::WithoutRow, Some(state)) => !matches!(state.row, Row::Present(_)),
+                (Selection::WithoutRow, None) => match K::parse_id(id) {
+                    Some(id) => K::load(records, &id).await? == Row::Missing,
+                    None => true,
+                },
+            };
+            if is_selected {
+                page.push((id.clone(), state));
             }
         }
-        if mode != RecordMode::Verify
-            && !lost.is_empty()
+
+        let mut lost = Vec::new();
+        let mut inserted = Vec::new();
+        let mut repairs = Vec::new();
+        for read in Comparison::<K>::read_page(records, page, concurrency).await? {
+            let comparison = match read {
+                Ok(comparison) => comparison,
+                Err(error) => {
+                    self.count(K::KIND, Err(error))?;
+                    continue;
+                }
+            };
+            self.counts[K::KIND as usize].backed_up += u64::from(comparison.has_backup());
+            match comparison.lost_row() {
+                Some(row) if mode != RecordMode::Verify => {
+                    lost.push(row);
+                    inserted.push(comparison);
+                }
+                _ => repairs.push(comparison.resolve(mode).boxed()),
+            }
+        }
+
+        if !lost.is_empty()
             && let Err(error) = K::insert(records, &lost, mode).await
         {
             tracing::debug!(%error, "could not insert a page of records; inserting them one by one");
         }
-        for outcome in run_all(repairs).await {
+        let ids: Vec<_> = inserted.iter().map(|found| found.id().to_owned()).collect();
+        let states = read_rows::<K>(records, &ids).await?;
+        for (comparison, state) in inserted.into_iter().zip(states) {
+            if state.is_some_and(|state| comparison.is_restored_in(&state, mode)) {
+                self.count(K::KIND, Ok(Outcome::Repaired))?;
+            } else {
+                repairs.push(comparison.resolve(mode).boxed());
+            }
+        }
+
+        for outcome in run_all(repairs, concurrency).await {
             match outcome {
                 // Some records are missing from the database, and this error may have kept one of them from
                 // being inserted. Record the error as a failure of the restore, because the host must not
@@ -224,7 +275,7 @@ impl RecordPass {
         Ok(())
     }
 
-    async fn check_derived<K: Kind>(
+    pub(super) async fn check_derived<K: Kind>(
         &mut self,
         records: &Records<'_>,
         ids: &[String],
@@ -232,8 +283,8 @@ impl RecordPass {
     ) -> Result<(), BackupError> {
         let groups = ids.chunk_by(|a, b| a.split('/').next() == b.split('/').next());
         let ids: Vec<_> = groups.filter_map(|group| K::parse_id(&group[0])).collect();
-        for id in &ids {
-            let outcome = K::check_derived(records, id, mode).await;
+        let checks = ids.iter().map(|id| K::check_derived(records, id, mode));
+        for outcome in run_all(checks.collect(), CONCURRENT_WRITES).await {
             self.count(K::KIND, outcome)?;
         }
         Ok(())
@@ -286,7 +337,19 @@ pub(super) fn read_all<'a, K: Kind>(
     reads.try_buffer_unordered(CONCURRENT_CHECKS).boxed()
 }
 
-fn run_all<'a, T: Send + 'a>(checks: Vec<BoxFuture<'a, T>>) -> BoxFuture<'a, Vec<T>> {
-    let checks = stream::iter(checks).buffer_unordered(CONCURRENT_CHECKS);
+/// Runs independent writes of rows concurrently. A failed write does not stop the others.
+pub(super) async fn write_all<'a, T: Send + 'a>(
+    writes: Vec<StoreFuture<'a, T>>,
+) -> Result<(), StoreError> {
+    let results = run_all(writes, CONCURRENT_WRITES).await;
+    results.into_iter().try_for_each(|result| result.map(drop))
+}
+
+/// Runs `concurrency` of `checks` at once, and returns their results in no order.
+pub(super) fn run_all<'a, T: Send + 'a>(
+    checks: Vec<BoxFuture<'a, T>>,
+    concurrency: usize,
+) -> BoxFuture<'a, Vec<T>> {
+    let checks = stream::iter(checks).buffer_unordered(concurrency);
     checks.collect().boxed()
 }

@@ -5,15 +5,16 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::TryStreamExt;
 use futures::stream::BoxStream;
+use futures::{TryStreamExt, future};
 use minca_hosting::document::BucketSecret;
 use minca_record::base64url::is_base64url;
 use minca_record::content_id::ContentId;
-use store::{RecipientRow, RecordKind, StoreError};
+use store::{RecipientRow, RecordKind, RecordRow, StoreError};
 
 use super::history::{Backup, History};
 use super::kind::{Kind, Row};
+use super::pass::write_all;
 use super::recipient_document::ReferenceRequest;
 use super::{Recipient, RecordMode, Records};
 use crate::error::{BackupError, BucketError};
@@ -67,18 +68,25 @@ impl Kind for Recipients {
         })
     }
 
+    fn intact_value(records: &Records<'_>, id: &ContentId, row: RecordRow) -> Option<RecipientRow> {
+        match row {
+            RecordRow::Recipient(value) => {
+                Self::decode(id, &value.sealed, records.secret).filter(|decoded| *decoded == value)
+            }
+            _ => None,
+        }
+    }
+
     async fn insert(
         records: &Records<'_>,
         backups: &[(ContentId, RecipientRow)],
         _: RecordMode,
     ) -> Result<(), StoreError> {
-        for (_, row) in backups {
-            records
-                .store
-                .restore_recipient(row, store::BackupState::BackedUp)
-                .await?;
-        }
-        Ok(())
+        let store = records.store;
+        let writes = backups
+            .iter()
+            .map(|(_, row)| store.restore_recipient(row, store::BackupState::BackedUp));
+        write_all(writes.collect()).await
     }
 
     async fn merge_tombstone(
@@ -125,35 +133,42 @@ impl Records<'_> {
     /// bucket. Skips any that this host has already stored or removed. Returns the number of unreadable
     /// documents.
     pub(crate) async fn import_reference_recipients(&self) -> Result<u64, BackupError> {
+        let tokens = self.bucket.reference_tokens().err_into::<BackupError>();
+        let imports = tokens
+            .map_ok(|token| self.import_reference_recipient(token))
+            .try_buffer_unordered(self.bucket.concurrent_reads());
+        let count =
+            |unreadable, is_readable: bool| future::ok(unreadable + u64::from(!is_readable));
+        imports.try_fold(0, count).await
+    }
+
+    /// Imports one reminder request. Returns `false` if its document is unreadable.
+    async fn import_reference_recipient(&self, token: String) -> Result<bool, BackupError> {
         let objects = self.bucket.objects();
         let secret = self.secret;
-        let mut unreadable = 0;
-        let mut tokens = self.bucket.reference_tokens();
-        while let Some(token) = tokens.try_next().await? {
-            let id = ContentId::of(token.as_bytes());
-            let history = History::<Recipients>::new(self.bucket, secret, &id.to_string())?;
-            if Recipients::load(self, &id).await? != Row::Missing
-                || history.read().await?.backup != Backup::Missing
-            {
-                continue;
-            }
-            let key = reference_key(&token);
-            let parse = |json: Bytes| serde_json::from_slice::<ReferenceRequest>(&json).ok();
-            let read = objects.get_parsed(&key, MAX_REFERENCE_BYTES, parse).await?;
-            let ReadOutcome::Valid(request) = read else {
-                unreadable += 1;
-                continue;
-            };
-            if let Some(recipient) = request.into_recipient() {
-                let sealed = recipient.seal(&id, secret);
-                let sealed = sealed.map_err(|error| BucketError::Unavailable(error.to_string()))?;
-                let row = recipient.to_row(id, sealed, secret);
-                self.store
-                    .restore_recipient(&row, store::BackupState::NeedsBackup)
-                    .await?;
-            }
+        let id = ContentId::of(token.as_bytes());
+        let history = History::<Recipients>::new(self.bucket, secret, &id.to_string())?;
+        if Recipients::load(self, &id).await? != Row::Missing
+            || history.read().await?.backup != Backup::Missing
+        {
+            return Ok(true);
         }
-        Ok(unreadable)
+
+        let key = reference_key(&token);
+        let parse = |json: Bytes| serde_json::from_slice::<ReferenceRequest>(&json).ok();
+        let read = objects.get_parsed(&key, MAX_REFERENCE_BYTES, parse).await?;
+        let ReadOutcome::Valid(request) = read else {
+            return Ok(false);
+        };
+        if let Some(recipient) = request.into_recipient() {
+            let sealed = recipient.seal(&id, secret);
+            let sealed = sealed.map_err(|error| BucketError::Unavailable(error.to_string()))?;
+            let row = recipient.to_row(id, sealed, secret);
+            self.store
+                .restore_recipient(&row, store::BackupState::NeedsBackup)
+                .await?;
+        }
+        Ok(true)
     }
 }
 

@@ -9,16 +9,18 @@ use minca_hosting::billing::LedgerState;
 use minca_hosting::document::{self, BucketSecret, SUBSCRIPTIONS_PREFIX, document_name};
 use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{NewSpace, RecordKind, Store, StoreError, SubscriptionChange, WriteOutcome};
+use store::{NewSpace, RecordKind, RecordRow, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::history::{Backup, ExistingObject, History, TOO_LARGE, UNREADABLE, random, unescape};
 use super::kind::{Kind, Outcome, Row};
-use super::ledger::{LedgerEntries, list_ledger};
 use super::pass::{Selection, read_all};
 use super::{RecordMode, RecordPass, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::{DOCUMENT_SUFFIX, REVISIONS};
+
+/// The most subscriptions that one transaction inserts.
+const INSERTS_PER_WRITE: usize = 200;
 
 /// The [`Kind`] for subscriptions. Its values have an empty `ledger`, because ledger entries are backed
 /// up as separate records.
@@ -67,6 +69,16 @@ impl Kind for Subscriptions {
         })
     }
 
+    fn intact_value(_: &Records<'_>, _: &SubscriptionId, row: RecordRow) -> Option<Subscription> {
+        match row {
+            RecordRow::Subscription(value) => Some(Subscription {
+                ledger: LedgerState::default(),
+                ..*value
+            }),
+            _ => None,
+        }
+    }
+
     /// Inserts subscriptions from their backups, skipping any whose carry space or pass is invalid. The
     /// passes in a carry space are read later, once that space is restored.
     async fn insert(
@@ -76,31 +88,35 @@ impl Kind for Subscriptions {
     ) -> Result<(), StoreError> {
         let store = records.store;
         let mut page = Vec::new();
-        let mut was_free = false;
+        let mut unpaid = Vec::new();
         for (id, subscription) in backups {
             let is_hosted = subscription.referrer_id().is_some();
             if mode == RecordMode::Restore
-                && !was_free
                 && is_hosted
                 && subscription.paid_until == 0
                 && records.policy.free_tier_for(id).is_none()
-                && store.ledger_entries(id).await?.is_empty()
             {
-                // A hosted subscription without any payment or free tier means that hosting was free when
-                // the backup was written. Record that, so that a host which now charges starts a grace
-                // period at its next startup.
-                store.record_billing_mode(true, records.now).await?;
-                was_free = true;
+                unpaid.push(*id);
             }
             let space = referenced_space(store, subscription).await?;
             if space.is_some() || !is_hosted {
                 page.push((subscription.clone(), space));
             }
         }
-        store.restore_subscriptions(&page).await?;
-        for (subscription, _) in &page {
-            store.apply_decisions(subscription).await?;
-            if mode == RecordMode::Repair {
+        if !unpaid.is_empty() && store.is_any_ledger_empty(&unpaid).await? {
+            // A hosted subscription without any payment or free tier means that hosting was free when
+            // the backup was written. Record that, so that a host which now charges starts a grace
+            // period at its next startup.
+            store.record_billing_mode(true, records.now).await?;
+        }
+
+        for chunk in page.chunks(INSERTS_PER_WRITE) {
+            store.restore_subscriptions(chunk).await?;
+        }
+        let inserted: Vec<_> = page.into_iter().map(|(backup, _)| backup).collect();
+        store.apply_decisions(&inserted).await?;
+        if mode == RecordMode::Repair {
+            for subscription in &inserted {
                 store.request_review(&subscription.id).await?;
             }
         }
@@ -126,7 +142,7 @@ impl Kind for Subscriptions {
             ..SubscriptionChange::new(&value, Some(revision))
         };
         if store.write_subscription(&change).await? == WriteOutcome::Written {
-            store.apply_decisions(&value).await?;
+            store.apply_decisions(&[value]).await?;
         }
         Ok(())
     }
@@ -165,7 +181,10 @@ impl Kind for Subscriptions {
         if mode != RecordMode::Verify
             && let Row::Present(row) = Self::load(records, id).await?
         {
-            records.store.apply_decisions(&row).await?;
+            records
+                .store
+                .apply_decisions(std::slice::from_ref(&row))
+                .await?;
             if let Some(carry) = row.carry.filter(|_| mode == RecordMode::Repair) {
                 records.store.queue_unrecorded_passes(&carry.space).await?;
             }
@@ -183,13 +202,9 @@ impl Records<'_> {
     pub async fn merge_subscription(&self, id: &SubscriptionId) -> Result<bool, BackupError> {
         let mut pass = RecordPass::default();
         let mode = RecordMode::Restore;
-        if self.policy.pricing.is_some() {
-            let entries = list_ledger(self.bucket, id).await?;
-            Box::pin(pass.compare::<LedgerEntries>(self, &entries, Selection::WithoutRow, mode))
-                .await?;
-        }
-        Box::pin(pass.compare::<Subscriptions>(self, &[id.to_string()], Selection::All, mode))
-            .await?;
+        let ids = [id.to_string()];
+        Box::pin(pass.merge_ledgers(self, &ids)).await?;
+        Box::pin(pass.compare::<Subscriptions>(self, &ids, Selection::All, mode)).await?;
         if pass.total(|counts| counts.damaged) > 0 {
             return Err(pass.take_failure().unwrap_or(UNREADABLE.into()));
         }

@@ -4,11 +4,12 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use minca_hosting::document::BucketSecret;
 use minca_record::content_id::ContentId;
-use store::{BackupState, RecordKind, StoreError, WalletRecord};
+use store::{BackupState, RecordKind, RecordRow, StoreError, WalletRecord};
 
 use super::comparison::Comparison;
 use super::history::TOO_LARGE;
 use super::kind::{Kind, Row};
+use super::pass::write_all;
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
 use crate::keys::WALLET_RECORDS;
@@ -49,18 +50,23 @@ impl Kind for WalletRecords {
         }
     }
 
+    fn intact_value(_: &Records<'_>, _: &ContentId, row: RecordRow) -> Option<WalletRecord> {
+        match row {
+            RecordRow::Wallet(value) => Some(value),
+            _ => None,
+        }
+    }
+
     async fn insert(
         records: &Records<'_>,
         backups: &[(ContentId, WalletRecord)],
         _: RecordMode,
     ) -> Result<(), StoreError> {
-        for (_, record) in backups {
-            records
-                .store
-                .write_wallet_record(record, None, BackupState::BackedUp)
-                .await?;
-        }
-        Ok(())
+        let store = records.store;
+        let writes = backups
+            .iter()
+            .map(|(_, record)| store.write_wallet_record(record, None, BackupState::BackedUp));
+        write_all(writes.collect()).await
     }
 
     async fn replace(

@@ -12,15 +12,13 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use minca_record::content_id::ContentId;
 use store::{
-    BackedUpSpace, ConcurrencyLimit, Lease, RecordKind, Shard, SpaceRecoveryState, SpacesToRestore,
-    Store, StoreError,
+    BackedUpSpace, ConcurrencyLimit, Lease, Shard, SpaceRecoveryState, SpacesToRestore, Store,
+    StoreError,
 };
 
-use super::records::restore_decisions;
+use super::records::{merge_records, restore_decisions};
 use super::unknown::resolve_unknown_space;
-use super::{
-    PAGE_SIZE, POLL_INTERVAL, Restore, RestoreError, RestoreSummary, Result, restore_records,
-};
+use super::{PAGE_SIZE, POLL_INTERVAL, Restore, RestoreError, RestoreSummary, Result};
 use crate::error::BucketError;
 use crate::host_bucket::HostBucket;
 use crate::metadata::{MarkerTimes, SpaceMetadata};
@@ -191,15 +189,13 @@ impl<'a> Merge<'a> {
         let policy = &self.restore.policy;
         let now = (self.restore.clock)();
         let records = Records {
-            store: self.store,
+            store: &self.queued,
             bucket: self.bucket,
             secret: &secret,
             policy,
             now,
         };
-        self.progress
-            .begin(RestorePhase::Records(RecordKind::Decision));
-        Box::pin(restore_decisions(&records)).await?;
+        Box::pin(restore_decisions(&records, self.progress)).await?;
 
         let priorities = if is_rolled_back {
             Priorities::Database { now }
@@ -208,11 +204,9 @@ impl<'a> Merge<'a> {
         };
         let mut restored = Box::pin(self.merge_spaces(scope, priorities)).await?;
 
-        self.progress
-            .begin(RestorePhase::Records(RecordKind::Subscription));
         // Merge subscriptions after spaces. If a restored subscription references a space that has no row
         // yet, the row is created from the subscription instead of from the space's metadata backup.
-        let merged = restore_records(self.store, self.bucket, &secret, policy, now).await?;
+        let merged = Box::pin(merge_records(&records, self.restore.ledgers, self.progress)).await?;
         restored.subscriptions = merged.listed;
         restored.restored_subscriptions = merged.restored;
         restored.ledger_entries = merged.ledger_entries;

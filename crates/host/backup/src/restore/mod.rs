@@ -10,6 +10,7 @@
 //! 4. The host starts to serve. Each space's worker feeds the segments to the space's engine
 //!    (`worker/src/space/bucket_reader`), and then calls `reconciliation` and `adoption` to record
 //!    which segments and files the bucket has.
+//! 5. Meanwhile, the leader's backstop compares the host records that step 3 has skipped.
 //!
 //! `rehearsal` reads the objects that a restore would read, and changes nothing.
 
@@ -31,6 +32,7 @@ use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::progress::{RestorePhase, RestoreProgress};
+use crate::records::LedgerScope;
 use merge::{Merge, MergeScope};
 
 pub use adoption::adopt_files;
@@ -114,6 +116,8 @@ pub struct Restore<'a> {
     pub lease_ttl: Duration,
     /// The hosting policy that applies to the restored subscriptions.
     pub policy: Policy,
+    /// The ledgers that are merged before the host serves.
+    pub ledgers: LedgerScope,
     /// Reads the host key and derives from it the secret that decrypts the backups. Called only if the
     /// bucket has to be converted or merged into the database.
     pub read_secret: Box<dyn Fn() -> Result<BucketSecret, SecretError> + Send + Sync + 'a>,

@@ -2,11 +2,12 @@
 
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
-use store::{Milestone, RecordKind, Store};
+use store::{BACKSTOP_PROGRESS, Milestone, RecordKind, Store};
 
 use crate::error::BackupError;
 use crate::host_bucket::HostBucket;
-use crate::records::{RecordMode, RecordPass, Records};
+use crate::progress::RestoreProgress;
+use crate::records::{LedgerScope, RecordRecovery, Records};
 
 /// The outcome of [`restore_records`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,22 +24,26 @@ pub struct RestoredRecords {
 
 /// Restores and applies the operators' decisions. Call this before merging the spaces, so that no
 /// suspended space is served and no erased space is restored.
-pub(super) async fn restore_decisions(records: &Records<'_>) -> Result<(), BackupError> {
+pub(super) async fn restore_decisions(
+    records: &Records<'_>,
+    progress: &RestoreProgress,
+) -> Result<(), BackupError> {
     // Resetting the reviews also records in the database that a restore is running. That must happen before
     // the decisions are restored. Otherwise, restoring an account's suspension would pause the account's
     // carry space.
     records.store.reset_reviews().await?;
     // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;
-    let mut pass = RecordPass::run_decisions(records, RecordMode::Restore).await?;
-    pass.take_failure().map_or(Ok(()), Err)
+    let recovery = RecordRecovery::new(records, LedgerScope::All, progress);
+    recovery.run(&[RecordKind::Decision]).await.map(drop)
 }
 
-/// Inserts the records that the database lacks and merges the others. Idempotent, and does not change
+/// Merges the host records as `holdfast restore` does: inserts the records that the database lacks, merges
+/// those that may differ from their backups, and schedules the backstop. Idempotent, and does not change
 /// the bucket. `now` is in seconds since 1970.
 ///
 /// # Errors
-/// The store or the bucket failed. The records that the failure did not affect are still restored.
+/// The store or the bucket failed. A repeat skips the records that were restored.
 pub async fn restore_records(
     store: &Store,
     bucket: &HostBucket,
@@ -46,6 +51,34 @@ pub async fn restore_records(
     policy: &Policy,
     now: u64,
 ) -> Result<RestoredRecords, BackupError> {
+    let records = Records {
+        store,
+        bucket,
+        secret,
+        policy,
+        now,
+    };
+    let progress = RestoreProgress::default();
+    Box::pin(merge_records(&records, LedgerScope::All, &progress)).await
+}
+
+/// Like [`restore_records`], but merges only the ledgers in `ledgers`. The store of `records` must be
+/// limited by a [`store::ConcurrencyLimit`], because the merge runs more tasks than the pool has
+/// connections.
+pub(super) async fn merge_records(
+    records: &Records<'_>,
+    ledgers: LedgerScope,
+    progress: &RestoreProgress,
+) -> Result<RestoredRecords, BackupError> {
+    let Records {
+        store,
+        bucket,
+        secret,
+        policy,
+        now,
+    } = *records;
+    // The empty cursor restarts a backstop that was in progress, or that the rollback has revived.
+    store.set_host_property(BACKSTOP_PROGRESS, Some("")).await?;
     if policy.free_tier.is_some() {
         // Record that the free tier is on. If the host is next started without the free tier, the restored
         // accounts then get a grace period.
@@ -59,17 +92,9 @@ pub async fn restore_records(
         // recorded that outage, balances are computed as of the restored time.
         store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
     }
-    let records = Records {
-        store,
-        bucket,
-        secret,
-        policy,
-        now,
-    };
-    let mut pass = RecordPass::run(&records, RecordMode::Restore).await?;
-    if let Some(error) = pass.take_failure() {
-        return Err(error);
-    }
+
+    let recovery = RecordRecovery::new(records, ledgers, progress);
+    let pass = recovery.run(&RecordKind::ALL).await?;
     let unreadable = Box::pin(records.import_reference_recipients()).await?;
     let subscriptions = pass.counts(RecordKind::Subscription);
     Ok(RestoredRecords {

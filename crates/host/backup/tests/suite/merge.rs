@@ -124,6 +124,7 @@ impl Setup {
             bucket: &self.bucket,
             lease_ttl: TTL,
             policy: Policy::paid(),
+            ledgers: backup::LedgerScope::OfChangedSubscriptions,
             read_secret: Box::new(|| Ok(BucketSecret::from_host_seed(&[1; 32]))),
             clock: || NOW,
             progress: self.progress.clone(),

@@ -73,6 +73,7 @@ impl Setup {
             bucket: &self.bucket,
             lease_ttl: Duration::from_secs(60),
             policy: Policy::paid(),
+            ledgers: backup::LedgerScope::OfChangedSubscriptions,
             read_secret: Box::new(|| Ok(BucketSecret::from_host_seed(&[1; 32]))),
             clock: || 1,
             progress: backup::RestoreProgress::default(),

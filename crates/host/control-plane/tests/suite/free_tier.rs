@@ -127,6 +127,7 @@ impl Fixture {
     /// Moves to the database's time, and returns the number of subscriptions that a sweep ends.
     async fn sweep(&mut self) -> u64 {
         self.run_until(real_time()).await;
+        while self.host.service.backstop_page().await.unwrap() {}
         let report = Sweep::new(&self.host.service).run().await.unwrap();
         assert!(report.ran);
         report.deleted_subscriptions + report.detached_subscriptions

@@ -126,6 +126,7 @@ impl World {
         let report =
             restore_records(&node.store, &self.bucket, &secret(), &self.policy, now()).await;
         assert_eq!(report.unwrap().unreadable, 0);
+        while node.service.backstop_page().await.unwrap() {}
     }
 
     /// The objects of all records in `folder`.

@@ -284,6 +284,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         )
         .await;
         assert_eq!(restored.unwrap().unreadable, unreadable);
+        while host.service.backstop_page().await.unwrap() {}
         assert!(Sweep::new(&host.service).run().await.unwrap().ran);
         assert!(host.is_hosted(&club).await);
     }

@@ -2,7 +2,8 @@
 
 use anyhow::{Result, bail};
 use backup::{
-    HostBucket, RehearsalReport, Restore, RestoreProgress, RestoreStatus, RestoreSummary,
+    HostBucket, LedgerScope, RehearsalReport, Restore, RestoreProgress, RestoreStatus,
+    RestoreSummary,
 };
 use futures::future::BoxFuture;
 use minca_hosting::policy::Policy;
@@ -50,7 +51,7 @@ async fn restore_into(
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
     ownership::open(config, database, &bucket, OpenMode::Restore).await?;
-    let restore = prepare(config, database, &bucket, progress)?;
+    let restore = prepare(config, database, &bucket, LedgerScope::All, progress)?;
     let migration = restore.migrate().await?;
     let restored = match &migration {
         Some(found) if !found.unreadable.is_empty() => RestoreSummary::default(),
@@ -105,7 +106,14 @@ pub fn recover<'a>(
     bucket: &'a HostBucket,
 ) -> BoxFuture<'a, Result<Option<RestoreSummary>>> {
     Box::pin(async move {
-        let restore = prepare(config, database, bucket, RestoreProgress::default())?;
+        let ledgers = LedgerScope::OfChangedSubscriptions;
+        let restore = prepare(
+            config,
+            database,
+            bucket,
+            ledgers,
+            RestoreProgress::default(),
+        )?;
         let recovery = restore.recover(Holder(random()?));
         let log = |status: RestoreStatus| tracing::info!("recovering the database: {status}");
         Ok(restore.progress.report_during(recovery, log).await?)
@@ -116,6 +124,7 @@ fn prepare<'a>(
     config: &'a Config,
     database: &'a Database,
     bucket: &'a HostBucket,
+    ledgers: LedgerScope,
     progress: RestoreProgress,
 ) -> Result<Restore<'a>> {
     Ok(Restore {
@@ -123,6 +132,7 @@ fn prepare<'a>(
         bucket,
         lease_ttl: config.lease_ttl,
         policy: config.hosting()?.unwrap_or_else(Policy::paid),
+        ledgers,
         read_secret: Box::new(|| Ok(read_bucket_secret(&config.host_key_file())?)),
         clock: clock::unix_seconds,
         progress,

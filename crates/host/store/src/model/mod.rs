@@ -48,7 +48,8 @@ pub use payer::{AvailableStorage, PayerLoad, Resource, SpacePayer, StorageReques
 pub use rate_limit::RateLimit;
 pub use recipient::{Enrollment, ListedRecipient, RecipientLimits, RecipientRow};
 pub use record::{
-    BackupFilter, BackupKind, BackupState, PendingBackup, RecordKey, RecordKind, RecordScrub,
+    BACKSTOP_PROGRESS, BackupFilter, BackupKind, BackupState, PendingBackup, RecordKey, RecordKind,
+    RecordRow, RecordScrub, RecordState,
 };
 pub use recovery::{
     IntegrityCheck, InvalidatedPage, RollbackDetector, SpaceRecoveryState, Watermark,

@@ -2,8 +2,15 @@
 
 use std::fmt;
 
-use minca_hosting::subscription::SubscriptionId;
+use minca_hosting::billing::Entry;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+
+use super::{AuditEntry, Decision, RecipientRow, WalletRecord};
+
+/// The host property that exists until the backstop has finished, and that holds its cursor. The
+/// backstop is the comparison of the host records with their backups that follows a restore.
+pub const BACKSTOP_PROGRESS: &str = "backstop_progress";
 
 /// A kind of host record: data of the host itself, which belongs to no space and has a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -153,6 +160,36 @@ impl PendingBackup {
             BackupKind::Revision
         }
     }
+}
+
+/// The decoded row of a host record. Each variant belongs to the [`RecordKind`] of the same name.
+#[derive(Clone, Debug, PartialEq)]
+pub enum RecordRow {
+    /// An operator's decision.
+    Decision(Decision),
+    /// An entry of a ledger.
+    LedgerEntry(Entry),
+    /// A subscription.
+    Subscription(Box<Subscription>),
+    /// A reminder address.
+    Recipient(RecipientRow),
+    /// An entry of the audit log.
+    AuditEntry(AuditEntry),
+    /// A record of wallet payments.
+    Wallet(WalletRecord),
+    /// A row that cannot be decoded.
+    Damaged,
+}
+
+/// What the database knows about one host record.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RecordState {
+    /// The record's row, if it has one.
+    pub row: Option<RecordRow>,
+    /// The revision of the record's tombstone. Set only if the record has no row.
+    pub deleted_at_revision: Option<u64>,
+    /// The change that the bucket does not have yet.
+    pub pending: Option<PendingBackup>,
 }
 
 /// The result of a finished scrub of all host records.

@@ -4,6 +4,7 @@
 use sqlx::{AssertSqlSafe, Row, SqlitePool};
 
 use super::{SqliteBackend, list, read, transaction};
+use crate::model::RecordKind;
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{Binding, ListStatement};
@@ -105,6 +106,18 @@ async fn statements_read_only_the_requested_rows() {
         ledger::HAS_KEY,
         records::LEDGER_ENTRY_IDS,
         records::PENDING,
+        records::PENDING_BY_KEYS,
+        records::TOMBSTONES,
+        records::select_rows(RecordKind::Decision).0,
+        records::select_rows(RecordKind::LedgerEntry).0,
+        records::select_rows(RecordKind::Subscription).0,
+        records::select_rows(RecordKind::Recipient).0,
+        records::select_rows(RecordKind::AuditEntry).0,
+        records::select_rows(RecordKind::Wallet).0,
+        ledger::BALANCES,
+        ledger::ANY_EMPTY,
+        decisions::BY_NAMES,
+        decisions::SUSPENDED_SPACES,
         shared_space_limit::BY_CARRY_SPACE,
         shared_space_limit::RECORD_USER,
         shared_space_limit::REMOVE_WRITER,

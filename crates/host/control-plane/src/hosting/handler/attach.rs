@@ -141,7 +141,7 @@ impl Handler {
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
                 // Apply the operators' decisions again, in case a suspension or an admission changed
                 // during this request.
-                return Ok(self.service.store.apply_decisions(&subscription).await?);
+                return Ok(self.service.store.apply_decisions(&[subscription]).await?);
             }
         }
         Err(ApiError::unavailable())

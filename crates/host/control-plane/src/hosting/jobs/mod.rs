@@ -5,6 +5,7 @@
 //! changes of leader therefore cannot postpone a job. A former leader that has not yet noticed its
 //! replacement cannot write to the database, because the fence rejects its writes.
 
+mod backstop;
 mod backup;
 mod outage;
 mod pending_payments;
@@ -44,7 +45,7 @@ const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 enum JobSet {
     /// Every job, on a host with subscriptions.
     All,
-    /// Only the backup and the scrub of host records, on a host on which hosting is disabled.
+    /// Only the backup, the backstop and the scrub of host records, on a host on which hosting is disabled.
     RecordsOnly,
 }
 
@@ -136,6 +137,7 @@ async fn run_term(
     };
     let service = Arc::new(service.fenced(*lease.lease()));
     let reviews = (job_set == JobSet::All).then(|| spawn_hosting_jobs(runner, &service));
+    backstop::spawn(runner, &service, reviews.clone());
     scrub::spawn(runner, &service);
     let mut changes = service.store.listen(Topic::Subscriptions, POLL_INTERVAL);
     let scans = backup::spawn(runner, service, lease);

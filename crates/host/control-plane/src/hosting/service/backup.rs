@@ -138,17 +138,20 @@ impl RecordBackups<'_> {
         with_timeout(async { Ok(records.merge_wallet_record(id).await?) }).await
     }
 
-    /// Merges a subscription's backup and ledger into the database.
-    pub(crate) async fn merge_backup(&self, id: &SubscriptionId) -> Result<(), Error> {
-        if self
-            .records(&self.policy.get())
-            .await?
-            .merge_subscription(id)
-            .await?
-        {
+    /// Merges a subscription's backup and ledger into the database. Returns whether the database
+    /// changed.
+    pub(crate) async fn merge_backup(&self, id: &SubscriptionId) -> Result<bool, Error> {
+        let policy = self.policy.get();
+        let is_changed = self.records(&policy).await?.merge_subscription(id).await?;
+        if is_changed {
             self.announce_merge().await;
         }
-        Ok(())
+        Ok(is_changed)
+    }
+
+    /// Like [`RecordBackups::merge_backup`], within a request's timeout.
+    pub(crate) async fn merge_backup_promptly(&self, id: &SubscriptionId) -> Result<bool, Error> {
+        with_timeout(Box::pin(self.merge_backup(id))).await
     }
 
     /// Returns a handle that backs up and merges host records under `policy`, at the current time.
@@ -165,7 +168,7 @@ impl RecordBackups<'_> {
         })
     }
 
-    async fn announce_merge(&self) {
+    pub(crate) async fn announce_merge(&self) {
         tracing::info!("merged a record's backup into the database");
         self.control.notify().await;
         // The merged host record may differ from its backup, so wake the leader's backup job.
@@ -194,7 +197,7 @@ impl RecordBackups<'_> {
     }
 }
 
-async fn with_timeout(backup: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+async fn with_timeout<T>(backup: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let result = timeout(WAIT_TIMEOUT, backup).await;
     result.map_err(|_| "a record's backup timed out")?
 }

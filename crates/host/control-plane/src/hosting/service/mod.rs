@@ -92,6 +92,8 @@ pub struct SubscriptionService {
     pub(super) scrub_counter: Option<IntCounterVec>,
     /// The scrub in progress, which may hold an open listing of the bucket.
     pub(super) scrub: Arc<Mutex<Option<ScrubState>>>,
+    /// The backstop in progress, which may hold an open listing of the bucket.
+    pub(super) backstop: Arc<Mutex<Option<RecordPass>>>,
     /// See [`SubscriptionService::with_shard_leases`].
     pub(super) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
     pub(super) retention: Arc<RetentionClock>,
@@ -118,6 +120,7 @@ impl SubscriptionService {
             scrub_interval: Duration::MAX,
             scrub_counter: None,
             scrub: Arc::default(),
+            backstop: Arc::default(),
             shard_leases: None,
             store,
             bucket,
@@ -270,6 +273,7 @@ impl SubscriptionService {
             clock: self.clock,
             retention: &self.retention,
             time: self.time(),
+            backups: self.backups(),
             ledgers: self.ledgers(),
             offline: self.offline(),
             notices: self.notices(),
@@ -355,6 +359,13 @@ impl SubscriptionService {
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
+        // The revision does not show whether the ledger lacks an entry that the backstop will merge.
+        if revision.is_some()
+            && self.store.is_backstop_pending().await?
+            && !matches!(self.backups().merge_backup_promptly(id).await, Ok(false))
+        {
+            return Ok(false);
+        }
         // If the subscription was just deleted, its backup may still be in the bucket. Compare that backup
         // with the revision at which the subscription was deleted.
         let revision = revision.or(self

@@ -11,10 +11,27 @@ use minca_record::content_id::ContentId;
 use store::{Control, RetentionClock, Store, StoreError, Usage, are_references_known};
 
 use super::ledger::Measurement;
-use super::{BillingClock, Ledgers, MAX_ATTEMPTS, Notices, OfflineCharges, PAGE_SIZE, Settlement};
+use super::{
+    BillingClock, Ledgers, MAX_ATTEMPTS, Notices, OfflineCharges, PAGE_SIZE, RecordBackups,
+    Settlement,
+};
 
 /// How often a subscription is reviewed while one of its spaces waits for a payment.
 const UNPAID_POLL_SECONDS: u64 = 60 * 60;
+
+/// The delay, in seconds, before a review tries again to merge a backup that it could not read.
+const MERGE_RETRY_SECONDS: u64 = 5 * 60;
+
+/// Whether a review may trust the database enough to stop a subscription's service.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// No restore is in progress, or the review has merged the subscription's backup.
+    Complete,
+    /// The database may lack a ledger entry, such as the credit for an outage.
+    Unmerged,
+    /// The review has failed to merge the subscription's backup.
+    Unavailable,
+}
 
 /// A subscription after its review.
 pub(crate) struct ReviewOutcome {
@@ -35,6 +52,7 @@ pub struct Reviewer<'a> {
     pub(super) clock: fn() -> u64,
     pub(super) retention: &'a RetentionClock,
     pub(super) time: BillingClock<'a>,
+    pub(super) backups: RecordBackups<'a>,
     pub(super) ledgers: Ledgers<'a>,
     pub(super) offline: OfflineCharges<'a>,
     pub(super) notices: Notices<'a>,
@@ -78,6 +96,13 @@ impl Reviewer<'_> {
         id: &SubscriptionId,
         clocks: Clocks,
     ) -> Result<Option<ReviewOutcome>, StoreError> {
+        // Read the flag before the subscription, because the restore may end between the two reads.
+        let is_restoring = self.store.is_restoring().await?;
+        let mut evidence = if is_restoring {
+            Evidence::Unmerged
+        } else {
+            Evidence::Complete
+        };
         for _ in 0..MAX_ATTEMPTS {
             let Some(subscription) = self.store.subscription(id).await? else {
                 self.store
@@ -86,7 +111,8 @@ impl Reviewer<'_> {
                 self.ledgers.stop_charges(id, clocks.now).await?;
                 return Ok(None);
             };
-            if let Some(reviewed) = Box::pin(self.try_review(subscription, clocks)).await? {
+            let attempt = self.try_review(subscription, clocks, is_restoring, &mut evidence);
+            if let Some(reviewed) = Box::pin(attempt).await? {
                 return Ok(Some(reviewed));
             }
         }
@@ -94,19 +120,22 @@ impl Reviewer<'_> {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Makes one attempt at a review. Returns `None` if the subscription has changed, concurrently or
-    /// by a charge, and must be read again.
+    /// Makes one attempt at a review. Returns `None` if the subscription has changed, concurrently, by a
+    /// charge or by a merge of its backup, and must be read again.
+    ///
+    /// During a restore, this review neither withholds or resumes passes nor updates notices. The end of
+    /// the restore requests another review, which does both.
     async fn try_review(
         &self,
         mut subscription: Subscription,
         clocks: Clocks,
+        is_restoring: bool,
+        evidence: &mut Evidence,
     ) -> Result<Option<ReviewOutcome>, StoreError> {
         let store = self.store;
         let policy = &self.policy.get();
         let id = subscription.id;
-        // During a restore, this review neither withholds or resumes passes nor updates notices. The end
-        // of the restore requests another review, which does both.
-        let is_restoring = store.is_restoring().await?;
+        let mut deadlines = Vec::new();
         let before = subscription.lifecycle.clone();
         if subscription.can_resume(policy, clocks.now) {
             match Box::pin(self.offline.settle_service(&subscription, None, clocks.now)).await? {
@@ -115,14 +144,27 @@ impl Reviewer<'_> {
                 Settlement::InsufficientBalance => {}
             }
         }
+        let was_stopped = subscription.lifecycle.stopped.is_some();
         subscription.update_service(policy, clocks);
+        if !was_stopped && subscription.lifecycle.stopped.is_some() {
+            match *evidence {
+                Evidence::Complete => {}
+                Evidence::Unmerged => {
+                    *evidence = self.merge_before_stopping(&id).await;
+                    return Ok(None);
+                }
+                Evidence::Unavailable => {
+                    subscription.lifecycle.stopped = None;
+                    deadlines.push(clocks.now + MERGE_RETRY_SECONDS);
+                }
+            }
+        }
         if subscription.lifecycle != before
             && !self.ledgers.save_subscription(&mut subscription).await?
         {
             return Ok(None);
         }
         let mut measured = self.ledgers.measure(&subscription, clocks.now).await?;
-        let mut deadlines = Vec::new();
         if subscription.is_served() {
             match Box::pin(
                 self.offline
@@ -196,6 +238,16 @@ impl Reviewer<'_> {
             expires_at,
             next_at: deadlines.into_iter().min(),
         }))
+    }
+
+    async fn merge_before_stopping(&self, id: &SubscriptionId) -> Evidence {
+        match self.backups.merge_backup_promptly(id).await {
+            Ok(_) => Evidence::Complete,
+            Err(error) => {
+                tracing::warn!(%error, "continuing a subscription's service until its backup can be read");
+                Evidence::Unavailable
+            }
+        }
     }
 
     /// Applies the subscription's quota to its passes: starts hosting the spaces that fit, withholds those

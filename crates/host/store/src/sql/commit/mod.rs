@@ -200,7 +200,7 @@ async fn write_wave(
     tx.write_lists(&writes.statements()).await?;
     tx.write_lists(&writes.follow_up_statements()).await?;
     for carry_space in &writes.changed_carry_spaces {
-        queue_all(tx, *carry_space).await?;
+        queue_all(tx, &[*carry_space]).await?;
     }
     Ok(results)
 }

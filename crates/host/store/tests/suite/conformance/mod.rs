@@ -24,6 +24,7 @@ pub(crate) mod quota;
 pub(crate) mod random;
 pub(crate) mod reads;
 pub(crate) mod recipients;
+pub(crate) mod records;
 pub(crate) mod reference_recovery;
 pub(crate) mod references;
 pub(crate) mod references_model;
@@ -142,6 +143,8 @@ macro_rules! conformance_tests {
             ledger::entries_are_pending_until_they_are_backed_up,
             ledger::the_billing_heartbeat_is_replaced,
             ledger::totals_follow_balances,
+            records::a_page_has_the_row_tombstone_and_pending_backup_of_each_record,
+            records::decisions_are_applied_to_a_page_of_restored_subscriptions,
             mailbox::mail_is_stored_once_paged_purged_and_expired,
             mailbox::mail_quotas_hold_under_concurrent_drops,
             mailbox::the_mail_feed_has_stored_and_recently_published_blobs,

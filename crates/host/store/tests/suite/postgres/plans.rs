@@ -388,6 +388,8 @@ async fn exercise_ledgers(store: &Store, from: u32, count: u32) {
                 .await
                 .unwrap();
             store.record_ids(key.kind, Some(&key.id), 3).await.unwrap();
+            let ids = [key.id.clone()];
+            store.record_states(key.kind, &ids).await.unwrap();
             store
                 .pending_backups(Some(&key), 3, BackupFilter::WithoutDeletions)
                 .await

@@ -2,15 +2,21 @@
 //!
 //! A transaction that changes a record calls [`queue_backup`] or [`queue_deletion`].
 
+use std::collections::HashMap;
+
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
-use crate::model::{BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordScrub};
+use crate::model::{
+    BACKSTOP_PROGRESS, BackupFilter, BackupKind, PendingBackup, RecordKey, RecordKind, RecordRow,
+    RecordScrub, RecordState,
+};
 use crate::sql::Store;
-use crate::sql::param::{Params, id_cursor};
-use crate::sql::row::Row;
+use crate::sql::operations::hosting::subscription_row::subscription_columns;
+use crate::sql::param::{Params, column, id_cursor};
+use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
 const SCRUB_PROPERTY: &str = "record_scrub";
@@ -42,8 +48,134 @@ const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision, deleted
 pub(crate) const LEDGER_ENTRY_IDS: &str = "SELECT id || '/' || name FROM ledger_entries
     WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
 
+pub(crate) const PENDING_BY_KEYS: &str = "SELECT p.key, p.revision, p.is_deletion
+    FROM unnest($1::text[]) AS requested (name) INNER JOIN pending_backups p ON p.key = requested.name";
+
+pub(crate) const TOMBSTONES: &str = "SELECT t.digest, t.revision
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN tombstones t ON t.digest = requested.id";
+
+/// Returns the statement that selects the rows of the records `$1`, and the index of the column that
+/// holds the requested id. The earlier columns are those that the kind's type decodes.
+pub(crate) fn select_rows(kind: RecordKind) -> (&'static str, usize) {
+    match kind {
+        RecordKind::Decision => (
+            "SELECT document, revision, kind, name, d.id, suspended_space, requested.id
+            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN decisions d ON d.id = requested.id",
+            6,
+        ),
+        RecordKind::LedgerEntry => (
+            "SELECT e.entry, requested.name
+            FROM unnest($1::text[]) AS requested (name) INNER JOIN ledger_entries e ON
+                /*postgres*/ e.id = split_part(requested.name, '/', 1)
+                    AND e.name = split_part(requested.name, '/', 2)
+                /*sqlite e.id = substr(requested.name, 1, instr(requested.name, '/') - 1)
+                    AND e.name = substr(requested.name, instr(requested.name, '/') + 1)*/",
+            1,
+        ),
+        RecordKind::Subscription => (
+            concat!(
+                "SELECT ",
+                subscription_columns!(),
+                ", requested.name FROM unnest($1::text[]) AS requested (name)
+                INNER JOIN subscriptions ON subscriptions.id = requested.name"
+            ),
+            10,
+        ),
+        RecordKind::Recipient => (
+            "SELECT r.id, unsubscribe_key, subscription, source, revision, sealed, address_key,
+                requested.id
+            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN recipients r ON r.id = requested.id",
+            7,
+        ),
+        RecordKind::AuditEntry => (
+            "SELECT number, started_at, call, subject, detail, ended_at, error, actor, requested.name
+            FROM unnest($1::text[]) AS requested (name)
+            INNER JOIN audit_log ON number = CAST(requested.name AS bigint)",
+            8,
+        ),
+        RecordKind::Wallet => (
+            "SELECT w.id, revision, content, requested.id FROM unnest($1::bytea[]) AS requested (id)
+            INNER JOIN wallet_records w ON w.id = requested.id",
+            3,
+        ),
+    }
+}
+
 /// The backups of host records.
 impl Store {
+    /// Returns the states of the records `ids` of one kind, in the order of `ids`. The number of
+    /// statements does not depend on the number of records.
+    ///
+    /// The rows are read before the pending backups. So if a record has no pending backup, the
+    /// returned row has been backed up.
+    pub fn record_states<'a>(
+        &'a self,
+        kind: RecordKind,
+        ids: &'a [String],
+    ) -> StoreFuture<'a, Vec<RecordState>> {
+        self.run(operation("record_states"), async move {
+            let rows = self.read_record_rows(kind, ids).await?;
+            let keys = column(ids, |id| RecordKey::new(kind, id));
+
+            let mut tombstones = HashMap::new();
+            let missing = keys.iter().filter(|key| !rows.contains_key(&key.id));
+            let digests: Vec<_> = missing.map(digest).collect();
+            // A ledger entry is never deleted.
+            if !digests.is_empty() && kind != RecordKind::LedgerEntry {
+                tombstones = by_digest(self.read_all(TOMBSTONES, &[&digests]).await?);
+            }
+
+            let texts = column(&keys, ToString::to_string);
+            let pending = parse_pending(self.read_all(PENDING_BY_KEYS, &[&texts]).await?)?;
+            let pending: HashMap<_, _> = pending.iter().map(|each| (&each.key, each)).collect();
+
+            Ok(column(&keys, |key| RecordState {
+                row: rows.get(&key.id).cloned(),
+                deleted_at_revision: tombstones.get(&digest(key)).copied(),
+                pending: pending.get(key).copied().cloned(),
+            }))
+        })
+    }
+
+    /// Returns the rows of the records `ids`, by id.
+    async fn read_record_rows(
+        &self,
+        kind: RecordKind,
+        ids: &[String],
+    ) -> StoreResult<HashMap<String, RecordRow>> {
+        let (sql, id_column) = select_rows(kind);
+        let has_content_ids = matches!(
+            kind,
+            RecordKind::Decision | RecordKind::Recipient | RecordKind::Wallet
+        );
+        let rows: Vec<Row> = if has_content_ids {
+            let ids: Vec<_> = ids.iter().flat_map(|id| ContentId::parse(id)).collect();
+            self.read_all(sql, &[&ids]).await?
+        } else {
+            // A number that no row can have would fail the cast, and with it the whole statement.
+            let is_valid =
+                |id: &&String| kind != RecordKind::AuditEntry || id.parse::<i64>().is_ok();
+            let ids: Vec<_> = ids.iter().filter(is_valid).collect();
+            self.read_all(sql, &[&ids]).await?
+        };
+
+        let decode = |row: Row| {
+            let id = if has_content_ids {
+                row.get::<ContentId>(id_column)?.to_string()
+            } else {
+                row.get(id_column)?
+            };
+            Ok((id, decode_row(kind, row).unwrap_or(RecordRow::Damaged)))
+        };
+        rows.into_iter().map(decode).collect()
+    }
+
+    /// Whether the backstop still has to compare host records with their backups. While it has to,
+    /// the database may lack ledger entries, and any record that a stale listing hid from a restore.
+    pub async fn is_backstop_pending(&self) -> StoreResult<bool> {
+        Ok(self.host_property(BACKSTOP_PROGRESS).await?.is_some())
+    }
+
     /// Returns at most `limit` pending backups after `after`, ordered by the text of their keys.
     pub fn pending_backups<'a>(
         &'a self,
@@ -200,6 +332,32 @@ pub(in crate::sql) async fn deleted_revision(
 
 pub(in crate::sql) fn digest(key: &RecordKey) -> [u8; 32] {
     sha256(key.to_string().as_bytes())
+}
+
+/// [`Store::deleted_revision`] for many records, within a transaction. The map's keys are the records'
+/// digests.
+pub(in crate::sql) async fn deleted_revisions(
+    tx: &mut Transaction<'_>,
+    keys: &[RecordKey],
+) -> StoreResult<HashMap<[u8; 32], u64>> {
+    let digests = column(keys, digest);
+    Ok(by_digest(tx.fetch_all(TOMBSTONES, &[&digests]).await?))
+}
+
+fn by_digest(tombstones: Vec<(ContentId, u64)>) -> HashMap<[u8; 32], u64> {
+    let entry = |(digest, revision): (ContentId, u64)| (*digest.digest(), revision);
+    tombstones.into_iter().map(entry).collect()
+}
+
+fn decode_row(kind: RecordKind, row: Row) -> StoreResult<RecordRow> {
+    Ok(match kind {
+        RecordKind::Decision => RecordRow::Decision(FromRow::from_row(row)?),
+        RecordKind::LedgerEntry => RecordRow::LedgerEntry(FromRow::from_row(row)?),
+        RecordKind::Subscription => RecordRow::Subscription(Box::new(FromRow::from_row(row)?)),
+        RecordKind::Recipient => RecordRow::Recipient(FromRow::from_row(row)?),
+        RecordKind::AuditEntry => RecordRow::AuditEntry(FromRow::from_row(row)?),
+        RecordKind::Wallet => RecordRow::Wallet(FromRow::from_row(row)?),
+    })
 }
 
 /// Decodes rows of `pending_backups`. Skips the records of unknown kinds, which a newer release may have

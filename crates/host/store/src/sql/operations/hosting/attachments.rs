@@ -8,7 +8,7 @@
 //! A self-funded space is modelled as a synthetic carry space, [`Subscription::referrer_id`], with
 //! a single pass. Callers must have locked the carry spaces and the affected spaces.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -130,21 +130,56 @@ pub(crate) const PENDING_SUSPENSIONS: &str = concat!(
     is_suspended!()
 );
 
-/// Hosts `space`, which is the subscription's carry space or its self-funded space. With
+/// Hosts the space of each subscription, which is its carry space or its self-funded space. With
 /// [`InitialContents::FromBucket`], a space that has no row yet is scheduled for restore.
 ///
 /// # Errors
-/// [`StoreError::NotHosted`] if the carry space is not attached yet, and `space` is `None` or is not the
-/// subscription's carry space.
+/// [`StoreError::NotHosted`] if a carry space is not attached yet, and the given space is `None` or is not
+/// the subscription's carry space.
 pub(super) async fn attach(
     tx: &mut Transaction<'_>,
-    subscription: &Subscription,
-    space: Option<&NewSpace>,
+    attachments: &[(&Subscription, Option<&NewSpace>)],
     contents: InitialContents,
     locked: &HashSet<ContentId>,
 ) -> StoreResult<()> {
-    let Some(referrer) = subscription.referrer_id() else {
+    let mut spaces = BTreeSet::new();
+    let mut carry_spaces = BTreeSet::new();
+    for (subscription, space) in attachments {
+        let id = insert_attachment(tx, subscription, *space).await?;
+        spaces.extend(id);
+        carry_spaces.extend(id.filter(|_| subscription.carry.is_some()));
+    }
+    if spaces.is_empty() {
         return Ok(());
+    }
+
+    let spaces: Vec<_> = spaces.into_iter().collect();
+    let mut unlocked = spaces.clone();
+    unlocked.retain(|space| !locked.contains(space));
+    if contents == InitialContents::FromBucket && !unlocked.is_empty() {
+        hosting_state::create_rows(tx, &unlocked, contents).await?;
+    }
+    hosting_state::recompute(tx, &spaces, locked).await?;
+
+    if !carry_spaces.is_empty() {
+        // Process all passes again, because the invite that came with this attachment may decrypt passes
+        // that the previous invite could not.
+        let carry_spaces: Vec<_> = carry_spaces.into_iter().collect();
+        passes::queue_all(tx, &carry_spaces).await?;
+        outbox::enqueue(tx, &carry_spaces, ChangeKind::Hosting).await?;
+    }
+    Ok(())
+}
+
+/// Writes the rows through which a subscription references `space`. Returns the space's id, or `None` if
+/// the subscription references nothing new.
+async fn insert_attachment(
+    tx: &mut Transaction<'_>,
+    subscription: &Subscription,
+    space: Option<&NewSpace>,
+) -> StoreResult<Option<ContentId>> {
+    let Some(referrer) = subscription.referrer_id() else {
+        return Ok(None);
     };
     let id = match (&subscription.carry, space) {
         (Some(carry), Some(space)) if carry.space == space.space => {
@@ -174,20 +209,10 @@ pub(super) async fn attach(
         _ => {
             let sql = "SELECT EXISTS (SELECT 1 FROM carry_spaces WHERE carry_space = $1)";
             let is_attached: bool = tx.fetch_one(sql, &[&referrer]).await?;
-            return is_attached.then_some(()).ok_or(StoreError::NotHosted);
+            return is_attached.then_some(None).ok_or(StoreError::NotHosted);
         }
     };
-    if contents == InitialContents::FromBucket && !locked.contains(&id) {
-        hosting_state::create_rows(tx, &[id], contents).await?;
-    }
-    hosting_state::recompute(tx, &[id], locked).await?;
-    if subscription.carry.is_some() {
-        // Process all passes again, because the invite that came with this attachment may decrypt passes
-        // that the previous invite could not.
-        passes::queue_all(tx, id).await?;
-        outbox::enqueue(tx, &[id], ChangeKind::Hosting).await?;
-    }
-    Ok(())
+    Ok(Some(id))
 }
 
 /// A carry space that is about to lose its last subscription.

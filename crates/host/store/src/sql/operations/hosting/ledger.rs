@@ -11,8 +11,9 @@ use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::model::{BackupState, Milestone, RecordKey};
 use crate::sql::Store;
+use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
-use crate::sql::param::Params;
+use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
@@ -29,6 +30,20 @@ const INSERT_ENTRY: &str = "INSERT INTO ledger_entries AS old (id, key, name, en
     WHERE $5 AND (old.name <> excluded.name OR old.entry <> excluded.entry)";
 
 const BALANCE: &str = "SELECT state FROM balances WHERE id = $1";
+
+pub(crate) const BALANCES: &str = "SELECT b.state, b.id
+    FROM unnest($1::text[]) AS requested (name) INNER JOIN balances b ON b.id = requested.name";
+
+const COPY_DATES: Sql = Sql::PerDatabase {
+    postgres: "UPDATE subscriptions s SET depleted_at = new.depleted_at, lapses_at = new.lapses_at
+        FROM unnest($1::text[], $2::bigint[], $3::bigint[]) AS new (id, depleted_at, lapses_at)
+        WHERE s.id = new.id",
+    sqlite: "UPDATE subscriptions SET depleted_at = $2, lapses_at = $3 WHERE id = $1",
+};
+
+pub(crate) const ANY_EMPTY: &str =
+    "SELECT EXISTS (SELECT 1 FROM unnest($1::text[]) AS requested (name)
+    WHERE (SELECT 1 FROM ledger_entries e WHERE e.id = requested.name LIMIT 1) IS NULL)";
 
 pub(crate) const HAS_KEY: &str =
     "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
@@ -104,6 +119,12 @@ impl Store {
             }
             Ok(true)
         })
+    }
+
+    /// Whether the ledger of any of the subscriptions `ids` has no entries.
+    pub fn is_any_ledger_empty<'a>(&'a self, ids: &'a [SubscriptionId]) -> StoreFuture<'a, bool> {
+        let op = Operation::new("is_any_ledger_empty", "subscriptions");
+        self.run(op, async move { self.read_one(ANY_EMPTY, &[&ids]).await })
     }
 
     /// Returns all entries of a ledger, in no order.
@@ -226,16 +247,27 @@ pub(super) async fn save_and_commit(
     tx.commit().await
 }
 
-/// Copies two dates from a subscription's balance to its new or restored row: when the balance runs out,
-/// and when the subscription then lapses. Does nothing if the subscription has no balance.
+/// Copies two dates from each subscription's balance to its new or restored row: when the balance runs
+/// out, and when the subscription then lapses. Skips the subscriptions that have no balance.
 pub(super) async fn restore_dates(
     tx: &mut Transaction<'_>,
-    id: &SubscriptionId,
+    ids: &[SubscriptionId],
 ) -> StoreResult<()> {
-    match tx.fetch_optional(BALANCE, &[id]).await? {
-        Some(state) => copy_dates(tx, id, &state).await,
-        None => Ok(()),
+    let mut balances = Vec::new();
+    for row in tx.fetch_all::<Row>(BALANCES, &[&ids]).await? {
+        let id: SubscriptionId = row.get(1)?;
+        balances.push((id, LedgerState::from_row(row)?));
     }
+    if balances.is_empty() {
+        return Ok(());
+    }
+
+    let columns: Params = &[
+        &column(&balances, |(id, _)| *id),
+        &column(&balances, |(_, state)| state.balance().depleted_at()),
+        &column(&balances, |(_, state)| state.balance().lapses_at()),
+    ];
+    tx.execute_batch(COPY_DATES, columns).await.map(drop)
 }
 
 async fn copy_dates(

@@ -324,7 +324,7 @@ impl Store {
             let mut tx = self.begin_hosting().await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
             tx.lock_spaces(&[*carry_space]).await?;
-            queue_all(&mut tx, *carry_space).await?;
+            queue_all(&mut tx, &[*carry_space]).await?;
             outbox::enqueue(&mut tx, &[*carry_space], ChangeKind::Hosting).await?;
             tx.commit().await
         })
@@ -732,13 +732,13 @@ pub(super) async fn upsert(
     Ok(())
 }
 
-/// Queues all passes and short links of an attached carry space.
+/// Queues all passes and short links of attached carry spaces.
 pub(in crate::sql) async fn queue_all(
     tx: &mut Transaction<'_>,
-    carry_space: ContentId,
+    carry_spaces: &[ContentId],
 ) -> StoreResult<()> {
     for collection in [PASSES, LINKS] {
-        tx.execute_batch(QUEUE_ALL, &[&vec![carry_space], &collection])
+        tx.execute_batch(QUEUE_ALL, &[&carry_spaces, &collection])
             .await?;
     }
     Ok(())

@@ -319,33 +319,28 @@ impl Store {
         let op = Operation::new("restore_subscriptions", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let mut restored = 0;
+            let keys = column(backups, |(backup, _)| RecordKey::subscription(&backup.id));
+            let deleted = records::deleted_revisions(&mut tx, &keys).await?;
+
+            let mut restored = Vec::new();
             let mut to_attach = Vec::new();
-            for (subscription, space) in backups {
-                let key = RecordKey::subscription(&subscription.id);
-                if records::deleted_revision(&mut tx, &key).await? < Some(subscription.revision)
+            for ((subscription, space), key) in backups.iter().zip(&keys) {
+                if deleted.get(&records::digest(key)) < Some(&subscription.revision)
                     && subscription_row::write_backed_up(&mut tx, INSERT, subscription, None)
                         .await?
                 {
-                    ledger::restore_dates(&mut tx, &subscription.id).await?;
-                    restored += 1;
+                    restored.push(subscription.id);
                     to_attach.extend(space.as_ref().map(|space| (subscription, space)));
                 }
             }
+            ledger::restore_dates(&mut tx, &restored).await?;
+
             let affected = column(&to_attach, |(_, space)| space.space);
             let locked = tx.lock_spaces(&affected).await?;
-            for (subscription, space) in to_attach {
-                attach(
-                    &mut tx,
-                    subscription,
-                    Some(space),
-                    InitialContents::FromBucket,
-                    &locked,
-                )
-                .await?;
-            }
+            let to_attach = column(&to_attach, |(backup, space)| (*backup, Some(*space)));
+            attach(&mut tx, &to_attach, InitialContents::FromBucket, &locked).await?;
             tx.commit().await?;
-            Ok(restored)
+            Ok(restored.len() as u64)
         })
     }
 
@@ -523,7 +518,7 @@ async fn write_change(
     if change.replaces.is_none() {
         // Erasing a subscription keeps its balance, so a new subscription may already have one. Copy that
         // balance's dates to the new row.
-        ledger::restore_dates(tx, &subscription.id).await?;
+        ledger::restore_dates(tx, &[subscription.id]).await?;
     }
     if let Some(pause) = pause {
         pause.apply(tx, &locked).await?;
@@ -534,7 +529,7 @@ async fn write_change(
         } else {
             InitialContents::Empty
         };
-        attach(tx, subscription, change.space, contents, &locked).await?;
+        attach(tx, &[(subscription, change.space)], contents, &locked).await?;
     }
     if let Some(detachment) = detachment {
         let kept_until = subscription.lifecycle.retention.kept_until();

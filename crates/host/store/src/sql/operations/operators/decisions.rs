@@ -3,6 +3,7 @@
 //! A decision has the same effects whether an operator makes it or a restore finds it in the bucket.
 //! The flags of a subscription's `Lifecycle` are derived from the decisions.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -53,6 +54,15 @@ pub(crate) const FLAGS: &str = "SELECT
         OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2),
     EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3),
     EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1)";
+
+/// Selects the kind and the name of the decisions that [`FLAGS`] looks up by any of the names `$1`.
+pub(crate) const BY_NAMES: &str =
+    "SELECT d.kind, d.name FROM unnest($1::text[]) AS requested (name)
+    INNER JOIN decisions d ON d.kind IN (0, 4, 5) AND d.name = requested.name";
+
+pub(crate) const SUSPENDED_SPACES: &str =
+    "SELECT requested.id FROM unnest($1::bytea[]) AS requested (id)
+    INNER JOIN decisions d ON d.suspended_space = requested.id";
 
 /// Making, withdrawing and listing the operators' decisions.
 impl Store {
@@ -235,22 +245,59 @@ impl Store {
         })
     }
 
-    /// Updates a subscription's suspension and admission flags if they differ from the decisions in
-    /// force. They can differ after a restore, because a subscription's backup may be older or newer than
-    /// a decision's backup.
-    pub fn apply_decisions<'a>(&'a self, subscription: &'a Subscription) -> StoreFuture<'a, ()> {
-        self.run(operation("apply_decisions"), async move {
-            let id = &subscription.id;
+    /// Updates the suspension and admission flags of each subscription whose flags differ from the
+    /// decisions in force. They can differ after a restore, because a subscription's backup may be older or
+    /// newer than a decision's backup.
+    pub async fn apply_decisions(&self, subscriptions: &[Subscription]) -> StoreResult<()> {
+        let find = self.find_outdated_flags(subscriptions);
+        for id in self.run(operation("find_outdated_flags"), find).await? {
+            let update = async move {
+                let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+                let current = tx.fetch_all(subscriptions::BY_ID, &[&id]).await?;
+                update_subscribers(&mut tx, current, None).await?;
+                tx.commit().await
+            };
+            self.run(operation("apply_decisions"), update).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the ids of the subscriptions whose flags differ from the result of [`FLAGS`].
+    async fn find_outdated_flags(
+        &self,
+        subscriptions: &[Subscription],
+    ) -> StoreResult<Vec<SubscriptionId>> {
+        let mut names = Vec::new();
+        let mut spaces = Vec::new();
+        for subscription in subscriptions {
             let (account, space) = subscriber(subscription);
-            let flags: DecisionFlags = self.read_one(FLAGS, &[&account, &space, id]).await?;
-            if flags == DecisionFlags::of(subscription) {
-                return Ok(());
-            }
-            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
-            let current = tx.fetch_all(subscriptions::BY_ID, &[id]).await?;
-            update_subscribers(&mut tx, current, None).await?;
-            tx.commit().await
-        })
+            names.extend(account.into_iter().chain([subscription.id.to_string()]));
+            spaces.extend(space);
+        }
+        let decided: Vec<(i64, String)> = self.read_all(BY_NAMES, &[&names]).await?;
+        let decided: HashSet<_> = decided.into_iter().collect();
+        let mut suspended: Vec<ContentId> = Vec::new();
+        if !spaces.is_empty() {
+            suspended = self.read_all(SUSPENDED_SPACES, &[&spaces]).await?;
+        }
+
+        let has =
+            |kind, name: Option<String>| name.is_some_and(|name| decided.contains(&(kind, name)));
+        let is_outdated = |subscription: &&Subscription| {
+            let (account, space) = subscriber(subscription);
+            let flags = DecisionFlags {
+                is_suspended: has(DecisionKey::ACCOUNT, account.clone())
+                    || space.is_some_and(|space| suspended.contains(&space)),
+                has_own_suspension: has(
+                    DecisionKey::SUBSCRIPTION,
+                    Some(subscription.id.to_string()),
+                ),
+                is_admitted: has(DecisionKey::ADMISSION, account),
+            };
+            flags != DecisionFlags::of(subscription)
+        };
+        let outdated = subscriptions.iter().filter(is_outdated);
+        Ok(outdated.map(|subscription| subscription.id).collect())
     }
 
     /// Extends a space's retention period to `until` (seconds since 1970), so that the space is not deleted

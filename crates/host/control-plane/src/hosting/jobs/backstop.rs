@@ -1,0 +1,96 @@
+//! The backstop, which compares the host records with their backups after a restore, while the
+//! host serves (docs/decisions/0057).
+//!
+//! The restore has trusted listings, and an automatic recovery has skipped most ledgers. The
+//! backstop merges what they missed. Nothing is swept, and no notice is given, until it has ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::{RecordMode, RecordPass};
+use jobs::{Error, Job, Next, Queue, Runner};
+use store::BACKSTOP_PROGRESS;
+
+use super::review;
+use crate::hosting::service::SubscriptionService;
+
+/// Spawns the backstop's job. `reviews` is the queue of the review job, if the host has one.
+pub(super) fn spawn(
+    runner: &Runner,
+    service: &Arc<SubscriptionService>,
+    reviews: Option<Queue<review::Run>>,
+) {
+    let pages = Queue::default();
+    pages.trigger(());
+    let job = Job::new("record_backstop").backoff(Duration::from_secs(1), super::MAX_RETRY_DELAY);
+    let context = (Arc::clone(service), reviews);
+    runner.spawn(job, &pages, context, |(service, reviews), ()| async move {
+        if service.store.is_backstop_pending().await? {
+            if Box::pin(service.backstop_page()).await? {
+                return Ok(Next::Continue);
+            }
+            // A billing round ends the restore, if the spaces are complete too.
+            if let Some(reviews) = reviews {
+                reviews.trigger(review::Run::Round);
+            }
+        }
+        Ok(Next::After(service.review_interval))
+    });
+}
+
+impl SubscriptionService {
+    /// Merges the next page of host records, if a restore has left a backstop to run. Returns
+    /// whether more pages remain. A record whose backup is damaged is logged and passed over.
+    ///
+    /// # Errors
+    /// The database or the bucket failed. The next call resumes from the saved cursor.
+    pub async fn backstop_page(&self) -> Result<bool, Error> {
+        let store = &self.store;
+        let mut slot = self.backstop.lock().await;
+        let Some(saved) = store.host_property(BACKSTOP_PROGRESS).await? else {
+            return Ok(false);
+        };
+        // Prefer the pass in memory, which has an open listing, unless another process has moved the
+        // cursor. A restore saves an empty cursor, which starts a new pass.
+        let is_current =
+            |held: &RecordPass| serde_json::to_string(held).is_ok_and(|json| json == saved);
+        let held = slot.take().filter(is_current);
+        let mut pass = held.unwrap_or_else(|| serde_json::from_str(&saved).unwrap_or_default());
+
+        let policy = self.policy();
+        let backups = self.backups();
+        let records = backups.records(&policy).await?;
+        let merged_before = pass.total(|counts| counts.repaired);
+        let result = Box::pin(pass.next_page(&records, RecordMode::Restore)).await;
+        let merged = pass.total(|counts| counts.repaired);
+        if merged > merged_before {
+            backups.announce_merge().await;
+        }
+        let has_more = result?;
+        if let Some(error) = pass.take_failure() {
+            return Err(error.into());
+        }
+
+        if has_more {
+            let cursor = serde_json::to_string(&pass)?;
+            store
+                .set_host_property(BACKSTOP_PROGRESS, Some(&cursor))
+                .await?;
+            *slot = Some(pass);
+            return Ok(true);
+        }
+        store.set_host_property(BACKSTOP_PROGRESS, None).await?;
+        tracing::info!(
+            merged,
+            "compared all host records with their backups after the restore"
+        );
+        let damaged = pass.total(|counts| counts.damaged);
+        if damaged > 0 {
+            tracing::error!(
+                damaged,
+                "could not restore some host records; run `holdfast verify`"
+            );
+        }
+        Ok(false)
+    }
+}
