@@ -12,6 +12,7 @@ mod money;
 mod paying;
 mod payment_page;
 mod returning;
+mod rollback;
 mod strangers;
 mod support;
 mod user;

@@ -9,21 +9,27 @@ use admin::AdminToken;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
-use backup::{HostBucket, restore_records};
+use backup::{
+    HostBucket, LedgerScope, RecordMode, RecordPass, Records, Restore, RestoreError,
+    RestoreProgress, back_up_metadata, restore_records,
+};
 use control_plane::chain::Chain;
 use control_plane::hosting::{
     ChainScan, Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
 };
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
+use futures::TryStreamExt;
 use limits::AddressKey;
-use minca_hosting::billing::Money;
+use minca_hosting::billing::{Entry, Money};
 use minca_hosting::pass::pass_key;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use object_store::memory::InMemory;
+use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
@@ -131,10 +137,18 @@ pub(super) struct World {
 
 impl Database {
     async fn create() -> Database {
+        Database::load(None).await
+    }
+
+    /// Opens a new database, with the contents of the file `dump` if that is given.
+    async fn load(dump: Option<&[u8]>) -> Database {
         // Prefers memory, because syncing to disk would dominate the running time.
         let folder = tempfile::tempdir_in("/dev/shm")
             .or_else(|_| tempfile::tempdir())
             .unwrap();
+        if let Some(dump) = dump {
+            std::fs::write(folder.path().join(store::DATABASE_FILE), dump).unwrap();
+        }
         let store = Store::open_sqlite(folder.path())
             .await
             .unwrap()
@@ -143,17 +157,26 @@ impl Database {
             "sqlite://{}",
             folder.path().join(store::DATABASE_FILE).display()
         );
-        let ttl = Duration::from_secs(DAY);
-        let leases = store
-            .acquire_leases(Holder([2; 16]), &[Shard(0)], ttl)
-            .await;
         Database {
-            lease: leases.unwrap()[0],
+            lease: acquire_shard(&store).await,
             store: Arc::new(store),
             sql: SqliteConnection::connect(&url).await.unwrap(),
             folder,
         }
     }
+}
+
+async fn acquire_shard(store: &Store) -> Lease {
+    let ttl = Duration::from_secs(DAY);
+    let leases = store.acquire_leases(Holder([2; 16]), &[Shard(0)], ttl);
+    leases.await.unwrap()[0]
+}
+
+/// A database that has lost commits, and the bucket and the time at which it did.
+pub(super) struct Rollback {
+    dump: Vec<u8>,
+    objects: InMemory,
+    time: u64,
 }
 
 pub(super) fn stripe_client(stripe: &StripeServer, secret_key: &str) -> Stripe {
@@ -396,6 +419,8 @@ impl World {
     /// the orphans that are due.
     pub(super) async fn run_jobs(&mut self) {
         self.finish_restores().await;
+        // A test may have made the bucket fail.
+        while self.service.backstop_page().await.unwrap_or(false) {}
         self.service.heartbeat().await.unwrap();
         self.review().await;
         if let Some(scan) = ChainScan::new(&self.service) {
@@ -533,10 +558,7 @@ impl World {
             .schedule_restores(lease, &spaces, store::SpacesToRestore::Unknown)
             .await
             .unwrap();
-        let secret = secret();
-        let policy = &self.policy;
-        let restored = restore_records(store, &self.bucket, &secret, policy, host_time()).await;
-        assert_eq!(restored.unwrap().unreadable, 0);
+        assert_eq!(self.restore_records().await.unreadable, 0);
         // The leader is running before the spaces are complete.
         self.service.heartbeat().await.unwrap();
         self.review().await;
@@ -547,6 +569,117 @@ impl World {
             self.resize(space, bytes).await;
         }
         self.run_jobs().await;
+    }
+
+    pub(super) async fn restore_records(&self) -> backup::RestoredRecords {
+        let secret = secret();
+        let restore = restore_records(
+            self.store(),
+            &self.bucket,
+            &secret,
+            &self.policy,
+            host_time(),
+        );
+        restore.await.unwrap()
+    }
+
+    /// Writes a ledger entry to the bucket only.
+    pub(super) async fn put_ledger_entry(&self, id: &SubscriptionId, entry: &Entry) {
+        self.bucket
+            .put_ledger_entry(id, entry, &secret())
+            .await
+            .unwrap();
+    }
+
+    /// Completes all pending backups and deletions, of host records and of spaces' metadata.
+    pub(super) async fn back_up_all(&self) {
+        let Database { store, lease, .. } = &self.database;
+        let records = store.pending_backups(None, usize::MAX, store::BackupFilter::All);
+        for pending in records.await.unwrap() {
+            let backups = self.service.backups();
+            backups.back_up_record(&pending.key).await.unwrap();
+        }
+        let spaces = store.pending_metadata_backups(lease.shard, usize::MAX);
+        for pending in spaces.await.unwrap() {
+            back_up_metadata(store, &self.bucket, lease, &pending)
+                .await
+                .unwrap();
+        }
+    }
+
+    /// Returns a copy of the database's file.
+    pub(super) async fn dump(&mut self) -> Vec<u8> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("dump");
+        self.execute(&format!("VACUUM INTO '{}'", path.display()))
+            .await;
+        std::fs::read(path).unwrap()
+    }
+
+    /// Captures the bucket and the time, for a rollback of the database to `dump`.
+    pub(super) async fn prepare_rollback(&self, dump: Vec<u8>) -> Rollback {
+        let objects = InMemory::new();
+        let listed: Vec<_> = self.objects.list(None).try_collect().await.unwrap();
+        for object in listed {
+            let found = self.objects.get(&object.location).await.unwrap();
+            let bytes = found.bytes().await.unwrap();
+            objects.put(&object.location, bytes.into()).await.unwrap();
+        }
+        let time = now();
+        Rollback {
+            dump,
+            objects,
+            time,
+        }
+    }
+
+    /// Replaces the database, the bucket and the time, and records that a recovery is needed.
+    pub(super) async fn roll_back(&mut self, rollback: &Rollback) {
+        TIME.set(rollback.time);
+        self.deleted.clear();
+        self.objects = FlakyBucket::without_faults(Arc::new(rollback.objects.fork()));
+        self.bucket = HostBucket::new(Arc::new(self.objects.clone()), "").unwrap();
+        self.database.store.close().await;
+        self.database = Database::load(Some(&rollback.dump)).await;
+        self.restart().await;
+
+        let epoch = self.store().watermark().await.unwrap().epoch;
+        self.store().begin_recovery(epoch, 0).await.unwrap();
+    }
+
+    /// Runs the recovery of a starting host, whose database operations pass through `middleware`.
+    pub(super) async fn recover(
+        &mut self,
+        ledgers: LedgerScope,
+        middleware: impl Middleware,
+    ) -> Result<(), RestoreError> {
+        let store = self.store().with_middleware(Arc::new(middleware));
+        let restore = Restore {
+            store: &store,
+            bucket: &self.bucket,
+            lease_ttl: Duration::from_secs(DAY),
+            policy: self.policy.clone(),
+            ledgers,
+            read_secret: Box::new(|| Ok(secret())),
+            clock: host_time,
+            progress: RestoreProgress::default(),
+        };
+        restore.recover(Holder([2; 16])).await?;
+        self.database.lease = acquire_shard(&store).await;
+        Ok(())
+    }
+
+    /// Reads the backup of every host record, and merges it with the record's row.
+    pub(super) async fn merge_all_records(&self) {
+        let records = Records {
+            store: self.store(),
+            bucket: &self.bucket,
+            secret: &secret(),
+            policy: &self.policy,
+            now: host_time(),
+        };
+        let pass = RecordPass::run(&records, RecordMode::Repair).await.unwrap();
+        assert_eq!(pass.total(|counts| counts.damaged), 0);
     }
 
     /// The day on which a space was deleted, counted from the start.
