@@ -41,6 +41,7 @@ pub(crate) fn binary() -> String {
 pub(crate) struct Storage {
     binary: String,
     folder: TempDir,
+    variables: Vec<(&'static str, String)>,
     pub(crate) postgres: Option<Server>,
 }
 
@@ -55,12 +56,18 @@ impl Storage {
         let storage = Storage {
             binary,
             folder: tempfile::tempdir().unwrap(),
+            variables: Vec::new(),
             postgres: (backend == Backend::Postgres).then(Server::with_default_wal),
         };
         if backend == Backend::Postgres {
             storage.run("migrate");
         }
         storage
+    }
+
+    /// Sets environment variables for all later commands and hosts.
+    pub(crate) fn set_variables(&mut self, variables: Vec<(&'static str, String)>) {
+        self.variables = variables;
     }
 
     /// Replaces the database with a new one, and keeps the bucket and the host key.
@@ -91,10 +98,20 @@ impl Storage {
         assert!(output.status.success(), "{output:?}");
     }
 
+    /// Runs a `holdfast` command until it prints a line that starts with `prefix`, and kills it.
+    pub(crate) fn run_until(&self, command: &str, prefix: &str) {
+        let child = self.command(command).stdout(Stdio::piped()).spawn();
+        let mut process = Process(child.unwrap());
+        let mut lines = BufReader::new(process.0.stdout.take().unwrap()).lines();
+        let is_found = lines.any(|line| line.unwrap().starts_with(prefix));
+        assert!(is_found, "`{command}` failed");
+    }
+
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(&self.binary);
         command.args(name.split(' '));
         command.env("HOLDFAST_DATA", self.folder());
+        command.envs(self.variables.iter().cloned());
         if let Some(server) = &self.postgres {
             command.env("HOLDFAST_STORE_URL", server.url());
         }

@@ -5,6 +5,7 @@
 //! their data without latency, and then time one operation with [`setup::Link::measure`].
 
 pub(crate) mod files;
+pub(crate) mod maintenance;
 pub(crate) mod members;
 mod setup;
 pub(crate) mod small_files;

@@ -82,36 +82,45 @@ pub(super) enum Bucket {
 }
 
 /// A new prefix on Garage, behind a proxy that delays each request.
-struct DistantBucket {
+pub(super) struct DistantBucket {
     network: Network,
     prefix: String,
     secret: NamedTempFile,
 }
 
 impl DistantBucket {
-    fn start() -> DistantBucket {
-        let network = Network::start(garage().address());
-        network.proxy.set_latency(BUCKET_READ / 2);
-        network.proxy.delay_writes(BUCKET_WRITE - BUCKET_READ);
-
+    pub(super) fn start() -> DistantBucket {
         let secret = NamedTempFile::new().unwrap();
         std::fs::write(&secret, OWNER.1).unwrap();
-        DistantBucket {
-            network,
+        let bucket = DistantBucket {
+            network: Network::start(garage().address()),
             prefix: fresh_prefix(),
             secret,
-        }
+        };
+        bucket.set_distant(true);
+        bucket
     }
 
-    /// The flags with which a host uses this bucket.
-    fn flags(&self) -> Vec<String> {
+    /// Turns the delays on or off.
+    pub(super) fn set_distant(&self, is_distant: bool) {
+        let factor = u32::from(is_distant);
+        let proxy = &self.network.proxy;
+        proxy.set_latency(BUCKET_READ / 2 * factor);
+        proxy.delay_writes((BUCKET_WRITE - BUCKET_READ) * factor);
+    }
+
+    /// The environment variables with which a host uses this bucket.
+    pub(super) fn variables(&self) -> Vec<(&'static str, String)> {
+        let url = format!("s3://{BUCKET}/{}", self.prefix);
+        let endpoint = format!("http://{}", self.network.proxy.address());
+        let secret_file = self.secret.path().display().to_string();
         vec![
-            format!("--bucket-url=s3://{BUCKET}/{}", self.prefix),
-            format!("--bucket-endpoint=http://{}", self.network.proxy.address()),
-            format!("--bucket-region={REGION}"),
-            format!("--bucket-key-id={}", OWNER.0),
-            format!("--bucket-secret-file={}", self.secret.path().display()),
-            "--bucket-allow-http=true".to_owned(),
+            ("HOLDFAST_BUCKET_URL", url),
+            ("HOLDFAST_BUCKET_ENDPOINT", endpoint),
+            ("HOLDFAST_BUCKET_REGION", REGION.to_owned()),
+            ("HOLDFAST_BUCKET_KEY_ID", OWNER.0.to_owned()),
+            ("HOLDFAST_BUCKET_SECRET_FILE", secret_file),
+            ("HOLDFAST_BUCKET_ALLOW_HTTP", "true".to_owned()),
         ]
     }
 }
@@ -127,11 +136,10 @@ pub(super) struct DistantHost {
 impl DistantHost {
     pub(super) fn start(backend: Backend, bucket: Bucket) -> DistantHost {
         let bucket = (bucket == Bucket::Distant).then(DistantBucket::start);
-        let flags: Vec<_> = bucket.iter().flat_map(DistantBucket::flags).collect();
-        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+        let mut storage = Storage::new(backend);
+        storage.set_variables(bucket.iter().flat_map(DistantBucket::variables).collect());
 
-        let storage = Storage::new(backend);
-        let host = storage.serve(&flags);
+        let host = storage.serve(&[]);
         DistantHost {
             link: Link::start(host.address),
             host,
