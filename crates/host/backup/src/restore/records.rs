@@ -85,11 +85,12 @@ pub(super) async fn merge_records(
         store.record_free_tier(true, now).await?;
     }
     store.reset_reviews().await?;
-    if store.milestone(Milestone::Heartbeat).await?.is_none()
-        && let Some(heartbeat) = bucket.heartbeat(secret).await?
+    if let Some(heartbeat) = bucket.heartbeat(secret).await?
+        && store.milestone(Milestone::Heartbeat).await? < Some(heartbeat)
     {
         // Restore the time at which the host last ran. The time since then is an outage. Until the host has
-        // recorded that outage, balances are computed as of the restored time.
+        // recorded that outage, balances are computed as of the restored time. With a rolled-back time, a
+        // new ledger entry would sort before the entries that the backstop has yet to merge.
         store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
     }
 
