@@ -9,6 +9,7 @@ use store::{RecordKind, StoreError, StoreFuture};
 use super::comparison::{Comparison, read_rows};
 use super::history::{self, Backup, History, IdStream};
 use super::kind::{Kind, Outcome, Row};
+use super::subscriptions::Subscriptions;
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
@@ -62,10 +63,12 @@ pub struct RecordPass {
     step: usize,
     /// The last id of the previous page of rows.
     after: Option<String>,
+    #[serde(default)]
+    rows: u64,
     #[serde(skip)]
     listing: Option<IdStream>,
     counts: [RecordCounts; RecordKind::ALL.len()],
-    /// The first possibly transient error that occurred while a record was being checked.
+    /// A possibly transient error that occurred while a record was being checked.
     #[serde(skip)]
     failure: Option<BackupError>,
     /// The number of concurrent bucket requests, if the host does not serve during this pass.
@@ -137,13 +140,20 @@ impl RecordPass {
         records: &Records<'_>,
         mode: RecordMode,
     ) -> Result<bool, BackupError> {
-        let Some(&kind) = RecordKind::ALL.get(self.step / 2) else {
+        let Some(kind) = self.kind() else {
             return Ok(false);
         };
         // Choose the order of the two steps. A repair lists the bucket before it pages through the rows, so
         // that lost rows are back before the data derived from them is checked. A restore lists the bucket
         // last, because otherwise it would read the backup of each inserted row twice.
         let is_listing = self.step.is_multiple_of(2) != (mode == RecordMode::Restore);
+        // A listing of all ledgers can take hours and cannot be resumed. A restore therefore lists
+        // each ledger with its subscription.
+        if mode == RecordMode::Restore && kind == RecordKind::LedgerEntry && is_listing {
+            self.step += 1;
+            return Ok(true);
+        }
+
         let ids: Vec<String> = if is_listing {
             let list = || with_kind!(kind, K => history::list::<K>(records.bucket));
             let listing = self.listing.get_or_insert_with(list);
@@ -159,12 +169,22 @@ impl RecordPass {
         } else {
             Selection::All
         };
+        if mode == RecordMode::Restore && kind == RecordKind::Subscription {
+            let ledgers = if is_listing {
+                without_row::<Subscriptions>(records, &ids).await?
+            } else {
+                ids.clone()
+            };
+            Box::pin(self.merge_ledgers(records, &ledgers)).await?;
+        }
         with_kind!(kind, K => {
             Box::pin(self.compare::<K>(records, &ids, selection, mode)).await?;
             if !is_listing {
                 Box::pin(self.check_derived::<K>(records, &ids, mode)).await?;
+                self.rows += ids.len() as u64;
             }
         });
+
         self.after = ids.last().filter(|_| !is_listing).cloned();
         if ids.len() < PAGE_SIZE {
             self.step += 1;
@@ -172,6 +192,16 @@ impl RecordPass {
             self.listing = None;
         }
         Ok(self.step < 2 * RecordKind::ALL.len())
+    }
+
+    /// Returns the kind of the records in the next page, or `None` if the pass has ended.
+    pub fn kind(&self) -> Option<RecordKind> {
+        RecordKind::ALL.get(self.step / 2).copied()
+    }
+
+    /// Returns the number of rows that the pass has paged through.
+    pub fn rows(&self) -> u64 {
+        self.rows
     }
 
     /// The results so far for one kind.
@@ -188,8 +218,8 @@ impl RecordPass {
         &mut self.counts[kind as usize]
     }
 
-    /// Removes and returns the first possibly transient error that has occurred in a record's check since
-    /// the last call. The affected record was counted as damaged.
+    /// Removes and returns a possibly transient error that has occurred in a record's check since the
+    /// last call. The error is a denial only if all were. The affected record was counted as damaged.
     pub fn take_failure(&mut self) -> Option<BackupError> {
         self.failure.take()
     }
@@ -316,8 +346,9 @@ impl RecordPass {
                     BackupError::Store(StoreError::Corrupt(_))
                         | BackupError::Bucket(BucketError::InvalidDocument(_))
                 );
-                if !is_permanent {
-                    self.failure.get_or_insert(error);
+                // A caller may pass over a denial, so a denial must not hide another failure.
+                if !is_permanent && self.failure.as_ref().is_none_or(BackupError::is_denial) {
+                    self.failure = Some(error);
                 }
             }
         }
@@ -335,6 +366,20 @@ pub(super) fn read_all<'a, K: Kind>(
     };
     let reads = history::list::<K>(bucket).map_ok(read);
     reads.try_buffer_unordered(CONCURRENT_CHECKS).boxed()
+}
+
+/// Returns those of `ids` that have no intact row.
+async fn without_row<K: Kind>(
+    records: &Records<'_>,
+    ids: &[String],
+) -> Result<Vec<String>, StoreError> {
+    let mut missing = Vec::new();
+    for (id, state) in ids.iter().zip(read_rows::<K>(records, ids).await?) {
+        if !state.is_some_and(|state| matches!(state.row, Row::Present(_))) {
+            missing.push(id.clone());
+        }
+    }
+    Ok(missing)
 }
 
 /// Runs independent writes of rows concurrently. A failed write does not stop the others.

@@ -131,6 +131,10 @@ impl<'a> RecordRecovery<'a> {
             && self.ledgers == LedgerScope::OfChangedSubscriptions
         {
             Box::pin(pass.merge_ledgers(self.records, ids)).await?;
+            // A later recovery would skip the ledger of a subscription that is merged now.
+            if let Some(error) = pass.take_failure() {
+                return Err(error);
+            }
         }
         Box::pin(pass.compare::<K>(self.records, ids, Selection::All, MODE)).await
     }
@@ -172,11 +176,11 @@ impl<'a> RecordRecovery<'a> {
 }
 
 impl RecordPass {
-    /// Merges the ledgers of the subscriptions `ids`.
+    /// Merges the ledgers of the subscriptions `ids`. The pass keeps the failure of a single entry
+    /// for [`RecordPass::take_failure`].
     ///
     /// # Errors
-    /// The store or the bucket failed. The caller must then not merge these subscriptions, because
-    /// a later recovery would skip their ledgers.
+    /// A listing failed, or the database is unavailable.
     pub(super) async fn merge_ledgers(
         &mut self,
         records: &Records<'_>,
@@ -199,9 +203,6 @@ impl RecordPass {
             for page in entries.chunks(self.page_size()) {
                 Box::pin(self.compare::<LedgerEntries>(records, page, Selection::InDoubt, MODE))
                     .await?;
-            }
-            if let Some(error) = self.take_failure() {
-                return Err(error);
             }
         }
         Ok(())

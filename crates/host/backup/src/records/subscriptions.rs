@@ -204,6 +204,9 @@ impl Records<'_> {
         let mode = RecordMode::Restore;
         let ids = [id.to_string()];
         Box::pin(pass.merge_ledgers(self, &ids)).await?;
+        if let Some(error) = pass.take_failure() {
+            return Err(error);
+        }
         Box::pin(pass.compare::<Subscriptions>(self, &ids, Selection::All, mode)).await?;
         if pass.total(|counts| counts.damaged) > 0 {
             return Err(pass.take_failure().unwrap_or(UNREADABLE.into()));

@@ -566,7 +566,8 @@ impl Storage {
         }
 
         // Only a host with subscriptions uses the flag, and clears it.
-        let is_comparing = self.config.hosting.enabled && store.is_restoring().await?;
+        let is_comparing = store.is_backstop_pending().await?
+            || (self.config.hosting.enabled && store.is_restoring().await?);
         Ok(is_comparing.then(|| {
             "a recovery is in its last phase, with no spaces left to restore. The leader compares the \
              host records with the bucket while devices are served. Deletions and notices wait for it"

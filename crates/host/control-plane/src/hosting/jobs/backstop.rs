@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use backup::{RecordMode, RecordPass};
 use jobs::{Error, Job, Next, Queue, Runner};
-use store::BACKSTOP_PROGRESS;
+use store::{BACKSTOP_PROGRESS, RecordKind};
 
 use super::review;
 use crate::hosting::service::SubscriptionService;
+
+/// The backstop logs its progress whenever it has compared this many further rows.
+const ROWS_PER_REPORT: u64 = 5_000;
 
 /// Spawns the backstop's job. `reviews` is the queue of the review job, if the host has one.
 pub(super) fn spawn(
@@ -60,6 +63,7 @@ impl SubscriptionService {
         let policy = self.policy();
         let backups = self.backups();
         let records = backups.records(&policy).await?;
+        let rows_before = pass.rows();
         let merged_before = pass.total(|counts| counts.repaired);
         let result = Box::pin(pass.next_page(&records, RecordMode::Restore)).await;
         let merged = pass.total(|counts| counts.repaired);
@@ -67,11 +71,24 @@ impl SubscriptionService {
             backups.announce_merge().await;
         }
         let has_more = result?;
-        if let Some(error) = pass.take_failure() {
+        // No retry reads an object that a working bucket refuses, so that object counts as damaged.
+        if let Some(error) = pass.take_failure()
+            && !(error.is_denial() && backups.is_bucket_working().await)
+        {
             return Err(error.into());
         }
 
         if has_more {
+            if pass.rows() / ROWS_PER_REPORT > rows_before / ROWS_PER_REPORT {
+                let kind = pass.kind().map(RecordKind::name);
+                let rows = pass.rows();
+                tracing::info!(
+                    kind,
+                    rows,
+                    merged,
+                    "comparing host records with their backups"
+                );
+            }
             let cursor = serde_json::to_string(&pass)?;
             store
                 .set_host_property(BACKSTOP_PROGRESS, Some(&cursor))
@@ -79,7 +96,12 @@ impl SubscriptionService {
             *slot = Some(pass);
             return Ok(true);
         }
+
         store.set_host_property(BACKSTOP_PROGRESS, None).await?;
+        if !store.is_restoring().await? {
+            // A leader of 0.4.0 has ended the restore, so request the reviews that have waited since.
+            store.finish_restoring().await?;
+        }
         tracing::info!(
             merged,
             "compared all host records with their backups after the restore"

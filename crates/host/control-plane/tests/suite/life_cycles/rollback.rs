@@ -473,3 +473,30 @@ async fn a_lost_usage_entry_stops_no_service_and_the_sweep_waits_for_the_backsto
     }
     assert!(Sweep::new(&world.service).run().await.unwrap().ran);
 }
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
+    let mut world = World::start(priced()).await;
+    let user = sign_up(&mut world, 1).await;
+    world.run_jobs().await;
+    let dump = world.dump().await;
+    roll_back_to(&mut world, dump).await;
+    let recovery = world.recover(OfChangedSubscriptions, Fault::None);
+    recovery.await.unwrap();
+
+    // A leader of 0.4.0 does this without a backstop.
+    world.store().finish_restoring().await.unwrap();
+    assert!(world.store().is_restoring().await.unwrap());
+
+    world.objects.take_listings();
+    while world.service.backstop_page().await.unwrap() {}
+    assert!(!world.store().is_restoring().await.unwrap());
+    let listings = world.objects.take_listings();
+    let is_listed = |suffix: &str| listings.iter().any(|prefix| prefix.ends_with(suffix));
+    let id = user.id().to_string();
+    let key = id.rsplit(':').next().unwrap();
+    let is_own_ledger = |prefix: &String| prefix.contains("ledger") && prefix.ends_with(key);
+    assert!(listings.iter().any(is_own_ledger), "{listings:?}");
+    assert!(!is_listed("ledger"), "{listings:?}");
+}
