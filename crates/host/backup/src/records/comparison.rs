@@ -147,6 +147,14 @@ impl<'a, K: Kind> Comparison<'a, K> {
             && (mode == RecordMode::Restore || self.snapshot.is_complete)
     }
 
+    /// Returns the record's key and the revision of its deletion, if only the bucket knows of that.
+    pub(super) fn lost_tombstone(&self) -> Option<(RecordKey, u64)> {
+        match (&self.state.row, &self.snapshot.backup) {
+            (Row::Missing, Backup::Deleted(revision)) => Some((self.key.clone(), *revision)),
+            _ => None,
+        }
+    }
+
     /// Whether the bucket has a readable backup.
     pub(super) fn has_backup(&self) -> bool {
         matches!(self.snapshot.backup, Backup::Present(_))

@@ -253,6 +253,7 @@ impl RecordPass {
         }
 
         let mut lost = Vec::new();
+        let mut tombstones = Vec::new();
         let mut inserted = Vec::new();
         let mut repairs = Vec::new();
         for read in Comparison::<K>::read_page(records, page, concurrency).await? {
@@ -264,6 +265,7 @@ impl RecordPass {
                 }
             };
             self.counts[K::KIND as usize].backed_up += u64::from(comparison.has_backup());
+            tombstones.extend(comparison.lost_tombstone());
             match comparison.lost_row() {
                 Some(row) if mode != RecordMode::Verify => {
                     lost.push(row);
@@ -273,6 +275,11 @@ impl RecordPass {
             }
         }
 
+        // Without these tombstones, every later recovery would read the deleted records again.
+        let is_before_service = self.requests.is_some();
+        if is_before_service && !tombstones.is_empty() {
+            records.store.adopt_tombstones(&tombstones).await?;
+        }
         if !lost.is_empty()
             && let Err(error) = K::insert(records, &lost, mode).await
         {

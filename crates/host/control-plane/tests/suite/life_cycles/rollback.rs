@@ -500,3 +500,26 @@ async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
     assert!(listings.iter().any(is_own_ledger), "{listings:?}");
     assert!(!is_listed("ledger"), "{listings:?}");
 }
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_restored_database_knows_the_records_that_were_deleted_before() {
+    let mut requests = Vec::new();
+    for count in [1, 8] {
+        let mut world = World::start(priced()).await;
+        for number in 0..count {
+            let target = SuspensionTarget::Account(User::new(number).account.did());
+            for is_suspended in [true, false] {
+                let store = world.store();
+                store.set_suspended(&target, is_suspended).await.unwrap();
+                world.back_up_all().await;
+            }
+        }
+        world.restore().await;
+
+        world.objects.take_counts();
+        world.restore_records().await;
+        requests.push(world.objects.take_counts().total());
+    }
+    assert_eq!(requests[0], requests[1]);
+}

@@ -14,6 +14,8 @@ use crate::model::{
     RecordScrub, RecordState,
 };
 use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::dialect::Sql;
 use crate::sql::operations::hosting::subscription_row::subscription_columns;
 use crate::sql::param::{Params, column, id_cursor};
 use crate::sql::row::{FromRow, Row};
@@ -44,6 +46,13 @@ const TOMBSTONE: &str = "SELECT revision FROM tombstones WHERE digest = $1";
 
 const LEAVE_TOMBSTONE: &str = "INSERT INTO tombstones (digest, revision, deleted_at) VALUES ($1, $2, $3)
     ON CONFLICT (digest) DO UPDATE SET revision = excluded.revision, deleted_at = excluded.deleted_at";
+
+const ADOPT_TOMBSTONES: Sql = Sql::PerDatabase {
+    postgres: "INSERT INTO tombstones (digest, revision)
+        SELECT * FROM unnest($1::bytea[], $2::bigint[]) ON CONFLICT (digest) DO NOTHING",
+    sqlite: "INSERT INTO tombstones (digest, revision) VALUES ($1, $2)
+        ON CONFLICT (digest) DO NOTHING",
+};
 
 pub(crate) const LEDGER_ENTRY_IDS: &str = "SELECT id || '/' || name FROM ledger_entries
     WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
@@ -227,6 +236,20 @@ impl Store {
     pub fn deleted_revision<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, Option<u64>> {
         self.run(operation("deleted_revision"), async move {
             self.read_optional(TOMBSTONE, &[&digest(key)]).await
+        })
+    }
+
+    /// Stores the tombstones that a restore has found in the bucket, each with its revision. Keeps
+    /// a tombstone that the database has already, and queues no backup.
+    pub fn adopt_tombstones<'a>(&'a self, found: &'a [(RecordKey, u64)]) -> StoreFuture<'a, ()> {
+        self.run(operation("adopt_tombstones"), async move {
+            let digests = column(found, |(key, _)| digest(key));
+            let revisions = column(found, |(_, revision)| *revision);
+
+            let mut tx = self.begin(TransactionKind::Plain).await?;
+            tx.execute_batch(ADOPT_TOMBSTONES, &[&digests, &revisions])
+                .await?;
+            tx.commit().await
         })
     }
 

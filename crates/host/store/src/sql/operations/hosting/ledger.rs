@@ -1,5 +1,7 @@
 //! Ledger entries, and the balances that are computed from them.
 
+use std::collections::BTreeMap;
+
 use minca_hosting::billing::{Entry, LedgerState, Posting, Terms};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -22,12 +24,19 @@ use crate::sql::transaction::Transaction;
 const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
     ON CONFLICT (id) DO UPDATE SET state = balances.state RETURNING state";
 
-/// Inserts a ledger entry unless its key exists. An entry that comes from the bucket (`$5`) also replaces
-/// an existing row that differs from it.
-const INSERT_ENTRY: &str = "INSERT INTO ledger_entries AS old (id, key, name, entry)
-    VALUES ($1, $2, $3, $4)
-    ON CONFLICT (id, key) DO UPDATE SET name = excluded.name, entry = excluded.entry
-    WHERE $5 AND (old.name <> excluded.name OR old.entry <> excluded.entry)";
+const INSERT_ENTRY: &str = "INSERT INTO ledger_entries (id, key, name, entry)
+    VALUES ($1, $2, $3, $4) ON CONFLICT (id, key) DO NOTHING";
+
+/// Inserts ledger entries from the bucket, and replaces the rows that differ from them.
+const RESTORE_ENTRIES: Sql = Sql::PerDatabase {
+    postgres: "INSERT INTO ledger_entries AS old (id, key, name, entry)
+        SELECT * FROM unnest($1::text[], $2::text[], $3::text[], $4::bytea[])
+        ON CONFLICT (id, key) DO UPDATE SET name = excluded.name, entry = excluded.entry
+        WHERE old.name <> excluded.name OR old.entry <> excluded.entry",
+    sqlite: "INSERT INTO ledger_entries AS old (id, key, name, entry) VALUES ($1, $2, $3, $4)
+        ON CONFLICT (id, key) DO UPDATE SET name = excluded.name, entry = excluded.entry
+        WHERE old.name <> excluded.name OR old.entry <> excluded.entry",
+};
 
 const BALANCE: &str = "SELECT state FROM balances WHERE id = $1";
 
@@ -221,18 +230,45 @@ async fn insert_entries(
     entries: &[Entry],
     backup: BackupState,
 ) -> StoreResult<u64> {
-    let is_backed_up = backup == BackupState::BackedUp;
+    if backup == BackupState::BackedUp {
+        return restore_entries(tx, id, entries).await;
+    }
+
     let mut inserted = 0;
     for entry in entries {
-        let name = ContentId::of(entry.key.as_bytes()).to_string();
-        let params: Params = &[id, &entry.key, &name, &encode(entry)?, &is_backed_up];
+        let params: Params = &[id, &entry.key, &object_name(entry), &encode(entry)?];
         let written = tx.execute(INSERT_ENTRY, params).await?;
-        if written > 0 && !is_backed_up {
+        if written > 0 {
             records::queue_backup(tx, &RecordKey::ledger_entry(id, &entry.key), 0, None).await?;
         }
         inserted += written;
     }
     Ok(inserted)
+}
+
+/// Writes entries from the bucket with one statement. Returns the number of rows written.
+async fn restore_entries(
+    tx: &mut Transaction<'_>,
+    id: &SubscriptionId,
+    entries: &[Entry],
+) -> StoreResult<u64> {
+    // A listing may repeat an object, and one statement cannot write a row twice.
+    let by_key: BTreeMap<_, _> = entries.iter().map(|entry| (&entry.key, entry)).collect();
+    let entries: Vec<&Entry> = by_key.into_values().collect();
+    let encoded = entries.iter().map(|entry| encode(*entry));
+    let encoded: Vec<_> = encoded.collect::<StoreResult<_>>()?;
+
+    let columns: Params = &[
+        &column(&entries, |_| id.to_string()),
+        &column(&entries, |entry| entry.key.clone()),
+        &column(&entries, |entry| object_name(entry)),
+        &encoded,
+    ];
+    tx.execute_batch(RESTORE_ENTRIES, columns).await
+}
+
+fn object_name(entry: &Entry) -> String {
+    ContentId::of(entry.key.as_bytes()).to_string()
 }
 
 pub(super) async fn save_and_commit(
