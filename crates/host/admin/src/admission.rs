@@ -149,6 +149,14 @@ pub(super) async fn deny_account(
         ));
     }
     admin.set_admission(account, Admission::Deny).await?;
+
+    let store = &admin.store;
+    if store.is_restoring().await? && !store.subscriptions_of(&account).await?.is_empty() {
+        return Err(AdminError::conflict(
+            "the admission is withdrawn, but the account is served until the restore ends; \
+             suspend the account to stop it sooner",
+        ));
+    }
     Ok(StatusCode::NO_CONTENT)
 }
 

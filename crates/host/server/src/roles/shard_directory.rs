@@ -63,7 +63,8 @@ struct Freshness {
     is_new: bool,
 }
 
-const NO_OWNER: &str = "no worker owns a shard: start one, or see `holdfast admin cluster`";
+const NO_OWNER: &str = "no worker owns a shard: the workers are stopped or cannot write to the \
+    database; `holdfast doctor` checks both";
 const NO_LINK: &str =
     "this front-end cannot reach workers that own shards; see `holdfast admin cluster`";
 

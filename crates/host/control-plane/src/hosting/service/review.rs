@@ -4,7 +4,7 @@
 use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::idle_deadline;
 use minca_hosting::policy::SharedPolicy;
-use minca_hosting::retention::Clocks;
+use minca_hosting::retention::{Cause, Clocks};
 use minca_hosting::review::{Outlook, QuotaReview};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -146,7 +146,8 @@ impl Reviewer<'_> {
         }
         let was_stopped = subscription.lifecycle.stopped.is_some();
         subscription.update_service(policy, clocks);
-        if !was_stopped && subscription.lifecycle.stopped.is_some() {
+        let stopped = subscription.lifecycle.stopped;
+        if !was_stopped && stopped.is_some_and(|ending| ending.cause == Cause::Lapsed) {
             match *evidence {
                 Evidence::Complete => {}
                 Evidence::Unmerged => {
