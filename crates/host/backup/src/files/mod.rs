@@ -25,7 +25,7 @@ use crate::error::BucketError;
 use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::{self, FileLocation, WriterId};
 
-pub(crate) use batch::{BATCH_FILES, SMALL_FILE_BYTES, read_batch};
+pub(crate) use batch::{BATCH_FILES, read_batch};
 pub use gc::delete_dropped_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
 pub use rows::FILE_PART_BYTES;

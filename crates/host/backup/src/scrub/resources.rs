@@ -7,7 +7,7 @@ use store::KeptSpace;
 use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 use tokio::task::JoinHandle;
 
-use crate::files::{SCAN_RANGE_BYTES, SMALL_FILE_BYTES};
+use crate::files::SCAN_RANGE_BYTES;
 
 /// A space is large if it exceeds either limit. The memory of its scrub grows with both numbers.
 const SMALL_SPACE_RECORD_BYTES: u64 = 4 << 20;
@@ -49,10 +49,7 @@ impl ScrubResources {
 
     /// Waits until a file of `size` bytes may be read. The caller holds the result while it reads.
     pub(super) async fn admit_file(&self, size: u64) -> Option<SemaphorePermit<'_>> {
-        let chunks = match size {
-            ..=SMALL_FILE_BYTES => size.div_ceil(CHUNK_SIZE).max(1) as u32,
-            _ => CHUNKS_IN_FLIGHT,
-        };
+        let chunks = size.div_ceil(CHUNK_SIZE).clamp(1, CHUNKS_IN_FLIGHT.into()) as u32;
         self.chunks.acquire_many(chunks).await.ok()
     }
 

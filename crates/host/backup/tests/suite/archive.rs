@@ -281,8 +281,9 @@ async fn files_are_verified_on_export_and_import() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn export_reads_small_files_concurrently_and_writes_them_in_order() {
-    for (count, size, expected_peak) in [(12, 100, 8), (2, (1 << 20) + 1, 1)] {
+    for (count, size, expected_peak) in [(12, 100, 8), (2, 2 << 20, 4), (2, 9 << 20, 1)] {
         let provider = FlakyBucket::without_faults(Arc::new(InMemory::new()));
         let bucket = HostBucket::new(Arc::new(provider.clone()), "").unwrap();
         let contents: Vec<_> = (0..count).map(|byte| vec![byte; size]).collect();

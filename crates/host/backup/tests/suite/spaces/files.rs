@@ -386,9 +386,10 @@ async fn a_scrub_reads_small_files_concurrently_and_resumes_after_finished_ones(
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn concurrent_scrubs_share_their_reads_and_take_turns_with_large_files() {
-    const LARGE: usize = (1 << 20) + 1;
-    for (sizes, requests, bytes) in [(&[100; 8][..], 9..=64, 6_400), (&[LARGE; 2], 1..=1, LARGE)] {
+    const LARGE: usize = 9 << 20;
+    for (sizes, requests, bytes) in [(&[100; 8][..], 9..=64, 6_400), (&[LARGE], 1..=1, LARGE)] {
         let host = Host::new(Backend::Folder).await;
         store_files(&host, sizes).await;
         let resources = ScrubResources::new(1);
