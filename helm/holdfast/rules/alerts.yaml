@@ -65,9 +65,17 @@ groups:
           or max by (job) (minca_host_restoring{job=~"holdfast.*"})
           or 0 * group by (job) (minca_host_spaces_to_restore{job=~"holdfast.*"})
 
-      # 1 if every ready front-end fails its check of a public address that used to work. Some networks
-      # always forbid that request, so a check must have passed in the last day. An outage in the last day
-      # also shows that the address has worked, so a long outage does not end by itself. The series is
+      # 1 if a check of the public address has ever passed. Some networks always forbid that request.
+      # The result is kept while the address is in use, so a long outage does not end by itself.
+      - record: holdfast:address_proven
+        expr: |
+          max by (job, address) (
+            max_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
+              or max_over_time(holdfast:address_proven{job=~"holdfast.*"}[1d])
+                and on (job, address) last_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
+          )
+
+      # 1 if every ready front-end fails its check of a public address that used to work. The series is
       # absent while no ready front-end has a result.
       - record: holdfast:address_outage
         expr: |
@@ -77,8 +85,8 @@ groups:
                 and on (job, instance) minca_host_ready{job=~"holdfast.*"} == 1
             )
           ) * max by (job) (
-            max_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
-              or max_over_time(holdfast:address_outage{job=~"holdfast.*"}[1d])
+            holdfast:address_proven{job=~"holdfast.*"}
+              and on (job, address) minca_host_public_address_healthy{job=~"holdfast.*"}
           )
 
       # 1 if processes run and can use the database, but no worker owns a shard.

@@ -326,7 +326,8 @@ async fn the_address_check_has_a_gauge_and_affects_neither_readiness_nor_other_m
             "--hosting-approval=true",
         ];
         let host = RunningHost::start(folder.path(), &flags);
-        eventually!(metric(&host, "public_address_healthy").await == Some(expected));
+        let series = format!("public_address_healthy{{address=\"http://{proxy}\"}}");
+        eventually!(metric(&host, &series).await == Some(expected));
         assert_eq!(metric(&host, "ready").await, Some(1));
 
         let text = metrics_port(host.metrics_address, "metrics").await;

@@ -15,9 +15,8 @@ use crate::status::{StatusMonitor, check_url};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const NO_LABELS: &[&str] = &[];
 
-/// The result of the latest check. The gauge is a vector, so that it has no series until then.
+/// The result of the latest check. Its label keeps an old address's successes from counting for a new one.
 pub(super) struct AddressGauge(IntGaugeVec);
 
 impl AddressGauge {
@@ -27,9 +26,8 @@ impl AddressGauge {
             "1 if this front-end's latest check of `hosting.url` found this host and an intact \
              WebSocket request, and 0 otherwise. A ready front-end checks every 30 s. Absent before \
              the first check, and without hosting or that setting.",
-            &[],
+            &[("address", &[])],
         )?;
-        gauges.reset();
         Ok(AddressGauge(gauges))
     }
 
@@ -44,12 +42,13 @@ impl AddressGauge {
         AbortOnDropHandle::new(tokio::spawn(async move {
             let is_ready = || status.readiness().is_ok();
             let check = || async { check_url(&url, &did).await.is_ok() };
-            self.run(is_ready, check).await;
+            self.run(&url, is_ready, check).await;
         }))
     }
 
     async fn run<F: Future<Output = bool>>(
         self,
+        url: &str,
         is_ready: impl Fn() -> bool,
         check: impl Fn() -> F,
     ) {
@@ -65,7 +64,7 @@ impl AddressGauge {
                 continue;
             }
 
-            self.0.with_label_values(NO_LABELS).set(is_healthy.into());
+            self.0.with_label_values(&[url]).set(is_healthy.into());
             match (was_healthy, is_healthy) {
                 (Some(true), false) => tracing::warn!(
                     "the public address has stopped working; `holdfast doctor` gives the cause"
@@ -89,6 +88,8 @@ mod tests {
 
     use super::*;
 
+    const URL: &str = "https://host.example";
+
     #[tokio::test(start_paused = true)]
     async fn only_a_ready_process_checks_and_reports() {
         let gauge = AddressGauge::register(&Registry::new()).unwrap();
@@ -104,7 +105,7 @@ mod tests {
         let after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;
             let has_series = !gauges.collect()[0].get_metric().is_empty();
-            let value = has_series.then(|| gauges.with_label_values(NO_LABELS).get());
+            let value = has_series.then(|| gauges.with_label_values(&[URL]).get());
             (checks.get(), value)
         };
 
@@ -123,7 +124,7 @@ mod tests {
             assert_eq!(after(330).await, (13, Some(1)));
         };
         tokio::select! {
-            () = gauge.run(|| is_ready.get(), check) => unreachable!(),
+            () = gauge.run(URL, || is_ready.get(), check) => unreachable!(),
             () = steps => {}
         }
     }
