@@ -112,6 +112,9 @@ impl Server {
     fn client(&self, program: &str) -> Command {
         let mut command = unprivileged_command(&self.bin_dir.join(program));
         command.args(["-U", LOGIN, "-h"]).arg(self.folder.path());
+        if let Some(port) = self.port {
+            command.arg(format!("--port={port}"));
+        }
         command
     }
 }
