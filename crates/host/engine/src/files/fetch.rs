@@ -573,6 +573,12 @@ impl Fetch {
         })
     }
 
+    /// The first part that holds budget and is not being uploaded.
+    pub(super) fn filling_part(&self) -> Option<u32> {
+        let mut parts = (0..).zip(&self.parts);
+        parts.find_map(|(part, state)| matches!(state, PartState::Filling { .. }).then_some(part))
+    }
+
     /// Discards a part that is being filled, and returns its reservation. Its chunks are fetched
     /// again.
     pub(super) fn evict_part(&mut self, part: u32) -> Option<JobId> {

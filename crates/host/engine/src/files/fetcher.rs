@@ -63,6 +63,8 @@ pub(crate) struct Fetcher {
     hedge_at: Option<Millis>,
     /// The state changed, so further progress may be possible.
     is_dirty: bool,
+    /// No chunk is requested or uploaded, because an upload has failed or the policy blocks files.
+    is_paused: bool,
     /// `WatchBudget` is in flight.
     is_watching_budget: bool,
 }
@@ -79,6 +81,7 @@ impl Fetcher {
             max_bytes: None,
             hedge_at: None,
             is_dirty: false,
+            is_paused: false,
             is_watching_budget: false,
             config,
         }
@@ -236,7 +239,7 @@ impl Fetcher {
             return;
         }
         if !self.upload_backoff.is_ready() {
-            return self.release_small_files(out);
+            return self.pause(now, out);
         }
         self.is_dirty = false;
         self.hedge_at = None;
@@ -245,8 +248,9 @@ impl Fetcher {
             if had_pages.contains(&true) {
                 out.record_limit(limit);
             }
-            return self.release_small_files(out);
+            return self.pause(now, out);
         }
+        self.is_paused = false;
 
         // Parts that are already started go first.
         for index in 0..self.fetches.len() {
@@ -262,10 +266,7 @@ impl Fetcher {
             }
         }
 
-        if !self.is_watching_budget && self.spare_part(now).is_some() {
-            self.is_watching_budget = true;
-            out.push_file(FileEffect::WatchBudget);
-        }
+        self.watch_budget(now, out);
         for class in SizeClass::ALL {
             if self.can_start_file(class, now) && reads.is_ready() {
                 self.read_page(class, out);
@@ -274,13 +275,26 @@ impl Fetcher {
         self.rescan.schedule(now);
     }
 
-    /// Removes the idle fetches of one chunk while nothing can be uploaded. The cause may concern
-    /// only this space, and other spaces' small files need the budget.
-    fn release_small_files(&mut self, out: &mut Outbox) {
+    /// Gives up budget while nothing can be uploaded, because the cause may concern only this space.
+    /// Idle fetches of one chunk are removed at once. A larger part takes longer to fetch again, so
+    /// it is kept until another space waits for its budget.
+    fn pause(&mut self, now: Millis, out: &mut Outbox) {
+        self.is_paused = true;
+
         let is_idle = |fetch: &Fetch| fetch.class() == SizeClass::SingleChunk && !fetch.is_busy();
         while let Some(index) = self.fetches.iter().position(is_idle) {
             self.remove(index, out);
             self.listings[SizeClass::SingleChunk].restart();
+        }
+
+        self.watch_budget(now, out);
+    }
+
+    /// Asks to be told when other spaces wait for the budget, if a part could give up its own.
+    fn watch_budget(&mut self, now: Millis, out: &mut Outbox) {
+        if !self.is_watching_budget && self.spare_part(now).is_some() {
+            self.is_watching_budget = true;
+            out.push_file(FileEffect::WatchBudget);
         }
     }
 
@@ -371,7 +385,11 @@ impl Fetcher {
     fn spare_part(&self, now: Millis) -> Option<(usize, u32)> {
         let mut fetches = self.fetches_of(SizeClass::MultiChunk);
         fetches.find_map(|(index, fetch)| {
-            let part = fetch.spare_part(self.sources.can_continue(fetch), now)?;
+            let part = if self.is_paused {
+                fetch.filling_part()?
+            } else {
+                fetch.spare_part(self.sources.can_continue(fetch), now)?
+            };
             Some((index, part))
         })
     }
@@ -662,8 +680,7 @@ impl Fetcher {
     pub(crate) fn on_budget_contended(&mut self, now: Millis, out: &mut Outbox) {
         self.is_watching_budget = false;
         self.is_dirty = true;
-        // While uploads fail, the budget is of no use to others, and no more chunks are requested.
-        while self.upload_backoff.is_ready() && self.evict_spare_part(now, out) {}
+        while self.evict_spare_part(now, out) {}
     }
 
     pub(crate) fn on_part_uploaded(

@@ -78,6 +78,32 @@ fn buffered_parts_per_file_are_limited() {
     }
 }
 
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_space_whose_uploads_fail_gives_its_parts_budget_to_a_waiting_space() {
+    let video = file_content(11 << 20, 1);
+    let mut fixture = Fixture::new(EngineConfig::default());
+    fixture.host.files.failing_uploads = 1;
+    fixture.push("f", &[named_file(&video)]);
+    // The upload of the first part fails while the second is incomplete.
+    let (_, unanswered) = fixture.serve_with_uploads_stalled(7, &video, |chunk| chunk >= 30);
+    fixture.run();
+    for want in unanswered {
+        fixture.respond(7, &want, &video);
+    }
+    fixture.run();
+    assert_eq!(fixture.metric_count("upload_failed"), 1);
+    assert!(!fixture.host.files.is_idle(), "nobody waits for the budget");
+
+    assert!(std::mem::take(&mut fixture.host.files.is_watching_budget));
+    fixture.host.event(Event::File(FileEvent::BudgetContended));
+    assert!(fixture.host.files.is_idle(), "the budget is released");
+
+    fixture.advance(1_000_000);
+    fixture.serve(7, &[&video], intact);
+    assert!(fixture.has_file(&video));
+}
+
 /// Peer 7 withholds the last chunks of the current part while peer 8 is idle. Returns peer 7's
 /// unanswered requests.
 fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
