@@ -1,11 +1,11 @@
-//! `holdfast member` of this release takes over a device of 0.3.0, and shares its account with another such device.
+//! `holdfast member` of this release takes over a device of 0.4.0, and shares its account with another such device.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_failure, expect_success};
+use crate::support::{BINARY, RunningHost, expect_success};
 
 fn member(program: &Path, home: &Path, line: &str) -> Command {
     fs::create_dir_all(home).unwrap();
@@ -66,8 +66,8 @@ fn an_upgraded_device_keeps_its_unsent_records_and_files() {
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
         file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
     }
-    // The old release cannot open the converted database, and must leave its unsent writes alone.
-    expect_failure(&mut member(&old, &home, "sync"));
+    // The database's format is unchanged, so the old release still reads what the new one wrote.
+    assert_complete(&old, &home, &file_keys);
     run(&new, "sync");
     assert_complete(&new, &home, &file_keys);
 
