@@ -102,6 +102,8 @@ struct State {
     hang_after: Option<(usize, bool)>,
     /// The file name of an object whose reads block, and the number of reads to allow first.
     blocked_reads: Option<(String, usize)>,
+    /// Reads of the keys that contain this text are denied.
+    denied_reads: Option<String>,
     put_faults: Vec<(String, PutFault)>,
     put_fault_count: usize,
     /// The result of the previous read, used to return the wrong object's data.
@@ -264,6 +266,7 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
             reads_to_interrupt: 0,
             hang_after: None,
             blocked_reads: None,
+            denied_reads: None,
             put_faults: Vec::new(),
             put_fault_count: 0,
             last_read: Bytes::new(),
@@ -334,6 +337,11 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
     /// [`FlakyBucket::release`].
     pub fn block_reads(&self, name: &str, reads: usize) {
         self.state().blocked_reads = Some((name.to_owned(), reads));
+    }
+
+    /// Denies every read of a key that contains `pattern`, as a provider does for archived objects.
+    pub fn deny_reads(&self, pattern: &str) {
+        self.state().denied_reads = Some(pattern.to_owned());
     }
 
     /// Injects `fault` into every PUT whose key contains `pattern`, until [`FlakyBucket::release`].
@@ -565,6 +573,14 @@ impl<S: ObjectStore + MultipartStore + ?Sized> ObjectStore for FlakyBucket<S> {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.state().requests.gets += 1;
+        let denied = self.state().denied_reads.clone();
+        if denied.is_some_and(|pattern| path.as_ref().contains(&pattern)) {
+            return Err(object_store::Error::PermissionDenied {
+                path: path.to_string(),
+                source: "AccessDenied".into(),
+            });
+        }
+
         let is_head = options.head;
         if !is_head {
             self.wait_if_blocked(path).await;

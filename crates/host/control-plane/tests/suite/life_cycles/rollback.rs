@@ -9,13 +9,17 @@ use async_trait::async_trait;
 use backup::LedgerScope::{All, OfChangedSubscriptions};
 use control_plane::hosting::Sweep;
 use minca_hosting::billing::{Event, Money, Posting};
+use minca_hosting::policy::Policy;
 use minca_record::derive::SpaceKey;
 use minca_record::did::Did;
 use minca_record::hex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use store::{BackupState, Middleware, Next, Operation, StoreError, StoreResult, SuspensionTarget};
+use serde_json::Value;
+use store::{
+    BackupState, Middleware, Milestone, Next, Operation, StoreError, StoreResult, SuspensionTarget,
+};
 
 use super::model::setting;
 use super::user::{User, own_space};
@@ -499,6 +503,72 @@ async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
     let is_own_ledger = |prefix: &String| prefix.contains("ledger") && prefix.ends_with(key);
     assert!(listings.iter().any(is_own_ledger), "{listings:?}");
     assert!(!is_listed("ledger"), "{listings:?}");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn the_backstop_passes_over_a_denied_object_only_if_the_bucket_works() {
+    let mut world = World::start(priced()).await;
+    sign_up(&mut world, 1).await;
+    world.run_jobs().await;
+    let dump = world.dump().await;
+    roll_back_to(&mut world, dump).await;
+    let recovery = world.recover(OfChangedSubscriptions, Fault::None);
+    recovery.await.unwrap();
+    let run_backstop = async || {
+        while world.service.backstop_page().await? {}
+        Ok::<_, jobs::Error>(())
+    };
+
+    // Wrong credentials deny every key.
+    world.objects.deny_reads("");
+    assert!(run_backstop().await.is_err());
+    assert!(world.store().is_backstop_pending().await.unwrap());
+
+    world.objects.deny_reads("subscription");
+    run_backstop().await.unwrap();
+    assert!(!world.store().is_backstop_pending().await.unwrap());
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_recovery_does_not_set_the_billing_time_back() {
+    let mut world = World::start(priced()).await;
+    sign_up(&mut world, 1).await;
+    world.advance(HOUR).await;
+    let dump = world.dump().await;
+    world.advance(DAY).await;
+
+    roll_back_to(&mut world, dump).await;
+    let recovery = world.recover(OfChangedSubscriptions, Fault::None);
+    recovery.await.unwrap();
+
+    let heartbeat = world.store().milestone(Milestone::Heartbeat).await;
+    assert_eq!(heartbeat.unwrap(), Some(now()));
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_denial_during_a_restore_says_that_it_waits_and_then_takes_effect() {
+    let mut world = World::start(Policy::free(Some([].into()))).await;
+    let user = User::new(1);
+    let path = format!("accounts/{}", user.account.did());
+    world.admin("PUT", &path, Value::Null).await;
+    user.start(&mut world, MB / 10).await;
+    let dump = world.dump().await;
+    roll_back_to(&mut world, dump).await;
+    let recovery = world.recover(OfChangedSubscriptions, Fault::None);
+    recovery.await.unwrap();
+
+    let (status, text) = world.try_admin("DELETE", &path, Value::Null).await;
+    assert_eq!(status, 409, "{text}");
+    assert!(text.contains("served until the restore ends"), "{text}");
+
+    let end_restore = "UPDATE spaces SET restore_priority = NULL";
+    world.execute(end_restore).await;
+    world.set_pass(user.carry_space, user.space, true).await;
+    world.run_until(1).await;
+    assert!(!world.is_hosted(user.space).await);
 }
 
 #[tokio::test]
