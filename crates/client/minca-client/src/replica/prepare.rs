@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use clock::UnixTime;
-use minca_access::history::{Refusal, Requirement, Status, Verdict};
+use minca_access::history::{Refusal, Requirement, State, Status, Verdict};
 use minca_record::content_id::ContentId;
 use minca_record::hex;
 use minca_record::json::{Object, Text, Value};
@@ -32,12 +32,17 @@ impl Replica {
     /// If there are more than 64, it first chooses heads that descend from the changes that matter
     /// most. The rest are the newest by timestamp, since the history does not order heads (03 §3.2).
     pub fn heads(&self, collection: &str) -> Vec<ContentId> {
+        self.heads_for(&Write::new(collection, None, None))
+    }
+
+    /// Like [`heads`](Replica::heads), and prefers the changes that `write` replaces.
+    fn heads_for(&self, write: &Write) -> Vec<ContentId> {
         let mut heads = self.gatekeeper().history().heads();
         if heads.len() <= MAX_SEEN {
             return heads;
         }
         heads.sort_by_cached_key(|id| Reverse(self.store.get(id).map(|version| version.item())));
-        let important = self.important_changes(collection);
+        let important = self.important_changes(write);
         let mut history = self.gatekeeper().history();
         let mut chosen = Vec::new();
         for change in important.iter().chain(&heads) {
@@ -49,24 +54,43 @@ impl Replica {
         chosen
     }
 
-    /// Returns the access changes that a write should see, most important first: those that its
-    /// permissions and key depend on, then all assignments, roles and reductions.
-    fn important_changes(&self, collection: &str) -> Vec<ContentId> {
+    /// Returns the access changes that a write should see, most important first: those that it
+    /// replaces, those that its permissions and key depend on, then all roles, reductions and
+    /// assignments. Assignments come last, because anyone who has an invite can add them.
+    fn important_changes(&self, write: &Write) -> Vec<ContentId> {
         let account = Text::from(self.device.account().did().to_string());
         let state = self.gatekeeper().history().current();
         let own = self.key_exposure().membership_changes();
         let own = own.filter(|(target, change)| **target == account && self.stands(change));
-        let mut changes: Vec<ContentId> = own.map(|(_, change)| change.id()).collect();
+        let mut changes = replaced_changes(&state, write);
+        changes.extend(own.map(|(_, change)| change.id()));
         let roles = state.assigned.get(&account).into_iter().flatten();
         let roles = roles.filter_map(|(role, _)| state.roles.get(role));
         changes.extend(roles.flatten().map(|role| role.event));
-        let definition = state.definitions.get(&Text::from(collection));
+        let definition = state.definitions.get(&Text::from(&*write.collection));
         changes.extend(definition.map(|definition| definition.event));
         changes.extend(state.keys.last().map(|key| key.event));
-        changes.extend(state.assigned.values().flat_map(|roles| roles.values()));
         changes.extend(state.roles.values().flatten().map(|role| role.event));
         changes.extend(self.gatekeeper().history().reductions());
+        changes.extend(state.assigned.values().flat_map(|roles| roles.values()));
         changes
+    }
+}
+
+/// Returns the changes in force for the account or invite that `write` names. A reduction that has
+/// not seen them is refused (03 §4.5).
+fn replaced_changes(state: &State, write: &Write) -> Vec<ContentId> {
+    let field = |name| write.body.as_ref()?.as_object()?.get(name)?.as_text();
+    match write.collection.as_str() {
+        "sys.assign" | "sys.remove" => {
+            let roles = field("did").and_then(|account| state.assigned.get(account));
+            roles.into_iter().flatten().map(|(_, id)| *id).collect()
+        }
+        "sys.invite" => {
+            let invite = field("key").and_then(|key| state.invites.get(key));
+            invite.into_iter().map(|invite| invite.event).collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -118,7 +142,7 @@ impl Drafter<'_> {
         }
         let root = replica.device.account().did();
         let collection = write.collection.as_str();
-        let heads = replica.heads(collection);
+        let heads = replica.heads_for(&write);
         let gatekeeper = replica.sync.gatekeeper();
         let space = gatekeeper.space();
         let store = &replica.store;

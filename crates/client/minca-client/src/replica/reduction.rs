@@ -1,16 +1,22 @@
 //! Builds, previews and writes the changes that take access away (03 §4.3).
+//!
+//! A closing strikes each join that it has not seen, and `seen` lists at most 64 heads (03 §3.2).
+//! With more heads, a closing therefore follows changes that merge them. Those changes open and
+//! close a *spare* invite, whose secret nobody keeps.
 
 use std::collections::BTreeSet;
 
 use clock::UnixTime;
 use minca_access::history::{State, Verdict};
-use minca_access::{BOXES, Cutoff, Event, Kind};
+use minca_access::{BOXES, Cutoff, Event, Kind, parse_event};
 use minca_record::content_id::ContentId;
+use minca_record::derive::invite_key;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text};
-use minca_record::version::{VerifiedVersion, Version};
+use minca_record::version::{MAX_SEEN, VerifiedVersion, Version};
 
 use super::{Replica, Write, WriteError, access, cutoff};
+use crate::model::identity::randomness::random_bytes;
 use crate::replica::protocol::gatekeeper::{Gatekeeper, is_access_change};
 use crate::replica::protocol::lost_edits::is_restorable;
 
@@ -55,6 +61,28 @@ pub enum Keep {
     Stored,
     /// None. The change has no cutoff.
     Nothing,
+}
+
+/// The changes of one reduction, in the order of writing. The preview and the write both use it.
+/// It is valid until the replica stores another version.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The account that the reduction names.
+    account: Option<Did>,
+    /// Each write, with the event that it would yield if it came first.
+    changes: Vec<(Write, Event)>,
+}
+
+impl Plan {
+    /// Returns the role and the `seen` of the first closing, if there is one.
+    fn first_closing(&self) -> Option<(&Text, &[ContentId])> {
+        self.changes
+            .iter()
+            .find_map(|(_, event)| match &event.kind {
+                Kind::Invite { role, .. } => Some((role, event.seen.as_slice())),
+                _ => None,
+            })
+    }
 }
 
 /// What stands now, and would not stand after a reduction.
@@ -114,24 +142,68 @@ pub struct Reductions<'a> {
 }
 
 impl Reductions<'_> {
-    /// Replays `reduction` on a copy of the history. Nothing is stored.
-    pub(crate) fn preview(
+    /// Plans `reduction`, after the closings that it needs. Nothing is stored.
+    pub(crate) fn plan(
         &mut self,
         reduction: &Reduction,
         keep: Keep,
         now: UnixTime,
-    ) -> Result<Preview, WriteError> {
-        let write = reduction.to_write(self.replica, keep);
-        let version = self.replica.drafter().prepare(write, now)?;
+    ) -> Result<Plan, WriteError> {
+        let change = self.prepare(reduction.to_write(self.replica, keep), now)?;
+        let mut plan = self.plan_closings(reduction, now)?;
+        // The closings come first, because nothing would retry them after a crash.
+        plan.changes.push(change);
+        Ok(plan)
+    }
+
+    /// Plans only the closings that `reduction` needs. This skips the invites that this account may
+    /// not close, so that they never block a reduction.
+    pub(crate) fn plan_closings(
+        &mut self,
+        reduction: &Reduction,
+        now: UnixTime,
+    ) -> Result<Plan, WriteError> {
+        let mut changes = Vec::new();
+        for closing in self.invite_closings(reduction) {
+            match self.prepare(closing, now) {
+                Ok(change) => changes.push(change),
+                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let account = reduction.account(self.replica.device.account().did());
+        Ok(Plan { account, changes })
+    }
+
+    /// Checks that this account may make a change, and returns the change with its event.
+    fn prepare(&mut self, write: Write, now: UnixTime) -> Result<(Write, Event), WriteError> {
+        let verified = VerifiedVersion {
+            version: self.replica.drafter().prepare(write.clone(), now)?,
+            author: self.replica.device.did(),
+            root: self.replica.device.account().did(),
+        };
+        Ok((write, parse_event(&verified, self.replica.space().id())?))
+    }
+
+    /// Replays `plan` on a copy of the history. Nothing is stored.
+    pub(crate) fn preview(&self, plan: &Plan) -> Preview {
+        if plan.changes.is_empty() {
+            return Preview::default();
+        }
         let replica = &*self.replica;
         let store = &replica.store;
         let own = replica.device.account().did();
         let after = Gatekeeper::new(replica.space().clone(), store);
-        after.add_to_history(&VerifiedVersion {
-            version,
-            author: replica.device.did(),
-            root: own,
-        });
+        // After a merge, each change sees the whole history.
+        let is_merged = plan.first_closing().is_some();
+        for (_, event) in &plan.changes {
+            let mut history = after.history();
+            let mut event = event.clone();
+            if is_merged {
+                event.seen = history.heads();
+            }
+            history.add(event);
+        }
 
         let mut preview = Preview::default();
         for version in store.versions() {
@@ -150,7 +222,7 @@ impl Reductions<'_> {
         let state_before = replica.gatekeeper().history().current();
         let state_after = after.history().current();
         for member in replica.keys().readers() {
-            if Some(member) != reduction.account(own)
+            if Some(member) != plan.account
                 && !roles(&state_before, &member).is_subset(&roles(&state_after, &member))
             {
                 preview.members.push(member);
@@ -158,7 +230,7 @@ impl Reductions<'_> {
         }
         preview.ends_own_membership =
             replica.gatekeeper().history().is_member(&own) && !after.history().is_member(&own);
-        Ok(preview)
+        preview
     }
 
     /// Writes `reduction`, and then changes a private space's key if that is needed and this device
@@ -172,16 +244,60 @@ impl Reductions<'_> {
         keep: Keep,
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
-        let write = reduction.to_write(self.replica, keep);
-        let closings = self.invite_closings(reduction);
-        if !closings.is_empty() {
-            self.replica.drafter().prepare(write.clone(), now)?;
+        let plan = self.plan(reduction, keep, now)?;
+        self.write_plan(plan, now)
+    }
+
+    /// Like [`write`](Reductions::write), for changes that are already planned.
+    pub(crate) fn write_plan(
+        &mut self,
+        plan: Plan,
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let mut written = match plan.first_closing() {
+            Some((role, seen)) => self.merge_heads(&role.to_string_lossy(), seen, now)?,
+            None => Vec::new(),
+        };
+        for (write, _) in plan.changes {
+            written.push(self.replica.write(write, now)?);
         }
-        // These come first, because nothing would retry them after a crash.
-        let mut written = self.write_closings(closings, now)?;
-        written.push(self.replica.write(write, now)?);
         written.extend(self.change_key_if_needed(now)?);
         Ok(written)
+    }
+
+    /// Writes changes to a spare invite until one `seen` can list all heads. As of `seen`, this
+    /// account must be allowed to close an invite to `role`, which also allows these changes.
+    ///
+    /// An existing invite cannot serve as the spare. Closing it would strike joins, and opening it
+    /// again would make this account its opener.
+    fn merge_heads(
+        &mut self,
+        role: &str,
+        seen: &[ContentId],
+        now: UnixTime,
+    ) -> Result<Vec<Version>, WriteError> {
+        let is_merged =
+            |replica: &Replica| replica.gatekeeper().history().heads().len() <= MAX_SEEN;
+        if is_merged(self.replica) {
+            return Ok(Vec::new());
+        }
+
+        let spare = invite_key(&random_bytes(self.replica.randomness())?);
+        let spare = spare.did().to_string();
+        let opening = Write {
+            seen: Some(seen.to_vec()),
+            ..access::invite(&spare, role, true)
+        };
+        let mut written = vec![self.replica.write(opening, now)?];
+
+        // Each closing replaces 64 heads with one, so the loop ends.
+        loop {
+            let closing = access::invite(&spare, role, false);
+            written.push(self.replica.write(closing, now)?);
+            if is_merged(self.replica) {
+                return Ok(written);
+            }
+        }
     }
 
     /// If the access is already gone, returns the changes that took it away. Returns `None` if the access exists or never
@@ -211,8 +327,7 @@ impl Reductions<'_> {
             return None;
         }
         let write = Reduction::Revoke(*key).to_write(self.replica, keep);
-        let new = self.replica.drafter().prepare(write, now).ok()?;
-        let new = self.replica.access_events([&new]).pop()?;
+        let (_, new) = self.prepare(write, now).ok()?;
         let versions: Vec<_> = ids
             .iter()
             .filter_map(|id| self.replica.store.get(id))
@@ -267,18 +382,13 @@ impl Reductions<'_> {
         Some(events)
     }
 
-    /// Writes what an earlier change has left undone: its key change and, if `may_close` is set, its invite closings.
+    /// Writes what an earlier change has left undone: the `closings`, and its key change.
     pub(crate) fn finish(
         &mut self,
-        reduction: &Reduction,
-        may_close: bool,
+        closings: Plan,
         now: UnixTime,
     ) -> Result<Vec<Version>, WriteError> {
-        let mut written = Vec::new();
-        if may_close {
-            written = self.write_closings(self.invite_closings(reduction), now)?;
-        }
-        written.extend(self.change_key_if_needed(now)?);
+        let mut written = self.write_plan(closings, now)?;
         written.extend(self.replica.key_writer().share_key(now)?);
         Ok(written)
     }
@@ -293,23 +403,6 @@ impl Reductions<'_> {
             .filter(|version| !version.is_stub() && self.replica.stands(version))
             .map(|version| Version::clone(&version))
             .collect()
-    }
-
-    /// Skips the invites that this account may not close, so that they never block a reduction.
-    fn write_closings(
-        &mut self,
-        closings: Vec<Write>,
-        now: UnixTime,
-    ) -> Result<Vec<Version>, WriteError> {
-        let mut written = Vec::new();
-        for closing in closings {
-            match self.replica.write(closing, now) {
-                Ok(version) => written.push(version),
-                Err(WriteError::ChangeNotGranted { .. } | WriteError::ChangeRefused(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(written)
     }
 
     /// Returns the writes that close the open invites that the account has joined with, and that would undo `reduction`.

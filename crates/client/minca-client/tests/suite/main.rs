@@ -4,6 +4,7 @@
 
 mod client;
 mod collection;
+mod concurrent_joins;
 mod concurrent_spaces;
 mod folder;
 mod guide;

@@ -1,11 +1,12 @@
 //! [`Reducer`], the one path of every reduction: it reads each place, checks and writes the change, and uploads it
 //! (decision 0053).
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clock::UnixTime;
-use minca_access::Kind;
+use minca_access::{Event, Kind};
 use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
@@ -17,7 +18,7 @@ use crate::replica::Replica;
 use crate::replica::mirrors::MirrorFailure;
 use crate::replica::protocol::SyncStatus;
 use crate::replica::protocol::gatekeeper::is_access_change;
-use crate::replica::reduction::{Keep, Preview, Reduction};
+use crate::replica::reduction::{Keep, Plan, Preview, Reduction};
 use crate::reports::{ClientError, Notice, Obstacle, Result};
 use crate::sync::sessions::{PassAge, Transfers, Visit};
 
@@ -74,7 +75,8 @@ impl ReduceOptions {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Reduced {
-    /// The new versions in order: closed invites, the change itself, and a key change.
+    /// The new versions in order: closed invites, the change itself, and a key change. After many
+    /// concurrent joins, changes that only merge the access history's heads precede a closing.
     pub written: Vec<Version>,
     /// Whether the access was already gone. The hosts are then listed by whether they have the earlier change.
     pub is_repeat: bool,
@@ -200,18 +202,22 @@ impl<'a> Reducer<'a> {
                         .earlier_changes(reduction, keep, UnixTime::now())
             {
                 self.earlier.extend(earlier);
+                let mut reductions = replica.reductions();
+                let mut closings = reductions.plan_closings(reduction, UnixTime::now())?;
+                self.obstacles
+                    .extend(withdrawals(reductions.preview(&closings)));
                 // Only a closing can still withdraw something, so the obstacles stop nothing else.
-                let may_close = self.check().is_ok();
-                self.written.extend(replica.reductions().finish(
-                    reduction,
-                    may_close,
-                    spaces.write_time(),
-                )?);
+                if self.check().is_err() {
+                    closings = Plan::default();
+                }
+                self.written
+                    .extend(reductions.finish(closings, spaces.write_time())?);
                 return Ok(());
             }
-            let preview = replica
+            let plan = replica
                 .reductions()
-                .preview(reduction, keep, UnixTime::now())?;
+                .plan(reduction, keep, UnixTime::now())?;
+            let preview = replica.reductions().preview(&plan);
             let mut warning = None;
             if preview.ends_own_membership && is_sole_subscriber {
                 if has_invited_host && replica.roster().has_inviter_and_founder() {
@@ -225,11 +231,8 @@ impl<'a> Reducer<'a> {
             if is_own_key {
                 spaces.replace_device_key(replica)?;
             }
-            self.written.extend(replica.reductions().write(
-                reduction,
-                keep,
-                spaces.write_time(),
-            )?);
+            self.written
+                .extend(replica.reductions().write_plan(plan, spaces.write_time())?);
             spaces.notify_all(warning);
             Ok(())
         })
@@ -255,16 +258,10 @@ impl<'a> Reducer<'a> {
                 }
             }
         }
-        for event in self
+        let events = self
             .replica
-            .read(|replica| replica.access_events(&self.written))?
-        {
-            if let Kind::Invite { invite_key, .. } = event.kind {
-                reduced
-                    .closed_invites
-                    .push(invite_key.to_string_lossy().into_owned());
-            }
-        }
+            .read(|replica| replica.access_events(&self.written))?;
+        reduced.closed_invites = closed_invites(events);
         reduced.written = self.written;
         reduced.overridden = self.obstacles;
         Ok(reduced)
@@ -344,6 +341,25 @@ impl<'a> Reducer<'a> {
 pub(crate) fn is_former_member(replica: &Replica) -> bool {
     let account = replica.device().account().did();
     replica.gatekeeper().history().is_former_member(&account)
+}
+
+/// Returns the keys of the invites that `events` close, except a spare one that they also open.
+fn closed_invites(events: Vec<Event>) -> Vec<String> {
+    let mut spares = BTreeSet::new();
+    let mut closed = Vec::new();
+    for event in events {
+        if let Kind::Invite {
+            invite_key, open, ..
+        } = event.kind
+        {
+            if open {
+                spares.insert(invite_key);
+            } else if !spares.contains(&invite_key) {
+                closed.push(invite_key.to_string_lossy().into_owned());
+            }
+        }
+    }
+    closed
 }
 
 fn withdrawals(preview: Preview) -> Vec<Obstacle> {
