@@ -22,8 +22,8 @@ pub(super) enum LostCommand {
     Show(Selection),
     /// Write lost edits again, with this account as their author. That replaces the records' content.
     ///
-    /// With --all, only the last lost edit of each record is restored, and the others stay. --all also skips an edit
-    /// whose record has changed since it was lost, and other devices' withdrawn writes.
+    /// After a conflict, --all restores an edit only if it and the winner replace the same version. It restores at
+    /// most one edit of each record, and no other device's withdrawn write. It names and keeps the other edits.
     Restore(Selection),
     /// Erase lost edits and their files.
     Dismiss(Selection),
@@ -91,15 +91,22 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
     }
 }
 
-/// Names the edits that the user must select singly, and returns the others.
-fn skip_risky(mut edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<LostEdit>> {
-    for edit in edits.extract_if(.., |edit| edit.risk().is_some()) {
+/// Names the edits that the user must select singly, and returns the others, latest first.
+fn skip_risky(edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<LostEdit>> {
+    let mut selected = Vec::new();
+    let mut keys = HashSet::new();
+    for edit in edits.into_iter().rev() {
         let reason = match edit.risk() {
             Some(RestoreRisk::OtherDevice) => format!(
                 "another device signed it, with the key {}",
                 edit.device_key()
             ),
-            _ => "the record has changed since".to_owned(),
+            Some(_) => "it would erase other changes to the record".to_owned(),
+            None if keys.insert(edit.key().to_owned()) => {
+                selected.push(edit);
+                continue;
+            }
+            None => "it would erase a later lost edit of the record".to_owned(),
         };
         let line = format!(
             "Skipped the lost edit of {}, because {reason}. To restore it anyway, run `{MEMBER} lost restore {}`.",
@@ -108,7 +115,7 @@ fn skip_risky(mut edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<V
         );
         warn(&line, json, out)?;
     }
-    Ok(edits)
+    Ok(selected)
 }
 
 /// Prints a line, to standard error if the output is JSON.
@@ -129,14 +136,10 @@ fn restore(
     json: bool,
     out: Output<'_>,
 ) -> Result<()> {
-    // A second restore of one record would erase the first.
-    let mut keys = HashSet::new();
+    let count = edits.len();
     let mut failed = 0;
-    for edit in edits.into_iter().rev() {
+    for edit in edits {
         let record = edit.record().clone();
-        if !keys.insert(record.key.clone()) {
-            continue;
-        }
         let missing = missing_files(&edit);
         match edit.restore() {
             Ok(()) => {
@@ -158,13 +161,12 @@ fn restore(
     }
     save_to_folder(space)?;
     print_notices(client, json, out)?;
-    if !json && failed < keys.len() {
+    if !json && failed < count {
         writeln!(out, "{SAVED_LOCALLY}")?;
     }
     ensure!(
         failed == 0,
-        "{failed} of {} lost edits were not restored, and are still kept",
-        keys.len()
+        "{failed} of {count} lost edits were not restored, and are still kept"
     );
     Ok(())
 }

@@ -157,29 +157,45 @@ async fn another_accounts_content_is_offered_until_the_record_has_content_again(
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
-async fn restoring_all_skips_a_record_that_changed_after_the_conflict() {
+async fn restoring_all_names_and_keeps_an_edit_that_lost_to_several_edits() {
     let group = group_with_editor().await;
-    let changed = group.write_note(0, "old").await;
-    let unchanged = group.write_note(0, "old").await;
+    let key = group.write_note(0, "old").await;
     group.sync(&[0, 1]).await;
-    for key in [&changed, &unchanged] {
-        group.run(1, &["edit", key, "\"draft\""]).await;
-        for text in ["\"first\"", "\"second\"", "\"winner\""] {
-            group.run(0, &["edit", key, text]).await;
-        }
+    group.run(1, &["edit", &key, "\"draft\""]).await;
+    for text in ["\"first\"", "\"second\"", "\"final\""] {
+        group.run(0, &["edit", &key, text]).await;
+        group.sync(&[0]).await;
     }
-    group.sync(&[0, 1]).await;
-    group.run(0, &["edit", &changed, "\"final\""]).await;
-    group.sync(&[0, 1]).await;
+    group.sync(&[1]).await;
 
     let output = group.run(1, &["lost", "restore", "--all"]).await;
     assert!(
-        output.contains(&format!("Skipped the lost edit of {changed}")),
+        output.contains(&format!("Skipped the lost edit of {key}")),
         "{output}"
     );
-    assert_eq!(group.texts(1).await, ["draft", "final"]);
-    group.run(1, &["lost", "restore", &changed]).await;
-    assert_eq!(group.texts(1).await, ["draft", "draft"]);
+    group.sync(&[1, 0]).await;
+    assert_eq!(group.texts(0).await, ["final"]);
+    group.run(1, &["lost", "restore", &key]).await;
+    assert_eq!(group.texts(1).await, ["draft"]);
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn restoring_all_restores_an_edit_that_lost_to_a_single_edit() {
+    let group = group_with_editor().await;
+    let key = group.write_note(0, "old").await;
+    group.sync(&[0, 1]).await;
+    let texts = ["by Alice", "by Bob"];
+    for (member, text) in texts.iter().enumerate() {
+        let body = format!("\"{text}\"");
+        group.run(member, &["edit", &key, &body]).await;
+    }
+    group.sync(&[0, 1, 0]).await;
+
+    let loser = usize::from(lost_edits(&group, 0).await.is_empty());
+    group.run(loser, &["lost", "restore", "--all"]).await;
+    group.sync(&[loser, 1 - loser]).await;
+    assert_eq!(group.texts(1 - loser).await, [texts[loser]]);
 }
 
 #[tokio::test]

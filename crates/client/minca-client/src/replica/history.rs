@@ -36,7 +36,8 @@ pub enum LossCause {
 pub enum RestoreRisk {
     /// Another device signed the withdrawn write, and that device may be stolen.
     OtherDevice,
-    /// A user has changed the record since the edit was lost, and a restore erases that change.
+    /// A restore erases changes that the edit has not seen. After a conflict, an edit has this risk
+    /// unless it and the winner replace the same version.
     NewerWork,
 }
 

@@ -68,7 +68,7 @@ impl<T: DeserializeOwned> LostEdit<T> {
     }
 
     /// Returns why the user should look at the edit before restoring it, as of the time when it was listed. **Skip
-    /// such an edit when you restore edits in bulk or automatically.**
+    /// such an edit when you restore edits in bulk or automatically.** An app can still merge it into the record.
     pub fn risk(&self) -> Option<RestoreRisk> {
         self.risk
     }

@@ -30,13 +30,13 @@ pub(crate) fn stage(
     if let Some((displaced, by)) = store.displacement(&version)
         && must_keep(store, gatekeeper, &displaced, &by)
     {
-        store.lost_edits().keep_displaced(&displaced, by.id());
+        store.lost_edits().keep(&displaced);
     }
     if let Some(delete) = visible_own_delete(store, gatekeeper, &version)
         && outranks(&version, &delete)
         && must_keep(store, gatekeeper, &delete, &version)
     {
-        store.lost_edits().keep_displaced(&delete, version.id());
+        store.lost_edits().keep(&delete);
     }
     let key = version.key().to_owned();
     let is_new = store.stage(version, is_own);
@@ -238,8 +238,9 @@ impl<'a> RecordVersions<'a> {
             })
     }
 
-    /// Returns whether a user has changed the record after the version that displaced `edit`. A withdrawn edit has lost
-    /// to no version, so every change that it has not seen counts.
+    /// Returns whether restoring `edit` would erase more than one competing write, which is a source
+    /// that replaces the same version as `edit`. A withdrawn edit has lost to no version, so every
+    /// change that it has not seen counts.
     pub(crate) fn has_newer_work(&self, edit: &Version) -> bool {
         let Some(source) = self.source() else {
             return false;
@@ -247,14 +248,8 @@ impl<'a> RecordVersions<'a> {
         if source.id() == edit.id() || self.builds_on(edit, &source) {
             return false;
         }
-        // The earliest candidate is the safe assumption, because it makes every other version newer work.
-        let winner = self.store.lost_edits().displaced_by(edit).or_else(|| {
-            let versions = self.store.versions_at(self.key);
-            let later = versions.take_while(|version| outranks(version, edit));
-            later.last().map(|version| version.id())
-        });
         let repeats_source = is_same_write(edit, &source) && self.is_repeat(edit);
-        !repeats_source && (!self.stands(edit) || winner != Some(source.id()))
+        !repeats_source && (!self.stands(edit) || source.prev() != edit.prev())
     }
 
     /// Returns whether the device that signed the withdrawn `edit` has rescued it, or a later edit of the same series.

@@ -10,7 +10,7 @@ use minca_record::version::Version;
 use rusqlite::params;
 
 use crate::storage::database::SpaceDatabase;
-use crate::storage::database::sql::{id_column, version_column};
+use crate::storage::database::sql::version_column;
 
 /// The lost edits of one space. The store's next commit makes each change durable.
 #[derive(Clone, Copy)]
@@ -39,26 +39,6 @@ impl<'a> LostEdits<'a> {
             }
             Ok(())
         });
-    }
-
-    /// Like [`keep`](LostEdits::keep), and caches the id of the first version that displaces the edit.
-    pub(crate) fn keep_displaced(self, version: &Version, by: ContentId) {
-        self.keep(version);
-        self.database.write(|sql, space| {
-            sql.execute(
-                "INSERT OR IGNORE INTO watermarks (space, task, conditions, revision) VALUES (?1, ?2, ?3, 0)",
-                params![space, displacement_task(version), by.to_string()],
-            )
-        });
-    }
-
-    /// Returns the version that displaced an edit on this device, if the cache has it.
-    pub(crate) fn displaced_by(self, version: &Version) -> Option<ContentId> {
-        let query = "SELECT conditions FROM watermarks WHERE space = ?1 AND task = ?2";
-        self.database
-            .first(query, params![displacement_task(version)], |row| {
-                id_column(row, 0)
-            })
     }
 
     /// Returns the edits in the order in which they lost.
@@ -112,10 +92,6 @@ impl<'a> LostEdits<'a> {
                 )?;
             }
             sql.execute(
-                "DELETE FROM watermarks WHERE space = ?1 AND task = ?2",
-                params![space, displacement_task(version)],
-            )?;
-            sql.execute(
                 "DELETE FROM lost_edits WHERE space = ?1 AND key = ?2 AND id = ?3",
                 params![space, version.key(), id],
             )
@@ -127,9 +103,4 @@ impl<'a> LostEdits<'a> {
         let query = "SELECT 1 FROM lost_edit_files WHERE space = ?1 AND file = ?2";
         self.database.exists(query, params![file.as_bytes()])
     }
-}
-
-/// Returns the name of the watermark that says how far a record had advanced when `edit` lost.
-fn displacement_task(edit: &Version) -> String {
-    format!("lost edit {}", edit.id())
 }

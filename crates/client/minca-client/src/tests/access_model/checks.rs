@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use minca_access::{BOXES, MEMBER_KEYS};
+use minca_record::content_id::ContentId;
 
 use super::journal::Journal;
 use super::snapshot::{Content, NOTES, Replay, Snapshot, Versions};
@@ -169,7 +170,9 @@ fn bulk_restore_spares_newer_work(journal: &Journal, step: &Transition) -> Resul
             let known = &journal.known_at_loss[&(step.device, edit.id)];
             edit.key == record.key
                 && Content::of(&edit.body) == restored
-                && writes.iter().any(|write| known.contains(&write.id))
+                && writes.iter().any(|write| {
+                    known.contains(&write.id) || is_rival(&step.before.versions, edit.id, write.id)
+                })
         });
         ensure!(
             shown == restored || shown == Content::Missing || lost_to_shown,
@@ -177,6 +180,18 @@ fn bulk_restore_spares_newer_work(journal: &Journal, step: &Transition) -> Resul
         );
     }
     Ok(())
+}
+
+/// Returns whether `write`, or a rescued copy of it, replaces the same version as `edit`.
+fn is_rival(versions: &Versions, edit: ContentId, write: ContentId) -> bool {
+    let Some((edit, write)) = versions.get(&edit).zip(versions.get(&write)) else {
+        return false;
+    };
+    versions.values().any(|version| {
+        version.key() == edit.key()
+            && version.prev() == edit.prev()
+            && version.created_at() == write.created_at()
+    })
 }
 
 /// A device may sign another device's content only if that content stands, or if the user selects it.

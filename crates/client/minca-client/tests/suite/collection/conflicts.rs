@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use minca_client::files::SealedFile;
-use minca_client::{Client, Collection, Event, LostEdit};
+use minca_client::{Client, Collection, Event, LostEdit, RestoreRisk};
 
 use super::{NOTES, Note, SharedFolder, note, open};
 use crate::support::folders::{exchange, force_rebuild};
@@ -48,6 +48,24 @@ fn only_the_loser_of_a_tie_gets_a_report() {
         } else {
             assert_eq!(only_lost_edit(notes).item().unwrap(), Some(edit));
         }
+    }
+}
+
+#[test]
+fn a_lost_edit_has_no_risk_only_if_the_winner_replaces_the_same_version() {
+    let risky = Some(RestoreRisk::NewerWork);
+    for (on_laptop, on_phone, risk) in [(1, 1, None), (1, 4, risky), (3, 3, risky)] {
+        let folder = SharedFolder::new();
+        let (laptop, phone, key) = devices(&folder);
+        for (notes, edits, step) in [(&laptop, on_laptop, 1), (&phone, on_phone, 10)] {
+            for _ in 0..edits {
+                notes.update(&key, |note| note.count += step).unwrap();
+            }
+        }
+        exchange(laptop.space(), phone.space());
+        let lost = [&laptop, &phone].map(|notes| notes.lost_edits().unwrap());
+        let risks: Vec<_> = lost.iter().flatten().map(LostEdit::risk).collect();
+        assert_eq!(risks, [risk], "{on_laptop} against {on_phone} edits");
     }
 }
 

@@ -15,8 +15,8 @@ struct Party {
 
 fn resolve(parties: &Collection<Party>) -> Result<()> {
     for lost in parties.lost_edits()? {
-        // Only the user may decide about what an access change has withdrawn, or about newer work.
-        if lost.cause() != LossCause::Conflict || lost.risk().is_some() {
+        // Only the user may decide about what an access change has withdrawn.
+        if lost.cause() != LossCause::Conflict {
             continue;
         }
         match (lost.item()?, parties.get(lost.key())?) {
@@ -26,8 +26,10 @@ fn resolve(parties: &Collection<Party>) -> Result<()> {
                 parties.update(lost.key(), |party| party.guests.extend(guests.clone()))?;
                 lost.dismiss()?;
             }
-            // Another device deleted it: bring it back.
-            (Some(_), None) => lost.restore()?,
+            // Another device only deleted it: bring it back.
+            (Some(_), None) if lost.risk().is_none() => lost.restore()?,
+            // More has happened to it: leave the decision to the user.
+            (Some(_), None) => {}
             // This device deleted it: accept the other device's edit.
             (None, _) => lost.dismiss()?,
         }
@@ -50,6 +52,7 @@ fn the_page_runs() -> Result<()> {
     exchange(&space, phone.space());
     parties.update(&key, |party| _ = party.guests.insert("Bob".into()))?;
     phone.update(&key, |party| _ = party.guests.insert("Carol".into()))?;
+    phone.update(&key, |party| _ = party.guests.insert("Dan".into()))?;
     exchange(&space, phone.space());
     resolve(&parties)?;
     resolve(&phone)?;
@@ -62,7 +65,7 @@ fn the_page_runs() -> Result<()> {
                 .value
                 .guests
                 .iter()
-                .eq(["Bob", "Carol"])
+                .eq(["Bob", "Carol", "Dan"])
         );
         assert!(device.lost_edits()?.is_empty());
     }
