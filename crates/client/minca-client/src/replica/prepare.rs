@@ -35,7 +35,7 @@ impl Replica {
         self.heads_for(&Write::new(collection, None, None))
     }
 
-    /// Like [`heads`](Replica::heads), and prefers the changes that `write` replaces.
+    /// Like [`heads`](Replica::heads), and prefers the changes that `write` names.
     fn heads_for(&self, write: &Write) -> Vec<ContentId> {
         let mut heads = self.gatekeeper().history().heads();
         if heads.len() <= MAX_SEEN {
@@ -55,14 +55,14 @@ impl Replica {
     }
 
     /// Returns the access changes that a write should see, most important first: those that it
-    /// replaces, those that its permissions and key depend on, then all roles, reductions and
+    /// names, those that its permissions and key depend on, then all roles, reductions and
     /// assignments. Assignments come last, because anyone who has an invite can add them.
     fn important_changes(&self, write: &Write) -> Vec<ContentId> {
         let account = Text::from(self.device.account().did().to_string());
         let state = self.gatekeeper().history().current();
         let own = self.key_exposure().membership_changes();
         let own = own.filter(|(target, change)| **target == account && self.stands(change));
-        let mut changes = replaced_changes(&state, write);
+        let mut changes = named_changes(&state, write);
         changes.extend(own.map(|(_, change)| change.id()));
         let roles = state.assigned.get(&account).into_iter().flatten();
         let roles = roles.filter_map(|(role, _)| state.roles.get(role));
@@ -77,19 +77,23 @@ impl Replica {
     }
 }
 
-/// Returns the changes in force for the account or invite that `write` names. A reduction that has
-/// not seen them is refused (03 §4.5).
-fn replaced_changes(state: &State, write: &Write) -> Vec<ContentId> {
-    let field = |name| write.body.as_ref()?.as_object()?.get(name)?.as_text();
+/// Returns the changes in force for the account and the invite that `write` names. A reduction or a
+/// join that has not seen them is refused (03 §4.5).
+fn named_changes(state: &State, write: &Write) -> Vec<ContentId> {
+    let Some(body) = write.body.as_ref().and_then(Value::as_object) else {
+        return Vec::new();
+    };
+    let opening = |invite: &Object| Some(state.invites.get(invite.get("key")?.as_text()?)?.event);
+
     match write.collection.as_str() {
         "sys.assign" | "sys.remove" => {
-            let roles = field("did").and_then(|account| state.assigned.get(account));
-            roles.into_iter().flatten().map(|(_, id)| *id).collect()
+            let account = body.get("did").and_then(Value::as_text);
+            let roles = account.and_then(|account| state.assigned.get(account));
+            let assignments = roles.into_iter().flatten().map(|(_, id)| *id);
+            let invite = body.get("invite").and_then(Value::as_object);
+            assignments.chain(invite.and_then(opening)).collect()
         }
-        "sys.invite" => {
-            let invite = field("key").and_then(|key| state.invites.get(key));
-            invite.into_iter().map(|invite| invite.event).collect()
-        }
+        "sys.invite" => opening(body).into_iter().collect(),
         _ => Vec::new(),
     }
 }

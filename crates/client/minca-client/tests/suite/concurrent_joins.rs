@@ -255,3 +255,22 @@ fn a_removal_that_crashed_at_any_write_can_be_repeated() {
         assert!(open.iter().all(|invite| invite.key != key));
     }
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_join_sees_its_invite_among_many_heads() {
+    let space = found_space(Visibility::Public);
+    let open = |secret| access::invite(&invite_key(secret).did().to_string(), "editor", true);
+    let mut founder = device(&space, 1, 11);
+    apply_change(&mut founder, open(&[7; 32]));
+    let mut newcomer = device(&space, 2, 21);
+    sync_pair(&mut founder, &mut newcomer);
+    receive_joins(&mut newcomer, &[7; 32], 70);
+    apply_change(&mut founder, open(&[8; 32]));
+    sync_pair(&mut founder, &mut newcomer);
+
+    let join = access::join(space.id(), &account_did(&newcomer), "editor", &[8; 32]);
+    apply_change(&mut newcomer, join);
+
+    assert_eq!(newcomer.roster().members().len(), 72);
+}
