@@ -118,16 +118,24 @@ pub(super) enum Command {
     Touch { path: PathBuf },
     /// Record changes, then move or rename a file or directory.
     Mv { from: PathBuf, to: PathBuf },
-    /// Record changes, then delete a file or directory. Earlier versions keep it.
+    /// Record changes, then delete files or directories. Earlier versions keep them.
+    ///
+    /// Nothing is removed if an argument matches nothing, or if deleting it would first record a new path.
     Rm {
-        path: PathBuf,
-        /// Stop syncing the path, keep its files on every device, and add it to .hubignore.
+        /// Files, directories or quoted wildcards.
+        ///
+        /// `*` matches within one name, and `**/` at any depth. A wildcard matches no directory, excluded file or
+        /// .hubignore.
+        #[arg(value_name = "PATH", required = true)]
+        paths: Vec<PathBuf>,
+        /// Stop syncing the paths, keep their files on every device, and add them to .hubignore.
         #[arg(long)]
         cached: bool,
     },
     /// Record edits, then remove directories from this device only, and stop downloading them.
     ///
-    /// The folder and the other devices keep them. Ignored files stay.
+    /// The folder and the other devices keep them. Ignored files stay. A directory with new files is refused:
+    /// sync them first, or keep them private with .hubignore.
     Exclude {
         #[arg(value_name = "DIR", required = true)]
         directories: Vec<PathBuf>,

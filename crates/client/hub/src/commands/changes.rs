@@ -10,7 +10,7 @@ use units::plural;
 use super::args::RestoreArgs;
 use crate::console::short;
 use crate::repository::{
-    Change, Edit, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
+    Change, Edit, Location, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
 };
 use crate::restore::{self, RestoreSource};
 use crate::sync::download_or_warn;
@@ -91,6 +91,17 @@ pub(super) fn record(
 pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordReport> {
     let changes = apply_edit(repository, edit)?;
     Ok(edited(repository, changes))
+}
+
+/// Makes the arguments of `rm` relative to the root. A final slash stays, so that `*/` matches no file.
+pub(super) fn removal_arguments(location: &Location, paths: &[PathBuf]) -> Result<Vec<String>> {
+    let mut arguments = Vec::new();
+    for path in paths {
+        let text = path.to_string_lossy();
+        let has_final_slash = text.trim_end_matches('.').ends_with('/');
+        arguments.push(location.relative(path)? + if has_final_slash { "/" } else { "" });
+    }
+    Ok(arguments)
 }
 
 pub(super) async fn restore(

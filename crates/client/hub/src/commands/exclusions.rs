@@ -1,20 +1,23 @@
 //! `exclude` and `include`, and the `--exclude` of `clone`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::BlobId;
+use hub_core::{BlobId, Tree};
 use serde::Serialize;
 use units::{describe_size, plural};
 
 use crate::console::path_word;
 use crate::fs::files_below;
-use crate::repository::{Exclusions, Repository, list_files};
+use crate::repository::{
+    ArgumentError, DiskSpace, Exclusions, Repository, added_paths, is_within, list_files,
+    refuse_new,
+};
 use crate::sync::{Hosts, download_or_warn, exchange_records};
-use crate::worktree::{LocalChanges, Reason, is_at_or_below};
+use crate::worktree::{LocalChanges, Reason, Scan, ancestors, is_at_or_below};
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
 
@@ -22,6 +25,8 @@ const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directorie
 #[serde(rename_all = "camelCase")]
 pub(super) struct ExcludeReport {
     excluded: Vec<String>,
+    /// The number of changes that were recorded first.
+    recorded: usize,
     removed: usize,
     freed_bytes: u64,
     /// The room that the stored contents and records of the whole folder take on this device.
@@ -33,6 +38,7 @@ pub(super) struct ExcludeReport {
 
 impl fmt::Display for ExcludeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        describe_recorded(f, self.recorded)?;
         writeln!(
             f,
             "Excluded {} on this device: removed {}, and freed {}.",
@@ -53,6 +59,17 @@ impl fmt::Display for ExcludeReport {
             describe_size(self.history_bytes)
         )
     }
+}
+
+fn describe_recorded(f: &mut fmt::Formatter<'_>, changes: usize) -> fmt::Result {
+    if changes == 0 {
+        return Ok(());
+    }
+    writeln!(
+        f,
+        "Recorded {} for the next sync.",
+        plural(changes, "change")
+    )
 }
 
 /// Receives the latest history if this device does not know one of the directories. Otherwise the user would have to
@@ -82,13 +99,13 @@ pub(super) async fn exclude(
 ) -> Result<ExcludeReport> {
     let paths = relative_paths(repository, arguments)?;
     ensure!(!paths.iter().any(String::is_empty), WHOLE_FOLDER);
-    repository.record_edits()?;
+    let recorded = record_before_excluding(repository, &paths)?;
     let mut exclusions = Exclusions::load(repository.location())?;
     exclusions.add(&paths);
     exclusions.resolve(&*repository.base_tree()?);
     exclusions.resolve(&*repository.head_tree()?);
     if let Some(path) = exclusions.take_unresolved(&paths).first() {
-        bail!("{path:?} is not a directory of the folder: `hub ls` lists its paths");
+        bail!(ArgumentError::NotADirectory(path.clone()));
     }
     let root = repository.location().root().to_owned();
     let size_of =
@@ -123,6 +140,7 @@ pub(super) async fn exclude(
         .map(|pack| pack.size)
         .sum();
     Ok(ExcludeReport {
+        recorded,
         removed: before.len().saturating_sub(after.len()),
         freed_bytes: before
             .iter()
@@ -132,6 +150,44 @@ pub(super) async fn exclude(
         kept,
         problems: describe_failures(repository, &paths),
         excluded: paths,
+    })
+}
+
+/// Records the edits, and returns their number. Records nothing and fails if one of `paths` is no directory of the
+/// folder, or has a new path at or below it.
+fn record_before_excluding(repository: &mut Repository, paths: &[String]) -> Result<usize> {
+    let roots: BTreeSet<String> = paths.iter().cloned().collect();
+    let head = repository.head_tree()?;
+    let room = DiskSpace::measure(&repository.login().disks(), repository.index()).for_packs();
+    repository.record_edits(&mut |scan: &mut Scan<'_>, base: &Tree| -> Result<()> {
+        let known = scan.paths(base);
+        // Another device may have renamed a directory in a version that is not checked out yet.
+        let path_at_head = |path: &str| {
+            ancestors(path)
+                .find_map(|at| Some(head.path(known.get(at)?.node?)? + &path[at.len()..]))
+        };
+        let is_leaving = |path: &str| {
+            is_within(path, &roots)
+                || path_at_head(path).is_some_and(|path| is_within(&path, &roots))
+        };
+        // A sync could not record the new files either, so they stay on the disk, and the exclusion frees room.
+        if scan.changed_bytes() > room {
+            let new = added_paths(scan, is_leaving);
+            scan.postpone_contents(|path| new.contains(path));
+        }
+        refuse_new(&added_paths(scan, is_leaving))?;
+
+        let (checked_out, latest) = (base.projection(), head.projection());
+        let is_directory = |path: &str| {
+            known
+                .get(path)
+                .is_some_and(|found| found.is_directory && found.node.is_some())
+                || (latest.directory(path).is_some() && checked_out.directory(path).is_none())
+        };
+        match paths.iter().find(|path| !is_directory(path)) {
+            Some(path) => bail!(ArgumentError::NotADirectory(path.clone())),
+            None => Ok(()),
+        }
     })
 }
 
@@ -206,7 +262,7 @@ pub(super) async fn include(
 ) -> Result<IncludeReport> {
     let paths = relative_paths(repository, arguments)?;
     // The user may have renamed a parent directory.
-    repository.record_edits()?;
+    repository.record_edits(&mut |_: &mut Scan<'_>, _: &Tree| Ok(()))?;
     let tree = repository.base_tree()?;
     let projection = tree.projection();
     let mut exclusions = Exclusions::load(repository.location())?;

@@ -270,11 +270,11 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         }
         Command::Mkdir { path } => return edit(Edit::MakeDirectory(relative(path)?)).await,
         Command::Touch { path } => return edit(Edit::Touch(relative(path)?)).await,
-        Command::Rm {
-            path,
-            cached: false,
-        } => return edit(Edit::Remove(relative(path)?)).await,
-        Command::Rm { path, cached: true } => return edit(Edit::Untrack(relative(path)?)).await,
+        Command::Rm { paths, cached } => {
+            let arguments = changes::removal_arguments(&Location::discover()?, paths)?;
+            let removal = if *cached { Edit::Untrack } else { Edit::Remove };
+            return edit(removal(arguments)).await;
+        }
         Command::Resolve { path } => return edit(Edit::Resolve(relative(path)?)).await,
         Command::Mv { from, to } => {
             let from = relative(from)?;

@@ -2,7 +2,7 @@
 //! operation, the files match the *projection* of the checked-out version, which is its mapping from paths
 //! to contents (hub §1.5).
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::time::Duration;
 use std::{fmt, io};
@@ -14,6 +14,7 @@ use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, 
 use minca_record::version::Version;
 use serde::Serialize;
 
+use super::arguments::{ArgumentError, is_within};
 use super::disk::DiskSpace;
 use super::exclusions::Exclusions;
 use super::files::{describe_ignored_deletions, list_files, outermost};
@@ -26,7 +27,7 @@ use crate::console::{Progress, path_word, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
 use crate::worktree::{
-    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, SkipReason,
+    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, Scan, SkipReason,
     SkippedPath, Target, has_rules, split,
 };
 
@@ -109,23 +110,41 @@ impl fmt::Display for Change {
 /// file's path, its size in bytes, and the time since it last changed.
 pub(crate) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 
+/// A callback that sees the scan and its base before anything is recorded. It can postpone changes, or fail to
+/// prevent the recording.
+pub(crate) type Review<'a> = &'a mut dyn FnMut(&mut Scan<'_>, &Tree) -> Result<()>;
+
 /// The options of recording the working directory.
 #[derive(Default)]
 pub(crate) struct RecordOptions<'a> {
     /// Whether to record the deletion of most files, or of files that a changed mount point hides. Without
     /// this confirmation, such deletions stay unrecorded.
     confirm_deletions: bool,
-    /// Whether to leave all deletions to the next recording.
-    postpone_deletions: bool,
     /// The number of files whose deletion an earlier recording stored a short time ago. This number is
     /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
     pub(crate) deferral: Option<Deferral<'a>>,
-    /// The path that the caller is about to untrack. A rule that matches it causes no warning.
-    untracked: Option<&'a str>,
+    review: Option<Review<'a>>,
+    /// The paths that the caller is about to untrack. Their contents stay unrecorded, and a rule that matches them
+    /// causes no warning.
+    untracked: Option<&'a BTreeSet<String>>,
 }
 
-impl RecordOptions<'_> {
+impl<'a> RecordOptions<'a> {
+    pub(super) fn reviewed(review: Review<'a>) -> Self {
+        RecordOptions {
+            review: Some(review),
+            ..RecordOptions::default()
+        }
+    }
+
+    pub(super) fn untracking(paths: &'a BTreeSet<String>) -> Self {
+        RecordOptions {
+            untracked: Some(paths),
+            ..RecordOptions::default()
+        }
+    }
+
     pub(crate) fn new(confirm_deletions: bool) -> Self {
         RecordOptions {
             confirm_deletions,
@@ -272,11 +291,20 @@ impl Repository {
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {
             scan.withhold_deletions();
-        } else if options.postpone_deletions {
-            scan.postpone_deletions();
         }
         if let Some(deferral) = options.deferral {
             scan.defer(deferral);
+        }
+        if let Some(review) = options.review {
+            review(&mut scan, &tree)?;
+        }
+        let is_untracked = |path: &str| {
+            options
+                .untracked
+                .is_some_and(|roots| is_within(path, roots))
+        };
+        if options.untracked.is_some() {
+            scan.postpone_contents(is_untracked);
         }
         let deleted_files = scan.deleted_files();
         let spared = scan.spared(Reason::Missing);
@@ -286,7 +314,7 @@ impl Repository {
         }
         if changes.iter().any(|change| has_rules(&change.path)) {
             let mut tracked = scan.tracked_despite_rules();
-            tracked.retain(|path| Some(path.as_str()) != options.untracked);
+            tracked.retain(|path| !is_untracked(path));
             if let Some(first) = tracked.first() {
                 self.login.console.warn(format!(
                     "the ignore rules match tracked paths, which are still synced: {}. The rules affect every \
@@ -387,12 +415,12 @@ impl Repository {
     }
 
     /// Records the changes in the working directory and returns them. Prints a warning for changes that
-    /// stay unrecorded until the user acts. `untracked` is the path that the caller is about to untrack, if any.
-    pub(crate) fn record_with_warnings(&mut self, untracked: Option<&str>) -> Result<Vec<Change>> {
-        let mut recording = self.record(RecordOptions {
-            untracked,
-            ..RecordOptions::default()
-        })?;
+    /// stay unrecorded until the user acts.
+    pub(crate) fn record_with_warnings(
+        &mut self,
+        options: RecordOptions<'_>,
+    ) -> Result<Vec<Change>> {
+        let mut recording = self.record(options)?;
         // The callers are the commands that this warning recommends.
         recording.ignored_deletions.clear();
         recording
@@ -403,20 +431,22 @@ impl Repository {
     }
 
     /// Records the changes before the exclusions change, if this device can. Deletions wait, because the user
-    /// may have made them only to free room.
-    pub(crate) fn record_edits(&mut self) -> Result<()> {
+    /// may have made them only to free room. Returns the number of recorded changes.
+    pub(crate) fn record_edits(&mut self, review: Review<'_>) -> Result<usize> {
         self.resume_checkout()?;
         if self.index.is_pinned() || check_writable(&mut self.replica).is_err() {
-            return Ok(());
+            return Ok(0);
         }
-        let recorded = self.record(RecordOptions {
-            postpone_deletions: true,
-            ..RecordOptions::default()
-        });
-        let Err(error) = recorded else {
-            return Ok(());
+        let mut without_deletions = |scan: &mut Scan<'_>, base: &Tree| {
+            scan.postpone_deletions();
+            review(scan, base)
         };
-        if DiskSpace::measure(&self.login.disks(), &self.index).for_packs() > 0 {
+        let error = match self.record(RecordOptions::reviewed(&mut without_deletions)) {
+            Ok(recording) => return Ok(recording.changes.len()),
+            Err(error) => error,
+        };
+        let has_room = DiskSpace::measure(&self.login.disks(), &self.index).for_packs() > 0;
+        if has_room || error.is::<ArgumentError>() {
             return Err(error);
         }
         // An exclusion frees the room that the recording needs, and a checkout keeps every unrecorded change.
@@ -424,7 +454,7 @@ impl Repository {
         self.login.console.warn(format!(
             "the disk is nearly full, so your changes wait for the next sync: {error:#}"
         ));
-        Ok(())
+        Ok(0)
     }
 
     /// Scans the working directory, and returns the first path that has an unrecorded change or that a former

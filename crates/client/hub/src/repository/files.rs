@@ -1,6 +1,7 @@
 //! Selects the current files of a tree by their contents, and names them in messages.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use hub_core::{BlobId, Tree};
 use serde::{Deserialize, Serialize};
@@ -76,10 +77,18 @@ pub(crate) fn describe_ignored_deletions(paths: &[String]) -> Option<String> {
         "" => "DIR".to_owned(),
         parent => path_word(parent),
     };
+    let several = match (roots.len(), Path::new(first).extension()) {
+        (1, _) => String::new(),
+        (_, Some(extension)) if !is_directory => format!(
+            ". `hub rm` takes several paths and quoted wildcards: `hub rm {}` deletes every such file of the folder",
+            path_word(format!("**/*.{}", extension.display()))
+        ),
+        _ => ". `hub rm` takes several paths and quoted wildcards".to_owned(),
+    };
     Some(format!(
         "no deletion is recorded for these ignored paths, so the other devices keep them: {}. In the top \
          directory, `hub exclude {directory}` leaves a directory off this device, `hub rm {word}` deletes the path \
-         on every device, and `hub restore {word}` brings it back. A rule in .hubignore affects every device",
+         on every device, and `hub restore {word}` brings it back{several}. A rule in .hubignore affects every device",
         list_files(&roots)
     ))
 }

@@ -21,6 +21,7 @@
 //! ```
 
 mod adoption;
+mod arguments;
 mod caches;
 mod changes;
 mod completeness;
@@ -38,12 +39,14 @@ mod mirrors;
 mod open;
 mod packs;
 mod private_labels;
+mod removal;
 mod set_aside;
 mod standing;
 mod summary;
 mod switch;
 
 pub(crate) use adoption::Adoption;
+pub(crate) use arguments::{ArgumentError, added_paths, is_within, refuse_new};
 pub(crate) use changes::{Change, RecordOptions, Recording, UnstablePathError};
 pub(crate) use completeness::{describe_unreceived, needs_upgrade, unsent_report};
 pub(crate) use conflicts::ConflictReport;

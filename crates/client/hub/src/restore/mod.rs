@@ -12,7 +12,7 @@ use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
 use crate::console::{path_word, short_id};
-use crate::repository::{Change, Repository};
+use crate::repository::{Change, RecordOptions, Repository};
 use crate::space::BatchWriter;
 use crate::sync::{download_available, download_or_warn};
 use crate::worktree::{LocalChanges, Reason, is_at_or_below, split};
@@ -100,7 +100,7 @@ async fn restore_deleted(
         selection = Selection::Ongoing;
     }
     let mut changes = restored_changes(&undone);
-    changes.extend(repository.record_with_warnings(None)?);
+    changes.extend(repository.record_with_warnings(RecordOptions::default())?);
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let (batch, mut draft) = repository.begin(&tree)?;
@@ -133,7 +133,7 @@ async fn restore_version(
         );
     }
     let mut changes = restored_changes(&undo_unrecorded_deletions(repository, &scope).await?);
-    changes.extend(repository.record_with_warnings(None)?);
+    changes.extend(repository.record_with_warnings(RecordOptions::default())?);
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let mut entries: Vec<_> = source

@@ -47,7 +47,7 @@ use self::directory::Cursor;
 pub(crate) use self::directory::{open_if_equal, read_regular};
 pub use self::error::{BoxError, Error};
 use self::ignore_rules::IgnoreRules;
-pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, Relaxation, has_rules};
+pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, MAX_RULES, Relaxation, has_rules};
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
@@ -55,7 +55,7 @@ pub(crate) use self::names::{ancestors, fold_case, is_at_or_below, join, split};
 pub use self::omissions::Omissions;
 use self::plan::{Occupant, Plan};
 pub use self::record::RecordOutcome;
-pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan};
+pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan, ScannedPath};
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use crate::file_time::FileTime;
 use crate::fs::{self, StateError};
@@ -278,9 +278,11 @@ impl Worktree {
         })
     }
 
-    /// Whether `.hubignore` or a default rule matches `path` or one of its directories.
-    pub fn ignores(&self, index: &Index, path: &str, is_directory: bool) -> Result<bool, Error> {
-        Ok(IgnoreRules::load(self, index)?.ignores_currently(path, is_directory))
+    /// Returns a function that tells whether `.hubignore` or a default rule matches a path or one of its
+    /// directories. Its second argument says whether the path is a directory.
+    pub fn ignore_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
+        let rules = IgnoreRules::load(self, index)?;
+        Ok(move |path: &str, is_directory| rules.ignores_currently(path, is_directory))
     }
 
     /// Returns the changes of the ignore rules that the user has not accepted, sorted.

@@ -1,11 +1,11 @@
 //! Compares the tree with the index.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
-use hub_core::{BlobId, NodeId};
+use hub_core::{BlobId, Kind, NodeId, Tree};
 
 use super::directory::{Cursor, open_regular, read_regular};
 use super::ignore_rules::{IgnoreRules, Relaxation, Rule, is_being_saved};
@@ -52,6 +52,15 @@ pub enum ChangeKind {
     },
 }
 
+/// A file or directory that is in the folder, or that a recording would add. See [`Scan::paths`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScannedPath {
+    /// `None` if the path is new.
+    pub node: Option<NodeId>,
+    /// Whether the disk or the folder has a directory at the path.
+    pub is_directory: bool,
+}
+
 /// A path on disk that cannot be recorded. The repository already has several paths that differ from it
 /// only in case, and this case-insensitive file system cannot hold them (hub §1.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +77,8 @@ pub(super) enum Content {
     Same,
     /// Modified or new.
     Different,
-    /// The file is unreadable, or the caller has postponed recording it. Its last recorded state is kept.
+    /// The file is unreadable, or the caller has postponed recording it or the new directory. Its last recorded state
+    /// is kept.
     Skipped,
 }
 
@@ -245,6 +255,42 @@ impl<'a> Scan<'a> {
         changes
     }
 
+    /// Returns the paths on disk that are tracked or new, and the other paths of `base`, such as deleted and excluded
+    /// ones. All paths reflect the unrecorded renames. `base` is the version that is checked out.
+    pub fn paths(&self, base: &Tree) -> BTreeMap<String, ScannedPath> {
+        let is_live = |node: &NodeId| base.node(*node).is_some_and(|node| node.live);
+        let mut paths = BTreeMap::new();
+        let mut found = HashSet::new();
+        for (position, item) in self.listing.items.iter().enumerate() {
+            let entry = self.entry(position);
+            found.extend(entry.map(|entry| (entry.path.as_str(), entry.node)));
+            let scanned = ScannedPath {
+                node: entry.map(|entry| entry.node).filter(is_live),
+                is_directory: item.is_directory,
+            };
+            paths.insert(item.path.clone(), scanned);
+        }
+
+        let findings = self.findings();
+        let projection = base.projection();
+        for (path, entry) in projection.iter() {
+            if found.contains(&(path, entry.node)) {
+                continue;
+            }
+            let scanned = paths
+                .entry(findings.current_path(path))
+                .or_insert(ScannedPath {
+                    node: None,
+                    is_directory: false,
+                });
+            if scanned.node.is_none() {
+                scanned.node = Some(entry.node);
+                scanned.is_directory |= entry.kind == Kind::Directory;
+            }
+        }
+        paths
+    }
+
     /// The total size in bytes of the new and modified files.
     pub fn changed_bytes(&self) -> u64 {
         let items = self.listing.items.iter().zip(&self.contents);
@@ -304,6 +350,24 @@ impl<'a> Scan<'a> {
     pub fn postpone_deletions(&mut self) {
         self.withholds_deletions = true;
         self.missing = self.findings().classify(true);
+    }
+
+    /// Leaves the new paths and the edits that `is_selected` accepts to a later recording. Renames are still
+    /// recorded, and so is a new directory that a rename needs.
+    pub fn postpone_contents(&mut self, is_selected: impl Fn(&str) -> bool) {
+        let items = &self.listing.items;
+        let mut has_recorded_child = vec![false; items.len()];
+        for (position, item) in items.iter().enumerate().rev() {
+            let is_new = self.matching.entry_of[position].is_none();
+            let is_changed = is_new || self.contents[position] == Content::Different;
+            if is_changed && !has_recorded_child[position] && is_selected(&item.path) {
+                self.contents[position] = Content::Skipped;
+            }
+            if let Some(parent) = item.parent {
+                has_recorded_child[parent] |=
+                    !is_new || self.contents[position] != Content::Skipped;
+            }
+        }
     }
 
     /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its size in

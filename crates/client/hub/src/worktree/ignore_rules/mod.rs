@@ -51,7 +51,7 @@ const DEFAULTS: [&str; 15] = [
 const EDITOR_NAMES: [&str; 4] = ["4913", "*~", "#*#", ".#*"];
 const MAX_EMACS_LOCK: u64 = 256;
 /// The size limit of `.hubignore`, in bytes.
-pub(super) const MAX_RULES: u64 = 64 * 1024;
+pub const MAX_RULES: u64 = 64 * 1024;
 /// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy is
 /// treated as a leftover.
 const MAX_SAVE_SECONDS: u64 = 2;

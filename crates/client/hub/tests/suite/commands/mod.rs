@@ -14,6 +14,7 @@ mod labels;
 mod merges;
 mod moves;
 mod ownership;
+mod removals;
 mod siblings;
 mod status;
 mod times;

@@ -70,6 +70,18 @@ fn a_new_directory_can_be_excluded_before_the_sync_that_would_download_it() {
 
 #[test]
 #[ignore = "slow"]
+fn excluding_a_directory_by_the_name_that_another_device_gave_it_shares_no_new_file() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let bob = host.join("bob", &alice);
+    alice.shell("mv videos shows; hub sync");
+    bob.write("videos/private", "secret");
+    let error = failure(&mut bob.command(&["exclude", "shows"]));
+    assert!(error.contains(": videos/private. "), "{error}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_exclusion_covers_a_directory_that_merges_with_it_later() {
     let host = Host::start(&[]);
     let alice = founder(&host);
