@@ -141,8 +141,11 @@ pub(super) enum Command {
         directories: Vec<PathBuf>,
     },
     /// Download excluded directories again.
+    ///
+    /// For a directory inside an excluded one, the other directories there stay excluded. The files of its parents
+    /// are downloaded too, and so are directories that are added to those later.
     Include {
-        /// Excluded directories, or directories that contain some.
+        /// Excluded directories, directories inside them, or directories that contain some.
         #[arg(value_name = "DIR", required = true)]
         directories: Vec<PathBuf>,
     },

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::{BlobId, Tree};
+use hub_core::{BlobId, Kind, Projection, Tree};
 use serde::Serialize;
 use units::{describe_size, plural};
 
@@ -17,7 +17,9 @@ use crate::repository::{
     refuse_new,
 };
 use crate::sync::{Hosts, download_or_warn, exchange_records};
-use crate::worktree::{LocalChanges, Reason, Scan, ancestors, is_at_or_below};
+use crate::worktree::{
+    ChangeKind, LocalChanges, Omissions, Reason, Scan, ancestors, is_at_or_below, open_if_equal,
+};
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
 
@@ -238,12 +240,17 @@ async fn ensure_other_copies(
 #[derive(Serialize)]
 pub(super) struct IncludeReport {
     included: Vec<String>,
+    /// The formerly excluded directories above `included`, whose other subdirectories stay excluded.
+    parents: Vec<String>,
+    /// The number of renames that were recorded first.
+    recorded: usize,
     updated: usize,
     pub(super) problems: Vec<String>,
 }
 
 impl fmt::Display for IncludeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        describe_recorded(f, self.recorded)?;
         if self.included.is_empty() {
             return writeln!(f, "Nothing is excluded there.");
         }
@@ -252,7 +259,16 @@ impl fmt::Display for IncludeReport {
             "Included {}: wrote {}.",
             list_files(&self.included),
             plural(self.updated, "file")
-        )
+        )?;
+        if !self.parents.is_empty() {
+            writeln!(
+                f,
+                "The other directories in {} stay excluded. This device now gets the files beside them, and any \
+                 directory that is added there later.",
+                list_files(&self.parents)
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -262,40 +278,107 @@ pub(super) async fn include(
 ) -> Result<IncludeReport> {
     let paths = relative_paths(repository, arguments)?;
     // The user may have renamed a parent directory.
-    repository.record_edits(&mut |_: &mut Scan<'_>, _: &Tree| Ok(()))?;
+    let recorded = repository.record_edits(&mut |scan: &mut Scan<'_>, _: &Tree| {
+        scan.postpone_contents(|_| true);
+        Ok(())
+    })?;
+    let head = repository.head_tree()?;
     let tree = repository.base_tree()?;
     let projection = tree.projection();
     let mut exclusions = Exclusions::load(repository.location())?;
     for path in &paths {
         ensure!(
-            exclusions.remove(&tree, path) || projection.directory(path).is_some(),
+            exclusions.remove(&[&tree], path) || projection.directory(path).is_some(),
             "{path:?} is not a directory of the folder: `hub status` lists the excluded ones"
         );
     }
-    let remaining = exclusions.locate(&tree);
-    for path in &paths {
-        if let Some(root) = remaining.excluded_root(path) {
-            bail!(
-                "{path:?} is inside the excluded directory {root:?}. Run `hub include {}` in the top directory, \
-                 and exclude the subdirectories that you do not need",
-                path_word(root)
-            );
+    let outer = exclusions.locate(&tree);
+    let mut included = BTreeSet::new();
+    let mut parents = BTreeSet::new();
+    for path in paths
+        .iter()
+        .filter(|path| projection.directory(path).is_some())
+    {
+        if let Some(root) = outer.excluded_root(path) {
+            exclusions.narrow(&tree, &head, path);
+            included.insert(path.clone());
+            parents.insert(root.to_owned());
         }
     }
-    let included = repository
-        .index()
-        .excluded()
-        .filter(|path| !remaining.contains(path));
-    let included: Vec<String> = included.map(str::to_owned).collect();
+    // One argument can be inside another, whose subdirectories `narrow` has then listed.
+    for path in &paths {
+        exclusions.remove(&[&tree, &head], path);
+    }
+    let remaining = exclusions.locate(&tree);
+    if !parents.is_empty() {
+        ensure_nothing_released(repository, &projection, &paths, &remaining)?;
+    }
+    let ended = repository.index().excluded();
+    let ended = ended.filter(|path| !remaining.contains(path) && !parents.contains(*path));
+    included.extend(ended.map(str::to_owned));
+    let included: Vec<String> = included.into_iter().collect();
+    let parents: Vec<String> = parents.into_iter().collect();
+    let paths = [paths, parents.clone()].concat();
     exclusions.save(repository.location())?;
     let target = repository.target();
     download_or_warn(repository, &target.version, LocalChanges::Keep).await?;
     let updated = repository.apply(&target, LocalChanges::Keep)?;
     Ok(IncludeReport {
         included,
+        parents,
+        recorded,
         updated,
         problems: describe_failures(repository, &paths),
     })
+}
+
+/// Fails if the next sync would record a change outside `included` that an exclusion holds back now. `remaining` are
+/// the exclusions that stay.
+fn ensure_nothing_released(
+    repository: &Repository,
+    projection: &Projection,
+    included: &[String],
+    remaining: &Omissions,
+) -> Result<()> {
+    let worktree = repository.worktree();
+    let pending: BTreeSet<_> = worktree
+        .scan(repository.index())?
+        .changes()
+        .into_iter()
+        .collect();
+    let unrestricted = repository.index().without_exclusions();
+    let changes = worktree.scan(&unrestricted)?.changes();
+
+    // An old copy of the folder has paths that a checkout adopts.
+    let is_in_folder = |path: &str, is_directory: bool| {
+        projection.get(path).is_some_and(|entry| match entry.kind {
+            Kind::Directory => is_directory,
+            Kind::File => open_if_equal(&worktree.root().join(path), &entry.blob).is_some(),
+        })
+    };
+    let released: Vec<&str> = changes
+        .iter()
+        .filter(|change| {
+            !pending.contains(*change)
+                && !remaining.contains(&change.path)
+                && !included
+                    .iter()
+                    .any(|root| is_at_or_below(&change.path, root))
+        })
+        .filter(|change| match change.kind {
+            ChangeKind::Added => !is_in_folder(&change.path, change.is_directory),
+            ChangeKind::Modified | ChangeKind::Renamed { .. } => true,
+            ChangeKind::Deleted => false,
+        })
+        .map(|change| change.path.as_str())
+        .collect();
+    ensure!(
+        released.is_empty(),
+        "nothing was included, because these unrecorded paths would lose their exclusion, and every member would \
+         get them: {}. Move them elsewhere, or add them to .hubignore",
+        list_files(&released)
+    );
+    Ok(())
 }
 
 /// Describes the first path at or below `roots` that the checkout could not write or remove.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
-use hub_core::{NodeId, Tree};
+use hub_core::{Kind, NodeId, Tree};
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
 use crate::fs::{StateError, read_state, write_state};
-use crate::worktree::{Omissions, is_at_or_below};
+use crate::worktree::{Omissions, ancestors, is_at_or_below, split};
 
 /// The index is no place for the list, because it can be rebuilt.
 const FILE: &str = "excluded";
@@ -71,16 +71,52 @@ impl Exclusions {
             .collect()
     }
 
-    /// Removes the directories at or below `path`, including deleted ones. Returns whether there was one.
-    pub(crate) fn remove(&mut self, tree: &Tree, path: &str) -> bool {
+    /// Removes the directories at or below `path`, including deleted ones. The first of `trees` that has a directory
+    /// gives its path. Returns whether there was one.
+    pub(crate) fn remove(&mut self, trees: &[&Tree], path: &str) -> bool {
         let before = self.nodes.len() + self.paths.len();
         self.paths.retain(|other| !is_at_or_below(other, path));
         self.nodes.retain(|node| {
-            !tree
-                .last_path(*node)
-                .is_some_and(|other| is_at_or_below(&other, path))
+            let last_path = trees.iter().find_map(|tree| tree.last_path(*node));
+            !last_path.is_some_and(|other| is_at_or_below(&other, path))
         });
         self.nodes.len() + self.paths.len() < before
+    }
+
+    /// Includes the directory at `path` in `base` although a directory above it is excluded. The other directories
+    /// along the path replace that one in the list, also if they are deleted or only `head` has them.
+    pub(crate) fn narrow(&mut self, base: &Tree, head: &Tree, path: &str) {
+        self.resolve(base);
+        let excluded = self.locate(base);
+        let Some(root) = excluded.excluded_root(path) else {
+            return;
+        };
+        let projection = base.projection();
+        let route: Vec<NodeId> = ancestors(path)
+            .take_while(|at| is_at_or_below(at, root))
+            .filter_map(|at| projection.directory(at))
+            .collect();
+
+        // Paths identify the directories here, because several merged nodes can have one path.
+        let mut opened = BTreeSet::new();
+        for tree in [base, head] {
+            let paths_of = |nodes: &[NodeId]| -> BTreeSet<String> {
+                nodes.iter().filter_map(|node| tree.path(*node)).collect()
+            };
+            let on_route = paths_of(&route);
+            let parents = paths_of(route.get(1..).unwrap_or_default());
+            for node in tree.nodes().filter(|node| node.kind == Kind::Directory) {
+                let Some(at) = tree.last_path(node.id) else {
+                    continue;
+                };
+                if on_route.contains(&at) {
+                    opened.insert(node.id);
+                } else if parents.contains(split(&at).0) {
+                    self.nodes.insert(node.id);
+                }
+            }
+        }
+        self.nodes.retain(|node| !opened.contains(node));
     }
 
     /// Adds the node that continues each directory in another space. The old nodes stay, so the list is valid

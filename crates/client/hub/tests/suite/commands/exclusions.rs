@@ -46,10 +46,6 @@ fn excluding_records_edits_keeps_ignored_files_and_can_be_undone() {
     full.sync();
     assert_eq!(paths(&full), FILES);
 
-    assert_contains(
-        &small.error(&["include", "media/videos/old"]),
-        "hub include media/videos",
-    );
     assert_contains(&small.error(&["exclude", "notes"]), "not a directory");
     small.shell("hub include . && rm media/videos/old/c.part");
     assert_eq!(small.files(), full.files());
@@ -181,6 +177,75 @@ fn an_old_copy_brings_back_no_file_however_its_exclusion_ends() {
         assert_contains(&small.shell("hub sync 2>&1"), "set aside");
         assert_eq!(small.sync(), version, "{script}");
     }
+}
+
+const ALBUMS: [&str; 6] = [
+    "notes",
+    "photos/2023/a",
+    "photos/2024/june/b",
+    "photos/2024/may/c",
+    "photos/2024/may/raw/d",
+    "photos/cover",
+];
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_directory_inside_an_excluded_one_is_included_without_its_siblings() {
+    let (full, small) = Directory::pair(&ALBUMS);
+    small.run(&["exclude", "photos"]);
+    full.shell("mkdir photos/old && echo e > photos/old/e && hub sync && hub rm photos/old");
+    small.sync();
+    small.write("unrelated", "new");
+    let output = small.run(&["include", "photos/2024/may/raw", "photos/2024/may"]);
+    assert_contains(&output, "The other directories in photos stay excluded");
+    assert!(!small.run(&["ls"]).contains("unrelated"));
+    small.shell("rm unrelated");
+    assert_eq!(paths(&small), [ALBUMS[0], ALBUMS[3], ALBUMS[4], ALBUMS[5]]);
+    assert_eq!(small.sync(), full.sync());
+
+    full.shell("hub restore photos/old && mkdir photos/2025 && echo f > photos/2025/f && hub sync");
+    small.sync();
+    assert!(small.read("photos/2025/f").is_some());
+    assert_eq!(
+        small.status()["excluded"],
+        json!(["photos/2023", "photos/2024/june", "photos/old"])
+    );
+    small.run(&["include", "photos"]);
+    assert_eq!(small.files(), full.files());
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn including_an_inner_directory_shares_nothing_outside_it() {
+    let (full, small) = Directory::pair(&ALBUMS);
+    small.run(&["exclude", "photos"]);
+    small.write("photos/2023/private", "secret");
+    small.write("photos/2024/new", "shared");
+    for (path, script, undo) in [
+        (
+            "photos/private",
+            "echo secret > photos/private",
+            "rm photos/private",
+        ),
+        ("photos/empty", "mkdir photos/empty", "rmdir photos/empty"),
+        ("photos/notes", "mv notes photos", "mv photos/notes ."),
+        (
+            "photos/cover",
+            "echo secret > photos/cover",
+            "printf photos/cover > photos/cover",
+        ),
+    ] {
+        small.shell(script);
+        assert_contains(
+            &small.error(&["include", "photos/2024"]),
+            &format!(": {path}. "),
+        );
+        assert_eq!(small.status()["excluded"], json!(["photos"]));
+        small.shell(undo);
+    }
+    small.shell("hub include photos/2024 && hub sync");
+    full.shell("hub sync && rm photos/2024/new");
+    assert_eq!(paths(&full), ALBUMS);
 }
 
 #[test]

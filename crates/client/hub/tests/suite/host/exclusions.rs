@@ -82,6 +82,30 @@ fn excluding_a_directory_by_the_name_that_another_device_gave_it_shares_no_new_f
 
 #[test]
 #[ignore = "slow"]
+fn including_an_inner_directory_downloads_no_sibling_that_this_device_knows() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    alice.shell("mkdir videos/clips; printf clip > videos/clips/1; hub sync; hub mkdir videos/long; hub mv videos/film videos/long; hub sync");
+    let bob = join_without_videos(&host, &alice);
+    alice.write("videos/later/film", noise("later", FILM_BYTES));
+    alice.sync();
+    // This receives the new directory, without checking it out.
+    failure(&mut bob.command(&["exclude", "unknown"]));
+
+    assert_eq!(
+        bob.run(&["include", "videos/clips"])["included"],
+        json!(["videos/clips"])
+    );
+    assert_eq!(bob.run(&["sync"])["synced"], true);
+    assert_eq!(bob.shell("find videos -type f"), "videos/clips/1\n");
+    let sizes = packs(&bob.home)
+        .into_iter()
+        .map(|pack| pack.metadata().unwrap().len());
+    assert!(sizes.sum::<u64>() < FILM_BYTES as u64);
+}
+
+#[test]
+#[ignore = "slow"]
 fn an_exclusion_covers_a_directory_that_merges_with_it_later() {
     let host = Host::start(&[]);
     let alice = founder(&host);
