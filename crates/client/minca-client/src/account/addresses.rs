@@ -299,7 +299,7 @@ pub(crate) fn origin_of(node: &str) -> Option<String> {
 /// Returns the space's own nodes, then those from an invite. Once the space lists keepers, an
 /// invite's node qualifies only if it is one of them (03 §7.4).
 pub fn nodes_to_dial(entry: &SpaceEntry, replica: &Replica) -> Vec<String> {
-    let keepers = replica.gatekeeper().history().current().keepers;
+    let keepers = &replica.gatekeeper().state().keepers;
     let is_allowed = |node: &&String| {
         let pin = NodeUrl::parse(node).ok().and_then(|url| url.pin());
         let pin = pin.map(|pin| Text::from(pin.to_string()));

@@ -2,5 +2,6 @@
 
 pub(crate) mod alarm;
 pub(crate) mod identity;
+pub(crate) mod memo;
 pub(crate) mod space;
 pub(crate) mod typed;

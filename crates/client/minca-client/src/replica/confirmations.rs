@@ -15,7 +15,7 @@ impl Replica {
     /// If the space names keepers, only they count, and a write needs `copies` of them (2 by
     /// default) or all if there are fewer. Otherwise one confirmation by any peer is enough.
     pub fn unconfirmed_writes(&self) -> Vec<ContentId> {
-        let state = self.gatekeeper().history().current();
+        let state = self.gatekeeper().state();
         let copies = usize::from(state.copies.unwrap_or(DEFAULT_COPIES));
         let required = copies.min(state.keepers.len()).max(1);
         let keepers = state.keepers.iter();

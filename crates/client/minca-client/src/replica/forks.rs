@@ -1,6 +1,6 @@
 //! Detects forked and broken lines among the stored versions and builds proofs for them (03 §6.5).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 
 use minca_record::did::Did;
 use minca_record::fork::judge_pair;
@@ -31,24 +31,13 @@ pub(super) struct OwnForks {
 
 impl OwnForks {
     pub(super) fn new(replica: &Replica) -> OwnForks {
-        let store = replica.store();
-        let forks = replica.gatekeeper().history().forks();
+        let stored = replica.store().lines();
         let mut lines = Vec::new();
-        if forks.is_empty() {
-            return OwnForks { lines };
-        }
-        let own = store
-            .lines()
-            .signers()
-            .into_iter()
-            .filter(|signer| signer.is_own);
-        let used_keys: HashSet<Text> = own.map(|signer| signer.key.into()).collect();
-        for (writer, collection, from, _) in forks {
-            if let Some(key) = parse_did(&writer)
-                && (key == replica.device.did() || used_keys.contains(&writer))
-                && !replica.is_revoked(&key)
+        for (writer, collection, from, _) in replica.gatekeeper().forks().iter() {
+            if (*writer == *replica.device.did().to_string() || stored.has_own_version_by(writer))
+                && parse_did(writer).is_some_and(|key| !replica.is_revoked(&key))
             {
-                lines.push((writer, collection, from));
+                lines.push((writer.clone(), collection.clone(), *from));
             }
         }
         OwnForks { lines }
@@ -75,7 +64,7 @@ impl OwnForks {
 pub(super) fn find_unproven(replica: &Replica) -> Vec<DetectedFork> {
     // For each line, the lowest position that a proof covers.
     let mut covered: BTreeMap<(Text, Text), u64> = BTreeMap::new();
-    for (writer, collection, from, _) in replica.gatekeeper().history().forks() {
+    for (writer, collection, from, _) in replica.gatekeeper().forks().iter().cloned() {
         let lowest = covered.entry((writer, collection)).or_insert(from);
         *lowest = from.min(*lowest);
     }

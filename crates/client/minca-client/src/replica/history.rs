@@ -103,12 +103,11 @@ impl Replica {
     ///
     /// A reduction displaces no body, so this can wait until somebody needs the lost edits.
     pub(crate) fn collect_withdrawn_writes(&self) {
-        let reductions = self.gatekeeper().history().reductions();
-        if reductions.is_empty() {
+        let Some(reductions) = self.gatekeeper().reductions_digest() else {
             return;
-        }
+        };
         let account = self.device.account().did();
-        let conditions = ContentId::of(format!("{account} {reductions:?}").as_bytes());
+        let conditions = ContentId::of(format!("{account} {reductions}").as_bytes());
         let watermark = self
             .store
             .watermark("withdrawn writes", conditions.to_string());

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use clock::UnixTime;
 use minca_access::history::{SpaceKey as ListedKey, State, Status};
 use minca_access::{
-    BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, current_member_key,
+    BOXES, EarlierKeysError, Event, KeyBox, KeyChange, Kind, MEMBER_KEYS, current_member_key,
     readers_without_box, record_keys, seal_box,
 };
 use minca_record::agreement::{AgreementKey, AgreementPublicKey};
@@ -14,6 +14,7 @@ use minca_record::content_id::ContentId;
 use minca_record::derive::{self, SpaceKey};
 use minca_record::did::{Did, DidCache};
 use minca_record::json::Text;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::{VerifiedVersion, Version};
 
 use super::{Replica, WriteError, access};
@@ -23,6 +24,15 @@ use crate::replica::protocol::gatekeeper::{author_account, parse_did, replay_his
 
 /// The read keys that the history lists for each key id that this device lacks.
 type MissingKeys<'a> = HashMap<&'a str, Vec<&'a Text>>;
+
+/// Identifies all that decides whether a key must be changed or shared. Each field only grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct KeyInputs {
+    history_len: usize,
+    key_count: usize,
+    /// The store's revision at the last change to the access changes, key boxes or member keys.
+    revision: u64,
+}
 
 impl Replica {
     /// Borrows the replica as [`Keys`].
@@ -43,6 +53,16 @@ pub struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
+    pub(super) fn inputs(self) -> KeyInputs {
+        let collections = ACCESS_COLLECTIONS.into_iter().chain([BOXES, MEMBER_KEYS]);
+        let revisions = collections.map(|name| self.replica.store.revision_of(name));
+        KeyInputs {
+            history_len: self.replica.gatekeeper().history().len(),
+            key_count: self.replica.space().space_keys().count(),
+            revision: revisions.max().unwrap_or(0),
+        }
+    }
+
     /// Returns the keys that records may be encrypted with, the current one last.
     fn listed_keys(self) -> Vec<ListedKey> {
         let state = self.replica.gatekeeper().history().current();
@@ -265,7 +285,6 @@ impl KeyWriter<'_> {
     /// Learns keys from this account's key boxes and from key changes, then orders them by the
     /// history. Call this after storing a key, a key box or an access change.
     pub(super) fn learn_keys(&mut self) {
-        self.replica.key_exposed.take();
         if !self.replica.space().is_private() {
             return;
         }
@@ -373,11 +392,11 @@ impl KeyWriter<'_> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let readers = self.replica.keys().readers();
         let managers = self.replica.key_exposure().key_managers();
         if !managers.contains(&account) {
             return Ok(Vec::new());
         }
+        let readers = self.replica.keys().readers();
         let with_keys: Vec<_> = readers
             .into_iter()
             .filter_map(|reader| Some((reader, self.replica.keys().published_member_key(&reader)?)))

@@ -217,6 +217,24 @@ impl Replica {
             self.require_key_rotation();
             return Ok(outcome);
         }
+        self.maintain_keys(&mut outcome, now)?;
+        // The rescue comes last, so that it encrypts with the new space key.
+        rescue::run(self, &mut outcome)?;
+        Ok(outcome)
+    }
+
+    /// Changes the space key if necessary, and shares it. Both steps examine every member, so they
+    /// run only if their inputs have changed.
+    fn maintain_keys(
+        &mut self,
+        outcome: &mut Maintenance,
+        now: UnixTime,
+    ) -> Result<(), DatabaseError> {
+        if self.maintained_key_inputs == Some(self.keys().inputs()) {
+            return Ok(());
+        }
+
+        let event_count = outcome.events.len();
         if outcome.add(
             self.reductions().change_key_if_needed(now),
             MaintenanceEvent::KeyNotChanged,
@@ -227,8 +245,12 @@ impl Replica {
             self.key_writer().share_key(now),
             MaintenanceEvent::KeyNotShared,
         )?;
-        // The rescue comes last, so that it encrypts with the new space key.
-        rescue::run(self, &mut outcome)?;
-        Ok(outcome)
+
+        // The next call retries a failure. It also checks a key change, which can miss a departure
+        // because it lists a limited number of heads.
+        if outcome.events.len() == event_count {
+            self.maintained_key_inputs = Some(self.keys().inputs());
+        }
+        Ok(())
     }
 }

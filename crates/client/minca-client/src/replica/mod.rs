@@ -51,7 +51,8 @@ pub use succession::Inheritance;
 pub use validation::BodyError;
 pub use write::{Write, WriteError};
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use clock::UnixTime;
 use minca_access::BOXES;
@@ -64,7 +65,9 @@ use minca_sync::message::Holds;
 
 use crate::model::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::model::identity::{Account, Device};
+use crate::model::memo::Memo;
 use crate::model::space::Space;
+use crate::replica::keys::KeyInputs;
 use crate::replica::protocol::gatekeeper::{Gatekeeper, is_access_change};
 use crate::replica::protocol::{Effect, Event, SyncMachine};
 use crate::storage::local_store::{DatabaseError, LocalStore};
@@ -76,8 +79,11 @@ pub struct Replica {
     sync: SyncMachine,
     randomness: Box<dyn Randomness + Send>,
     device_key_reused: bool,
-    /// The cached result of `is_key_exposed`, valid until an access change or a key box is stored.
-    key_exposed: OnceLock<bool>,
+    key_exposed: Memo<KeyInputs, bool>,
+    /// The members that may change the key, for one length of the access history.
+    key_managers: Memo<usize, Arc<BTreeSet<Did>>>,
+    /// The inputs for which maintenance has left no key to change or to share.
+    maintained_key_inputs: Option<KeyInputs>,
     /// A reused key that the state directory does not yet record as retired.
     key_to_retire: Option<Did>,
     /// The versions that this device has written while it was connected. `None` unless changes are tracked.
@@ -130,7 +136,9 @@ impl Replica {
             sync,
             randomness,
             device_key_reused,
-            key_exposed: OnceLock::new(),
+            key_exposed: Memo::default(),
+            key_managers: Memo::default(),
+            maintained_key_inputs: None,
             key_to_retire: None,
             unsent: None,
             has_unannounced: false,
@@ -154,7 +162,7 @@ impl Replica {
     /// Returns whether `candidate` is a successor of this space: its constitution names this space,
     /// and a `sys.succeed` that stands here names it (03 §2.7).
     pub fn is_succeeded_by(&self, candidate: &Constitution) -> bool {
-        let named = self.gatekeeper().history().current().successors;
+        let named = &self.gatekeeper().state().successors;
         candidate.succeeds() == Some(self.space().id())
             && named.contains_key(&candidate.id().to_string().into())
     }

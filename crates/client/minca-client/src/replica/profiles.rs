@@ -32,16 +32,19 @@ impl Replica {
         let accounts: BTreeSet<Did> = versions
             .filter_map(|version| author_account(&version))
             .collect();
-        let profile = |account: Did| {
-            let version = self.profile_version(&account)?;
-            let body = self.space().open(&version);
-            let body = body.as_object()?;
-            let name = body.str_member("name")?.to_owned();
-            let contact_key = body.str_member("contactKey");
-            let contact_key = contact_key.and_then(|key| AgreementPublicKey::parse(key).ok());
-            Some((account, Profile { name, contact_key }))
-        };
+        let profile = |account: Did| Some((account, self.profile(&account)?));
         accounts.into_iter().filter_map(profile).collect()
+    }
+
+    /// Returns one account's profile, if it has a readable one.
+    pub fn profile(&self, account: &Did) -> Option<Profile> {
+        let version = self.profile_version(account)?;
+        let body = self.space().open(&version);
+        let body = body.as_object()?;
+        let name = body.str_member("name")?.to_owned();
+        let contact_key = body.str_member("contactKey");
+        let contact_key = contact_key.and_then(|key| AgreementPublicKey::parse(key).ok());
+        Some(Profile { name, contact_key })
     }
 
     /// Publishes this account's name and contact key. Other members of the profile, such as

@@ -103,8 +103,7 @@ impl Replica {
 
     /// Only an access change withdraws this device's writes, so one rescue after each change suffices.
     pub(crate) fn may_have_new_records_to_rescue(&self) -> bool {
-        let has_reductions = !self.gatekeeper().history().reductions().is_empty();
-        has_reductions
+        self.gatekeeper().has_reductions()
             && self
                 .store
                 .watermark(NEW_RECORDS_TASK, conditions(self))
@@ -198,7 +197,7 @@ struct Findings {
 /// Rescues the records that need it, and adds the results to `outcome`. The replica must be level.
 pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<(), DatabaseError> {
     // Without a reduction nothing is withdrawn, and every lost edit is a conflict.
-    if replica.gatekeeper().history().reductions().is_empty() {
+    if !replica.gatekeeper().has_reductions() {
         return Ok(());
     }
     replica.collect_withdrawn_writes();
@@ -225,7 +224,10 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
         findings.add_unreported(replica, &current);
     }
     outcome.events.extend(findings.into_events());
-    report_access_changes(replica, &forks, &mut outcome.events);
+    // Only another access change withdraws an access change, and it also resets the watermark.
+    if watermark.get() == 0 {
+        report_access_changes(replica, &forks, &mut outcome.events);
+    }
     replica.store.commit()?;
     replica.sync.remove_freed_files(&mut replica.store);
     watermark.set(replica.store.revision());

@@ -6,6 +6,7 @@
 //! versions, so devices agree on them and a restart changes nothing.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use minca_access::history::State;
 use minca_record::content_id::ContentId;
@@ -39,20 +40,23 @@ impl<'a> KeyExposure<'a> {
     pub fn can_change_key(self) -> bool {
         let space = self.replica.space();
         let account = self.replica.device.account().did();
-        space.first_key().is_some() && self.replica.keys().may_change_key(account)
+        space.first_key().is_some() && self.key_managers().contains(&account)
     }
 
     /// Returns the members that may change the key.
-    pub fn key_managers(self) -> BTreeSet<Did> {
-        self.replica
-            .keys()
-            .accounts_allowed_to_change_key(&self.replica.keys().readers())
+    pub fn key_managers(self) -> Arc<BTreeSet<Did>> {
+        let keys = self.replica.keys();
+        let history_len = self.replica.gatekeeper().history().len();
+        self.replica.key_managers.get(history_len, || {
+            Arc::new(keys.accounts_allowed_to_change_key(&keys.readers()))
+        })
     }
 
     /// Returns whether a former reader may have the current key, and a key change would fix that.
     pub fn is_key_exposed(self) -> bool {
-        *self.replica.key_exposed.get_or_init(|| {
-            let state = self.replica.gatekeeper().history().current();
+        let inputs = self.replica.keys().inputs();
+        self.replica.key_exposed.get(inputs, || {
+            let state = self.replica.gatekeeper().state();
             state.keys.last().is_some_and(|key| {
                 (state.key_due && self.has_unseen_departure(&state, key.event))
                     || self.has_box_for_non_reader(&state, &key.key_id)

@@ -71,15 +71,14 @@ impl Replica {
 
     /// Returns whether `account` is a founder that has not stepped down.
     pub fn is_founder(&self, account: &Did) -> bool {
-        let founders = self.gatekeeper().history().current().founders;
+        let founders = &self.gatekeeper().state().founders;
         founders.contains(&Text::from(account.to_string()))
     }
 
     /// Returns whether a founder has named the successor that
     /// [`found_successor`](crate::api::Succession::found_successor) creates.
     pub fn has_named_successor(&self) -> bool {
-        let named = self.gatekeeper().history().current().successors;
-        !named.is_empty()
+        !self.gatekeeper().state().successors.is_empty()
             && successor_of(self.space())
                 .is_ok_and(|successor| self.is_succeeded_by(successor.constitution()))
     }

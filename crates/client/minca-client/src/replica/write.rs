@@ -2,7 +2,7 @@
 
 use clock::UnixTime;
 use minca_access::history;
-use minca_access::{BOXES, ChangeKeyError, EventError};
+use minca_access::{ChangeKeyError, EventError};
 use minca_record::content_id::ContentId;
 use minca_record::definition::DefinitionError;
 use minca_record::files::{FileRef, MAX_FILES};
@@ -304,9 +304,6 @@ impl Replica {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
             is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));
-        if version.collection() == BOXES {
-            self.key_exposed.take();
-        }
         if let Some(unsent) = self.unsent.as_mut().filter(|_| self.sync.has_peers()) {
             unsent.push(version.id());
         }

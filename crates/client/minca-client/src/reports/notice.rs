@@ -70,7 +70,14 @@ impl Notice {
             && replica.key_exposure().is_key_exposed()
             && !replica.key_exposure().can_change_key();
         is_stuck.then(|| {
-            Notice::KeyExposed(replica.key_exposure().key_managers().into_iter().collect())
+            Notice::KeyExposed(
+                replica
+                    .key_exposure()
+                    .key_managers()
+                    .iter()
+                    .copied()
+                    .collect(),
+            )
         })
     }
 }

@@ -7,6 +7,7 @@ mod collection;
 mod concurrent_joins;
 mod concurrent_spaces;
 mod folder;
+mod group_size;
 mod guide;
 mod host_vectors;
 mod in_memory;

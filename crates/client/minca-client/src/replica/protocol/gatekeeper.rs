@@ -10,13 +10,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use minca_access::history::{
-    Admission, Body, History, Record, RecordInvocation, Requirement, Status, Verdict,
+    Admission, Body, History, Record, RecordInvocation, Requirement, State, Status, Verdict,
     VerdictDetails,
 };
 use minca_access::{Event, EventError, parse_event, parse_stored_event};
 use minca_record::content_id::ContentId;
 use minca_record::definition::DefinitionStatus;
 use minca_record::did::{Did, DidCache};
+use minca_record::hash::sha256_of_parts;
 use minca_record::json::{Object, Text, Value};
 use minca_record::links::Link;
 use minca_record::note::Note;
@@ -29,6 +30,7 @@ use minca_record::version::{
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
+use crate::model::memo::Memo;
 use crate::model::space::{OpenedBody, Space};
 use crate::storage::local_store::LocalStore;
 
@@ -87,6 +89,19 @@ pub struct Gatekeeper {
     history: Box<Mutex<History>>,
     /// Cached results of `is_chain_refused`, valid until the keys or the history change.
     refused_chains: Mutex<HashMap<ContentId, bool>>,
+    summaries: Box<Summaries>,
+}
+
+/// An applied fork proof: the key, the collection, the first withdrawn position and the proof's id.
+type Fork = (Text, Text, u64, ContentId);
+
+/// The results that take a pass over the whole history, each cached for one length of the history.
+/// Code that runs for each record must use these, or its cost grows with the number of members.
+#[derive(Debug, Default)]
+struct Summaries {
+    state: Memo<usize, Arc<State>>,
+    forks: Memo<usize, Arc<[Fork]>>,
+    reductions_digest: Memo<usize, Option<ContentId>>,
 }
 
 impl Gatekeeper {
@@ -97,6 +112,7 @@ impl Gatekeeper {
             space,
             history,
             refused_chains: Mutex::default(),
+            summaries: Box::default(),
         }
     }
 
@@ -116,8 +132,37 @@ impl Gatekeeper {
         self.history.lock()
     }
 
+    /// Returns [`History::current`], which is computed once after each access change.
+    pub fn state(&self) -> Arc<State> {
+        let mut history = self.history();
+        let memo = &self.summaries.state;
+        memo.get(history.len(), || Arc::new(history.current()))
+    }
+
+    /// Returns [`History::forks`], which is computed once after each access change.
+    pub fn forks(&self) -> Arc<[(Text, Text, u64, ContentId)]> {
+        let mut history = self.history();
+        let memo = &self.summaries.forks;
+        memo.get(history.len(), || history.forks().into())
+    }
+
+    /// Returns a digest of the applied reductions, or `None` if there are none.
+    pub(crate) fn reductions_digest(&self) -> Option<ContentId> {
+        let mut history = self.history();
+        self.summaries.reductions_digest.get(history.len(), || {
+            let ids = history.reductions();
+            let digests: Vec<&[u8]> = ids.iter().map(|id| id.digest().as_slice()).collect();
+            (!ids.is_empty()).then(|| ContentId::from_digest(sha256_of_parts(&digests)))
+        })
+    }
+
+    /// Returns whether any reduction is applied. Without one, no version is withdrawn.
+    pub(crate) fn has_reductions(&self) -> bool {
+        self.reductions_digest().is_some()
+    }
+
     /// Returns a digest of all that a verdict depends on, other than the versions of the same record.
-    pub(crate) fn verdict_inputs(&self) -> ContentId {
+    pub fn verdict_inputs(&self) -> ContentId {
         let release = env!("CARGO_PKG_VERSION");
         let inputs = format!(
             "{release} {} {:?}",

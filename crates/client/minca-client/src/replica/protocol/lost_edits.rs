@@ -51,7 +51,7 @@ fn visible_own_delete(
     gatekeeper: &Gatekeeper,
     version: &Version,
 ) -> Option<Arc<Version>> {
-    if version.seq() == 0 || gatekeeper.history().reductions().is_empty() {
+    if version.seq() == 0 || !gatekeeper.has_reductions() {
         return None;
     }
     let visible = gatekeeper.visible_version(version.collection(), version.key(), store)?;
@@ -78,7 +78,7 @@ fn must_keep(
     }
     let stands = |version| gatekeeper.verdict(version, store) == Verdict::Stands;
     // Only a reduction causes repeats.
-    let has_reductions = !gatekeeper.history().reductions().is_empty();
+    let has_reductions = gatekeeper.has_reductions();
     if has_reductions {
         let mut originals = possible_originals(store, displaced).into_iter();
         if originals.any(|original| {

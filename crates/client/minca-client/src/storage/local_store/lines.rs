@@ -62,7 +62,7 @@ impl<'a> Lines<'a> {
     }
 
     /// Returns whether this device has written a version with the key `author`.
-    pub(crate) fn has_own_version_by(self, author: &Text) -> bool {
+    pub fn has_own_version_by(self, author: &Text) -> bool {
         let query = "SELECT 1 FROM signers WHERE space = ?1 AND author = ?2 AND is_own = 1";
         self.database.exists(query, params![author.as_str()])
     }
@@ -78,7 +78,8 @@ impl<'a> Lines<'a> {
         let query = "SELECT v.id, l.collection FROM versions v INDEXED BY versions_by_revision
                      CROSS JOIN lines l USING (line)
                      WHERE v.space = ?1 AND v.revision > ?2 AND NOT v.is_stub
-                     AND l.author IN (SELECT author FROM signers WHERE space = ?1 AND account = ?3)
+                     AND EXISTS (SELECT 1 FROM signers s
+                                 WHERE s.space = ?1 AND s.author = l.author AND s.account = ?3)
                      ORDER BY v.rank, v.revision";
         let rows: Vec<(ContentId, String)> =
             self.database

@@ -17,7 +17,7 @@ mod watermark;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use minca_access::BOXES;
 use minca_record::content_id::ContentId;
@@ -55,6 +55,8 @@ pub struct LocalStore {
     /// Files referenced by bodies dropped since the last `take_freed_files`.
     freed_files: Vec<FileId>,
     revision: u64,
+    /// The result of [`body_bytes`](LocalStore::body_bytes), which is kept current once it is known.
+    body_bytes: OnceLock<u64>,
     /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
     changes: Option<Vec<ContentId>>,
     /// The account whose withdrawn writes become lost edits. `None` unless a replica owns the store.
@@ -77,6 +79,8 @@ impl<T> Checked<T> {
 struct Collection {
     row: i64,
     sum: Sum,
+    /// See [`LocalStore::revision_of`].
+    revision: u64,
     /// The items at the last reconciliation, and those that were added since.
     snapshot: Option<(Arc<SortedItems>, Vec<Item>)>,
     /// The versions by their items, if the collection has access changes or key boxes.
@@ -105,6 +109,7 @@ impl LocalStore {
             collections: BTreeMap::new(),
             freed_files: Vec::new(),
             revision: database.read(rows::last_revision),
+            body_bytes: OnceLock::new(),
             changes: None,
             account: None,
             database,
@@ -139,6 +144,11 @@ impl LocalStore {
             Some(VersionForm::Whole) => version,
         };
         let displaced = placement.drop_body.and_then(|id| self.get(&id));
+        if let Some(total) = self.body_bytes.get_mut() {
+            let length = |version: &Version| version.body_json().unwrap_or_default().len() as u64;
+            let dropped = displaced.as_deref().map_or(0, length);
+            *total = (*total + length(&version)).saturating_sub(dropped);
+        }
         let displaced = displaced.map(|version| to_stub(&version));
         self.revision += 1;
         let revision = self.revision;
@@ -178,12 +188,13 @@ impl LocalStore {
 
     /// Updates the copies of a version in memory.
     fn remember(&mut self, version: Arc<Version>) {
-        if resident_collections().any(|name| name == version.collection())
-            && let Some(collection) = self.collections.get_mut(version.collection())
-        {
-            collection
-                .resident
-                .insert(version.item(), Arc::clone(&version));
+        if let Some(collection) = self.collections.get_mut(version.collection()) {
+            collection.revision = self.revision;
+            if resident_collections().any(|name| name == version.collection()) {
+                collection
+                    .resident
+                    .insert(version.item(), Arc::clone(&version));
+            }
         }
         self.database.cache_version(version);
     }
@@ -297,6 +308,13 @@ impl LocalStore {
         self.revision
     }
 
+    /// Returns a number that grows whenever a collection gains a version, or gains or loses a body.
+    /// It is not stored, so compare it only while the store stays open.
+    pub(crate) fn revision_of(&self, collection: &str) -> u64 {
+        let collection = self.collections.get(collection);
+        collection.map_or(0, |collection| collection.revision)
+    }
+
     /// Starts to list the versions that are stored, for [`take_changes`](LocalStore::take_changes).
     pub(crate) fn track_changes(&mut self) {
         self.changes = Some(Vec::new());
@@ -350,7 +368,7 @@ impl LocalStore {
     }
 }
 
-/// Returns the collections that a member's upkeep reads in full after every change.
+/// Returns the collections that a member's upkeep reads in full after each access change.
 fn resident_collections() -> impl Iterator<Item = &'static str> {
     ACCESS_COLLECTIONS.into_iter().chain([BOXES])
 }

@@ -77,8 +77,10 @@ impl LocalStore {
     /// Adds up the lengths of the stored bodies, in bytes of JSON.
     pub fn body_bytes(&self) -> u64 {
         let query = "SELECT coalesce(sum(body_length), 0) FROM versions INDEXED BY versions_by_revision WHERE space = ?1";
-        let total = self.database.first(query, params![], |row| row.get(0));
-        total.unwrap_or(0)
+        *self.body_bytes.get_or_init(|| {
+            let total = self.database.first(query, params![], |row| row.get(0));
+            total.unwrap_or(0)
+        })
     }
 
     /// Returns the stored versions that precede `version` in its record's chain, latest first.

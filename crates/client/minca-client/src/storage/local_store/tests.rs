@@ -110,9 +110,12 @@ proptest! {
             arriving.extend(versions.iter().rev().cloned());
         }
         let mut store = LocalStore::in_memory();
+        prop_assert_eq!(store.body_bytes(), 0);
         for version in arriving {
             store.stage(version, false);
         }
+        let running_total = store.body_bytes.take();
+        prop_assert_eq!(running_total, Some(store.body_bytes()));
         prop_assert_eq!(stored_forms(&store), model(&versions));
         prop_assert!(file_index_is_consistent(&store));
         let ids = store.ids_in("app.note");

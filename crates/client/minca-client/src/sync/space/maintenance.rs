@@ -39,7 +39,7 @@ pub(super) fn maintain_records(spaces: &Spaces, replica: &mut Replica) -> Result
 /// Returns the role of the entry's pending invite and whether it is open, once it has synced.
 pub(crate) fn find_invite(entry: &SpaceEntry, replica: &Replica) -> Option<(String, bool)> {
     let key = Text::from(invite_key(entry.invite_secret.as_ref()?).did().to_string());
-    let state = replica.gatekeeper().history().current();
+    let state = replica.gatekeeper().state();
     let invite = state.invites.get(&key)?;
     Some((invite.role.as_str()?.to_owned(), invite.open))
 }
@@ -59,7 +59,7 @@ fn complete_join(
         return Ok(None);
     };
     let account = spaces.folder().account().did();
-    let state = replica.gatekeeper().history().current();
+    let state = replica.gatekeeper().state();
     let roles = state.assigned.get(&Text::from(account.to_string()));
     let mut written = None;
     if !roles.is_some_and(|roles| roles.contains_key(&Text::from(&*role))) {

@@ -30,8 +30,8 @@ pub(crate) struct SpaceSync {
     uploads: Uploads,
     downloader: Downloader,
     replication: Replication,
-    /// The store's revision after the last maintenance. `None` if maintenance is due regardless.
-    maintained_revision: Option<u64>,
+    /// The replica's contents after the last maintenance. `None` if maintenance is due regardless.
+    maintained: Option<Contents>,
     /// The access state at the last maintenance that included the entry and the registry.
     recorded_access: Option<AccessState>,
     /// The result of the last exchange with the data folder, until it is taken.
@@ -39,6 +39,10 @@ pub(crate) struct SpaceSync {
     has_reported_exposed_key: bool,
     spaces: Arc<Spaces>,
 }
+
+/// The store's revision, and the number of space keys. A key can arrive without a version, through
+/// the data folder.
+type Contents = (u64, usize);
 
 /// The length of the access history, and the id of the space's key.
 type AccessState = (usize, Option<String>);
@@ -73,7 +77,7 @@ impl SpaceSync {
             uploads: Uploads::default(),
             downloader: Downloader::new(),
             replication,
-            maintained_revision: None,
+            maintained: None,
             recorded_access: None,
             folder_result: None,
             has_reported_exposed_key: false,
@@ -89,9 +93,7 @@ impl SpaceSync {
         now: Instant,
     ) -> Result<Progress> {
         let mut progress = Progress::default();
-        if self.maintained_revision != Some(replica.store().revision())
-            && self.has_read_a_place(session, replica)
-        {
+        if self.maintained != Some(contents(replica)) && self.has_read_a_place(session, replica) {
             progress.written = Some(self.maintain(replica));
         }
         if replica.needs_key_rotation() {
@@ -156,7 +158,7 @@ impl SpaceSync {
 
     /// Makes maintenance due. Some of it depends on the time, and on the space's entry.
     pub(crate) fn request_maintenance(&mut self) {
-        self.maintained_revision = None;
+        self.maintained = None;
         self.recorded_access = None;
     }
 
@@ -244,7 +246,7 @@ impl SpaceSync {
                 .and_then(|written| Ok([written, maintain(&self.spaces, replica)?].concat()));
             self.recorded_access = Some(access_state(replica));
         }
-        self.maintained_revision = Some(replica.store().revision());
+        self.maintained = Some(contents(replica));
         let exposed = Notice::for_exposed_key(replica);
         if !std::mem::replace(&mut self.has_reported_exposed_key, exposed.is_some()) {
             self.spaces.notify_all(exposed);
@@ -258,6 +260,11 @@ impl SpaceSync {
             |written| written.len(),
         )
     }
+}
+
+fn contents(replica: &Replica) -> Contents {
+    let key_count = replica.space().space_keys().count();
+    (replica.store().revision(), key_count)
 }
 
 fn access_state(replica: &Replica) -> AccessState {

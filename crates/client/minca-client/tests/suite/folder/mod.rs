@@ -4,6 +4,7 @@ mod accounts;
 mod file_cache;
 mod format;
 mod hostile;
+mod key_sharing;
 mod mirrors;
 mod recovery;
 mod rescue;
