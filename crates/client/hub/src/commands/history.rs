@@ -227,19 +227,23 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
         .filter_map(|conflict| Some(conflict.kind.ops().get(1)?.replica))
         .collect();
     let mut labels = label_names(repository)?;
-    let names = repository.member_names();
+    let members = repository.member_names();
+    let mut names = HashMap::new();
     let mut entries = Vec::new();
     for batch in repository.store.batches() {
         let Some(changes) = changes.remove(&batch.replica()) else {
             continue;
         };
         let version = batch.frontier();
+        let name = names.entry(batch.author());
         let entry = LogEntry {
             version: version.id().to_string(),
             author: Some(batch.author().to_owned()),
             time: Some(batch.time().to_string()),
             ops: batch.op_count(),
-            name: names.get(batch.author()).map(str::to_owned),
+            name: name
+                .or_insert_with_key(|author| members.get(author))
+                .clone(),
             conflicted: losers.contains(&batch.replica()),
             changes,
             withdrawn: !batch.is_in_head(),

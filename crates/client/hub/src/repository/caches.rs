@@ -72,7 +72,6 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         let tree = repository.tree(&head)?;
         repository.store.sizes(&repository.replica, &tree)
     };
-    let names = repository.member_names();
     // Open conflicts are described again even in the same version, because a member's name may have changed.
     let is_cached = last.target.version == target.version
         && !last.is_outdated
@@ -82,7 +81,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     } else {
         let tree = repository.base_tree()?;
         (
-            describe_tree(repository, &tree, &names),
+            describe_tree(repository, &tree),
             describe_many_siblings(&tree),
         )
     };
@@ -101,7 +100,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         .warnings()
         .iter()
         .filter(|warning| **warning != Warning::SnapshotIgnored)
-        .map(|warning| names.insert_into(warning.to_string()))
+        .map(|warning| repository.member_names().insert_into(&warning.to_string()))
         .collect();
     let mut ref_conflicts = Vec::new();
     for (name, state) in repository
@@ -165,7 +164,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             .store
             .waiting()
             .iter()
-            .map(|batch| names.insert_into(batch.to_string()))
+            .map(|batch| repository.member_names().insert_into(&batch.to_string()))
             .collect::<Vec<_>>(),
         warnings,
         tree_conflicts,

@@ -147,7 +147,9 @@ pub(crate) fn describe_unreceived(repository: &Repository) -> Vec<String> {
     }
     let names = repository.member_names();
     let problems = problems.into_iter();
-    let mut problems: Vec<_> = problems.map(|problem| names.insert_into(problem)).collect();
+    let mut problems: Vec<_> = problems
+        .map(|problem| names.insert_into(&problem))
+        .collect();
     let undownloaded = repository.describe_outdated(|reason| reason == Reason::NotDownloaded);
     problems.extend(undownloaded.iter().map(|problem| {
         format!("{problem}. If no device has it any more, `hub rm` removes the file")

@@ -13,7 +13,6 @@ use hub_core::{
 use serde::{Deserialize, Serialize};
 
 use super::dates::format_local;
-use super::members::MemberNames;
 use super::open::Repository;
 use crate::console::{list_some, path_word, shell_word, short_id};
 use crate::worktree::{join, split};
@@ -71,11 +70,7 @@ impl fmt::Display for ConflictReport {
 }
 
 /// Describes the open conflicts of a tree, sorted by path.
-pub(super) fn describe_tree(
-    repository: &Repository,
-    tree: &Tree,
-    names: &MemberNames,
-) -> Vec<ConflictReport> {
+pub(super) fn describe_tree(repository: &Repository, tree: &Tree) -> Vec<ConflictReport> {
     let mut open = tree.open_conflicts().peekable();
     if open.peek().is_none() {
         return Vec::new();
@@ -83,7 +78,6 @@ pub(super) fn describe_tree(
     let describer = Describer {
         tree,
         repository,
-        names,
         paths: tree.projection(),
     };
     let mut reports: Vec<_> = open.map(|conflict| describer.describe(conflict)).collect();
@@ -195,7 +189,6 @@ fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
 struct Describer<'a> {
     tree: &'a Tree,
     repository: &'a Repository,
-    names: &'a MemberNames,
     paths: Projection,
 }
 
@@ -307,7 +300,7 @@ impl Describer<'_> {
     /// Says who recorded `op`, and when.
     fn origin(&self, op: OpId) -> Option<String> {
         let batch = self.repository.store.batch(op.replica)?;
-        let member = self.names.describe(batch.author());
+        let member = self.repository.member_names().describe(batch.author());
         let device = if batch.is_from_device(&self.repository.replica) {
             " on this device"
         } else {

@@ -328,10 +328,8 @@ impl Repository {
 
     /// Returns the display name of each member, by account DID. Members choose their own names, so the
     /// names are untrusted and not unique.
-    pub(crate) fn member_names(&self) -> MemberNames {
-        let profiles = self.replica.profiles().into_iter();
-        let names = profiles.map(|(account, profile)| (account.to_string(), profile.name));
-        MemberNames::new(names.collect())
+    pub(crate) fn member_names(&self) -> MemberNames<'_> {
+        MemberNames::new(&self.replica)
     }
 
     /// Runs `call` on the [`Client`], and then refreshes the store. The replica is closed during the call,

@@ -32,6 +32,7 @@ use clock::UnixTime;
 use hub_core::{BlobId, Frontier, History, Labels, OpId, ReplicaId};
 use minca_client::Write;
 use minca_client::advanced::replica::Replica;
+use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
@@ -61,6 +62,8 @@ pub struct Store {
     /// version. These batches are applied even if they are withdrawn.
     retained: Vec<ReplicaId>,
     state: State,
+    /// The gatekeeper's digest of its inputs at the last refresh.
+    verdict_inputs: Option<ContentId>,
     history: History,
     /// The batches of changes that are decoded but not applied, because they depend on a batch that is not
     /// applied yet.

@@ -180,6 +180,12 @@ impl Store {
     }
 
     fn recheck_verdicts(&mut self, replica: &Replica) {
+        // Listing the access changes takes time for each member.
+        let inputs = replica.gatekeeper().verdict_inputs();
+        if self.verdict_inputs.replace(inputs) == Some(inputs) {
+            return;
+        }
+
         // Compare the ids of all access changes with those at the last check. The heads of the access
         // history are not enough, because they omit revocations and fork proofs.
         let changes = replica.gatekeeper().history().ids();
@@ -462,25 +468,11 @@ fn has_access(replica: &Replica, id: RecordId) -> bool {
         })
 }
 
-/// Returns a predicate that tells whether a record was signed by this device or by a copy of it, which has
-/// the same key.
-pub(super) fn signed_with_own_key(replica: &Replica) -> impl Fn(RecordId) -> bool {
+/// Returns whether a record was signed by this device or by a copy of it, which has the same key.
+pub(super) fn is_signed_with_own_key(replica: &Replica, id: RecordId) -> bool {
     let store = replica.store();
-    let own = store
-        .lines()
-        .signers()
-        .into_iter()
-        .filter(|signer| signer.is_own);
-    let keys: HashSet<String> = own.map(|signer| signer.key).collect();
-    move |id| {
-        let version = store.get(&id.version());
-        version.is_some_and(|version| {
-            version
-                .author()
-                .as_str()
-                .is_some_and(|key| keys.contains(key))
-        })
-    }
+    let version = store.get(&id.version());
+    version.is_some_and(|version| store.lines().has_own_version_by(version.author()))
 }
 
 pub(super) fn is_standing(replica: &Replica, id: RecordId) -> bool {

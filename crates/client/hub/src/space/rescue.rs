@@ -12,7 +12,7 @@ use minca_record::version::Version;
 
 use super::format::{COLLECTION, Manifest};
 use super::pack::PackFile;
-use super::receive::{is_from_account, signed_with_own_key};
+use super::receive::{is_from_account, is_signed_with_own_key};
 use super::{Batch, RecordId, SpaceError, Store, check_writable};
 
 /// The reason that a batch was withdrawn.
@@ -106,7 +106,7 @@ impl Store {
     /// Lists the batches to [rescue](Store::rescue), as of the last refresh.
     pub fn rescue_plan(&self, replica: &Replica) -> RescuePlan {
         let account = replica.device().account().did();
-        let forks = replica.gatekeeper().history().forks();
+        let forks = replica.gatekeeper().forks();
         let cause = |key: &Did, position: u64| {
             let revocations = replica.gatekeeper().history().revoked(key, &account);
             let is_forked = forks.iter().any(|(writer, collection, from, _)| {
@@ -129,12 +129,9 @@ impl Store {
             let is_wanted = cause == WithdrawalCause::Fork || replica.store().is_own(&version.id());
             is_wanted.then_some((batch.id, batch.op_count, cause))
         };
-        let has_own_key = signed_with_own_key(replica);
-        let withdrawn = self
-            .state
-            .batches
-            .values()
-            .filter(|batch| !batch.is_in_head && batch.has_content() && has_own_key(batch.id));
+        let withdrawn = self.state.batches.values().filter(|batch| {
+            !batch.is_in_head && batch.has_content() && is_signed_with_own_key(replica, batch.id)
+        });
         RescuePlan {
             batches: withdrawn.filter_map(plan).collect(),
             needs_new_key: replica.needs_key_rotation()
