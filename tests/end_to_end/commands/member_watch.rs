@@ -29,6 +29,10 @@ async fn watch_receives_records_across_a_host_restart() {
     .await;
     let link = create_link(&owner, &["open", "editor"]).await;
     member(&guest, &["join", &link]).await;
+    // Exchange the member key and its key box, so that the watch receives only the notes.
+    for folder in [&guest, &owner, &guest] {
+        member(folder, &["sync"]).await;
+    }
 
     let mut command = Command::new(BINARY);
     command.arg("member").args(folder_flags(&guest));
@@ -42,7 +46,7 @@ async fn watch_receives_records_across_a_host_restart() {
     eventually!(count("Connected.") == 1);
     assert_eq!(count("Synced"), 0, "no one-off sync may delay the watch");
     publish("\"before\"").await;
-    eventually!(count("total records: 1)") > 0);
+    eventually!(count("New versions: 1\n") == 1);
     assert_eq!(count("Connected."), 1);
 
     assert!(host.stop());
@@ -50,7 +54,7 @@ async fn watch_receives_records_across_a_host_restart() {
     let _host = start_host();
     eventually!(count("Connected.") == 2);
     publish("\"after\"").await;
-    eventually!(count("total records: 2)") > 0);
+    eventually!(count("New versions: 1\n") == 2);
 
     // There is no signal handler, because every record is saved before it is reported.
     let pid = watch.id().unwrap().to_string();

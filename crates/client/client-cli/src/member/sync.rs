@@ -10,7 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::args::SpaceSelector;
 use super::hints::{describe_notice, explain, print_notices, take_messages};
-use super::output::{Output, app_records, display_name, print_json, print_line};
+use super::output::{Output, display_name, print_json, print_line};
 use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
@@ -222,13 +222,8 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
     };
     // The handles keep the spaces loaded until the sync starts. An event reports a space that cannot be loaded.
     let handles: Vec<_> = spaces.iter().map(|space| client.space(*space)).collect();
-    let version_count = |space| {
-        (
-            space,
-            counts(&client, space).map_or(0, |(versions, _)| versions),
-        )
-    };
-    let version_counts = spaces.into_iter().map(version_count).collect();
+    let with_count = |space| (space, version_count(&client, space).unwrap_or(0));
+    let version_counts = spaces.into_iter().map(with_count).collect();
     // A watch often has its own state directory, which does not share the other commands' mirrors.
     let mirrors = client.folder().mirrors()?;
     if mirrors.is_empty() {
@@ -246,11 +241,10 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
     Box::pin(print_events(&client, version_counts, events, out)).await
 }
 
-/// Returns the numbers of a space's versions and of its records outside the system collections.
-fn counts(client: &Client, space: ContentId) -> Result<(usize, usize), ClientError> {
+fn version_count(client: &Client, space: ContentId) -> Result<usize, ClientError> {
     client
         .space(space)?
-        .inspect(|replica| (replica.store().len(), app_records(replica).len()))
+        .inspect(|replica| replica.store().len())
 }
 
 /// Prints changes and connection states until the process is stopped. `version_counts` has each watched space.
@@ -271,13 +265,13 @@ async fn print_events(
         let line = match event {
             Event::Changed { space, .. } => {
                 // If the space has just been closed, another event says why.
-                let Ok((versions, records)) = counts(client, space) else {
+                let Ok(versions) = version_count(client, space) else {
                     continue;
                 };
                 let known = version_counts.insert(space, versions).unwrap_or_default();
                 match versions.saturating_sub(known) {
                     0 => continue,
-                    new => format!("New versions: {new} (total records: {records})"),
+                    new => format!("New versions: {new}"),
                 }
             }
             Event::Connected { url, .. } => {

@@ -211,6 +211,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
     let account = group.account(removed);
     let output = group.run(0, &["remove", &account]).await;
     assert!(output.contains("encrypted with a new key"), "{output}");
+    assert!(output.contains("  boxes    2 "), "{output}");
     assert!(!output.contains("former member"), "{output}");
     assert!(!output.contains("without the new key"), "{output}");
     group.write_note(removed, "concurrent").await;

@@ -1,6 +1,7 @@
 //! [`AccessChange`], which prints the result of a command that changes a space's access history.
 
 use anyhow::{Context, Result};
+use minca_access::BOXES;
 use minca_access::history::State;
 use minca_client::{Client, ClientError, SpaceHandle, Write};
 use minca_record::json::Object;
@@ -96,8 +97,18 @@ impl<'a> AccessChange<'a> {
             return Ok(());
         }
         print_line(out, &format!("{} {}", self.verb.0, self.object))?;
-        for version in written {
+        let (boxes, changes): (Vec<_>, Vec<_>) = written
+            .iter()
+            .partition(|version| version.collection() == BOXES);
+        for version in changes {
             writeln!(out, "  change   {}", version.id())?;
+        }
+        if !boxes.is_empty() {
+            writeln!(
+                out,
+                "  boxes    {} (encrypted copies of the space's key)",
+                boxes.len()
+            )?;
         }
         if is_local {
             writeln!(out, "{SAVED_LOCALLY}")?;
