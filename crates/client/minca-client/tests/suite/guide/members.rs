@@ -6,14 +6,14 @@ use minca_client::{
     SpaceHandle, Visibility,
 };
 
-fn members_screen(space: &SpaceHandle) -> Result<Vec<String>> {
+fn members_screen(space: &SpaceHandle, selected: &Did) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for member in space.members().list()? {
         let name = member.name.unwrap_or_else(|| member.account.to_string());
         let mut line = format!("{name} {:?}", member.roles);
         if member.is_founder {
             line += " (founder)";
-        } else if space.may(Action::Remove(&member.account))? {
+        } else if member.account == *selected && space.may(Action::Remove(&member.account))? {
             line += " [Remove]";
         }
         lines.push(line);
@@ -50,7 +50,7 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
         .unassign(&account, "editor", ReduceOptions::default())
         .await?;
     members.invite(Some("editor"))?;
-    let mut screen = members_screen(&album)?;
+    let mut screen = members_screen(&album, &account)?;
     screen.sort();
     assert_eq!(
         screen,
@@ -72,7 +72,7 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
             .await?;
     }
     members.remove(&account, ReduceOptions::default()).await?;
-    assert_eq!(members_screen(&album)?, ["Alice [] (founder)"]);
+    assert_eq!(members_screen(&album, &account)?, ["Alice [] (founder)"]);
     Ok(())
 }
 
