@@ -175,40 +175,109 @@ async fn a_backdated_batch_at_a_covered_position_changes_no_file() {
     host.recover("laptop", &alice).assert_tree(&tree);
 }
 
+/// Runs the code block of `docs/theft.md` that contains `marker`, in the device's home directory.
+fn follow_theft_guide(host: &Host, device: &Device, marker: &str) {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/theft.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    let mut blocks = page.split("```sh").skip(1);
+    let block = blocks.find_map(|rest| {
+        let (block, _) = rest.split_once("```")?;
+        block.contains(marker).then_some(block)
+    });
+    let script = block
+        .unwrap()
+        .replace("~/.local/share", "~")
+        .replace("notes", "work")
+        .replace("https://host.example", &host.url());
+    device.shell(&format!("cd ~\n{script}"));
+}
+
+/// Returns the device's working directory `name`.
+fn directory(device: &Device, name: &str) -> Device {
+    Device {
+        home: device.home.clone(),
+        root: device.home.join(name),
+    }
+}
+
+/// Syncs the stolen account, tries to clone `spaces`, and returns the names of all readable files.
+fn loot(thief: &Device, spaces: &[String]) -> String {
+    thief.shell(&format!(
+        "hub sync >&2 || true; cd ~; hub member sync >&2 || true; rm -rf loot; mkdir loot
+        for space in {}; do hub clone $space loot/$space >&2 || true; done
+        find work loot -name .hub -prune -o -type f -printf '%f\\n' | sort -u",
+        spaces.join(" ")
+    ))
+}
+
 /// Runs the steps of "If the account is a founder" in `docs/theft.md`.
 #[test]
 #[ignore = "slow"]
 fn a_new_account_and_space_lock_out_a_stolen_founder() {
     let host = Host::start(&[]);
-    let url = host.url();
-    let alice = host.init("alice");
-    alice.write("photo", noise("photo", 50_000));
-    alice.sync();
-    let thief = host.recover("thief", &alice);
-    let old_space = alice.space();
+    let desktop = host.init("desktop");
+    desktop.write("photo", noise("photo", 50_000));
+    desktop.sync();
+    let [second, thief] = ["second", "thief"].map(|name| host.recover(name, &desktop));
+    let old_space = desktop.space();
 
-    alice.shell(&format!(
-        "cd ..; cp -a work backup; cp -a holdfast/member backup-account
-        cp -a work new; rm -r new/.hub
-        hub init new --host {url} --folder new-account
-        hub -C new sync
-        hub -C new member verify --all"
-    ));
-    let new = Device {
-        home: alice.home.clone(),
-        root: alice.home.join("new"),
-    };
-    new.assert_tree(&alice.tree());
+    follow_theft_guide(&host, &desktop, "backup");
+    for device in [&desktop, &second] {
+        follow_theft_guide(&host, device, "mv ");
+    }
+    follow_theft_guide(&host, &desktop, "hub init");
+    let new = directory(&desktop, "new");
+    new.assert_tree(&desktop.tree());
     new.write("later", "secret");
     let bob = host.join("bob", &new);
 
-    thief.sync();
-    assert_eq!(thief.read("later"), None);
-    failure(&mut thief.command(&["clone", &new.space(), "../stolen"]));
+    // Plain commands on either computer give the thief nothing.
+    second.shell(&format!("cd ~; hub clone {} new", new.invite()));
+    assert_eq!(directory(&second, "new").read("later").unwrap(), "secret");
+    let mut spaces = vec![old_space.clone(), new.space()];
+    for device in [&desktop, &second] {
+        device.shell(&format!(
+            "cd ~; hub init other --host {}; echo secret > other/other
+            hub -C other sync; hub member sync",
+            host.url()
+        ));
+        spaces.push(directory(device, "other").space());
+        device.write("misplaced", "secret");
+        failure(&mut device.command(&["sync"]));
+    }
+    assert_eq!(loot(&thief, &spaces), "photo\n");
+
     thief.member(&["leave", "--force", "--space", &old_space]);
-    alice.member(&["host", "leave", &url, "--force"]);
+    follow_theft_guide(&host, &desktop, "host leave");
     assert_eq!(new.run(&["sync"])["synced"], true);
     bob.assert_tree(&new.tree());
+}
+
+/// Runs the steps of "If the account is not a founder" in `docs/theft.md`.
+#[test]
+#[ignore = "slow"]
+fn a_removal_and_a_new_account_lock_out_a_stolen_member() {
+    let host = Host::start(&[]);
+    let founder = host.init("founder");
+    founder.write("before", "known");
+    let desktop = host.join("desktop", &founder);
+    desktop.run(&["sync", "--host", &host.url()]);
+    let thief = host.recover("thief", &desktop);
+
+    founder.shell(&format!("hub member remove {}", desktop.account()));
+    follow_theft_guide(&host, &desktop, "mv ");
+    desktop.shell(&format!(
+        "cd ~; hub clone {} new; echo secret > new/later
+        hub -C new sync --host {}; hub member sync",
+        founder.invite(),
+        host.url()
+    ));
+    founder.sync();
+    assert_eq!(founder.read("later").unwrap(), "secret\n");
+    assert_eq!(loot(&thief, &[founder.space()]), "before\n");
+
+    follow_theft_guide(&host, &desktop, "host leave");
+    assert_eq!(directory(&desktop, "new").run(&["sync"])["synced"], true);
 }
 
 /// Runs the steps of "Prepare for a theft" in `docs/theft.md`.
