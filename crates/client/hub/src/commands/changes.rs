@@ -10,26 +10,26 @@ use units::plural;
 use super::args::RestoreArgs;
 use crate::console::short;
 use crate::repository::{
-    Change, Edit, Location, RecordOptions, Repository, add_checkpoint, apply_edit, resolve_version,
+    Change, Edit, Location, ProblemReport, RecordOptions, Repository, add_checkpoint, apply_edit,
+    resolve_version,
 };
 use crate::restore::{self, RestoreSource};
 use crate::sync::download_or_warn;
-use crate::worktree::{LocalChanges, Reason};
+use crate::worktree::LocalChanges;
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
 const MAX_LISTED: usize = 20;
 
-#[derive(Default, Serialize)]
+#[derive(Serialize)]
 pub(super) struct RecordReport {
     version: String,
     changes: Vec<Change>,
     checkpoint: Option<String>,
-    /// The number of paths that cannot be recorded.
-    skipped: usize,
     /// Sentences about the files that `restore` left out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl fmt::Display for RecordReport {
@@ -45,13 +45,7 @@ impl fmt::Display for RecordReport {
         if let more @ 1.. = self.changes.len().saturating_sub(MAX_LISTED) {
             writeln!(f, "  and {more} more")?;
         }
-        if self.skipped > 0 {
-            writeln!(
-                f,
-                "Skipped {}: see `hub status`.",
-                plural(self.skipped, "path")
-            )?;
-        }
+        write!(f, "{}", self.problems)?;
         for note in &self.notes {
             writeln!(f, "{note}")?;
         }
@@ -78,19 +72,23 @@ pub(super) fn record(
     if let Some(message) = message {
         add_checkpoint(repository, message)?;
     }
+    // The user has not asked for any file to be written.
+    let mut problems = ProblemReport::new(repository, |_, _| false);
+    problems.add_recording(&recording);
     Ok(RecordReport {
         version: repository.index().base().id().to_string(),
         checkpoint: message.map(str::to_owned),
-        skipped: recording.skipped.len(),
         notes: Vec::new(),
-        problems: recording.problems(),
+        problems,
         changes: recording.changes,
     })
 }
 
 pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordReport> {
     let changes = apply_edit(repository, edit)?;
-    Ok(edited(repository, changes))
+    // An edit downloads nothing, so a missing content is no error.
+    let problems = ProblemReport::new(repository, |_, reason| reason.is_failure());
+    Ok(edited(repository, changes, problems))
 }
 
 /// Makes the arguments of `rm` relative to the root. A final slash stays, so that `*/` matches no file.
@@ -119,28 +117,20 @@ pub(super) async fn restore(
         None => RestoreSource::LatestDeletion,
     };
     let restoration = Box::pin(restore::restore(repository, &paths, source)).await?;
-    let mut report = edited(repository, restoration.changes);
-    report.notes = restoration.notes;
-    report.problems.extend(restoration.problems);
-    Ok(report)
+    Ok(RecordReport {
+        notes: restoration.notes,
+        ..edited(repository, restoration.changes, restoration.problems)
+    })
 }
 
-fn edited(repository: &Repository, changes: Vec<Change>) -> RecordReport {
+fn edited(repository: &Repository, changes: Vec<Change>, problems: ProblemReport) -> RecordReport {
     RecordReport {
         changes,
         version: repository.index().base().id().to_string(),
-        problems: repository.checkout_problems(),
-        ..RecordReport::default()
+        checkpoint: None,
+        notes: Vec::new(),
+        problems,
     }
-}
-
-/// Returns a message about the first file whose content is not downloaded yet, or `None` if there is no such file.
-fn not_downloaded(repository: &Repository) -> Option<String> {
-    let mut paths = repository.index().unmaterialized();
-    let (path, reason) = paths.find(|(_, reason)| *reason == Reason::NotDownloaded)?;
-    Some(format!(
-        "{path:?} is not updated: {reason}. `hub status --all` lists all such files"
-    ))
 }
 
 #[derive(Serialize)]
@@ -148,14 +138,21 @@ pub(super) struct CheckoutReport {
     version: String,
     pinned: bool,
     updated: usize,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl fmt::Display for CheckoutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let version = short(&self.version);
         let files = plural(self.updated, "file");
-        writeln!(f, "Checked out {version}: updated {files}.")?;
+        let outcome = if self.problems.is_complete() {
+            "Checked out"
+        } else {
+            "Partly checked out"
+        };
+        writeln!(f, "{outcome} {version}: updated {files}.")?;
+        write!(f, "{}", self.problems)?;
         if self.pinned {
             writeln!(
                 f,
@@ -188,11 +185,7 @@ pub(super) async fn checkout(
     let updated = repository.checkout(version, local_changes)?;
     Ok(CheckoutReport {
         updated,
-        problems: repository
-            .checkout_problems()
-            .into_iter()
-            .chain(not_downloaded(repository))
-            .collect(),
+        problems: ProblemReport::for_folder(repository),
         version: repository.index().base().id().to_string(),
         pinned: repository.index().is_pinned(),
     })

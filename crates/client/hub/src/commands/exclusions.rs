@@ -13,12 +13,12 @@ use units::{describe_size, plural};
 use crate::console::path_word;
 use crate::fs::files_below;
 use crate::repository::{
-    ArgumentError, DiskSpace, Exclusions, Repository, added_paths, is_within, list_files,
-    refuse_new,
+    ArgumentError, DiskSpace, Exclusions, ProblemReport, Repository, added_paths, is_within,
+    list_files, refuse_new,
 };
 use crate::sync::{Hosts, download_or_warn, exchange_records};
 use crate::worktree::{
-    ChangeKind, LocalChanges, Omissions, Reason, Scan, ancestors, is_at_or_below, open_if_equal,
+    ChangeKind, LocalChanges, Omissions, Scan, ancestors, is_at_or_below, open_if_equal,
 };
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
@@ -35,7 +35,8 @@ pub(super) struct ExcludeReport {
     history_bytes: u64,
     /// The files that remain in the excluded directories.
     kept: Vec<String>,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl fmt::Display for ExcludeReport {
@@ -48,6 +49,7 @@ impl fmt::Display for ExcludeReport {
             plural(self.removed, "file"),
             describe_size(self.freed_bytes)
         )?;
+        write!(f, "{}", self.problems)?;
         if !self.kept.is_empty() {
             writeln!(
                 f,
@@ -150,7 +152,7 @@ pub(super) async fn exclude(
             .saturating_sub(after.iter().sum()),
         history_bytes: packs + allocated_bytes(&repository.location().state_path("state")),
         kept,
-        problems: describe_failures(repository, &paths),
+        problems: report_problems(repository, &paths),
         excluded: paths,
     })
 }
@@ -245,21 +247,20 @@ pub(super) struct IncludeReport {
     /// The number of renames that were recorded first.
     recorded: usize,
     updated: usize,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl fmt::Display for IncludeReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         describe_recorded(f, self.recorded)?;
         if self.included.is_empty() {
-            return writeln!(f, "Nothing is excluded there.");
+            writeln!(f, "Nothing is excluded there.")?;
+        } else {
+            let included = list_files(&self.included);
+            let files = plural(self.updated, "file");
+            writeln!(f, "Included {included}: wrote {files}.")?;
         }
-        writeln!(
-            f,
-            "Included {}: wrote {}.",
-            list_files(&self.included),
-            plural(self.updated, "file")
-        )?;
         if !self.parents.is_empty() {
             writeln!(
                 f,
@@ -268,7 +269,7 @@ impl fmt::Display for IncludeReport {
                 list_files(&self.parents)
             )?;
         }
-        Ok(())
+        write!(f, "{}", self.problems)
     }
 }
 
@@ -328,7 +329,7 @@ pub(super) async fn include(
         parents,
         recorded,
         updated,
-        problems: describe_failures(repository, &paths),
+        problems: report_problems(repository, &paths),
     })
 }
 
@@ -381,21 +382,11 @@ fn ensure_nothing_released(
     Ok(())
 }
 
-/// Describes the first path at or below `roots` that the checkout could not write or remove.
-fn describe_failures(repository: &Repository, roots: &[String]) -> Vec<String> {
-    let mut outdated = repository
-        .index()
-        .unmaterialized()
-        .filter(|(path, reason)| {
-            (reason.is_failure() || matches!(reason, Reason::NotDownloaded | Reason::Obstructed))
-                && roots.iter().any(|root| is_at_or_below(path, root))
-        });
-    let describe = |(path, reason)| {
-        format!(
-            "{path:?} is not updated: {reason}. `hub status` lists all such files, and `hub sync` tries again"
-        )
-    };
-    outdated.next().map(describe).into_iter().collect()
+/// Reports the paths that the checkout could not update. Only those at or below `roots` are errors.
+fn report_problems(repository: &Repository, roots: &[String]) -> ProblemReport {
+    ProblemReport::for_paths(repository, |path| {
+        roots.iter().any(|root| is_at_or_below(path, root))
+    })
 }
 
 fn relative_paths(repository: &Repository, arguments: &[PathBuf]) -> Result<Vec<String>> {

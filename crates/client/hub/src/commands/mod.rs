@@ -140,7 +140,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
     let relative = |path: &Path| Location::discover()?.relative(path);
     let finish_with = |report: changes::RecordReport| {
         console.print(&report).context("cannot write the output")?;
-        fail_for(&report.problems)
+        fail_for(report.problems.errors())
     };
     let edit = async |edit: Edit| {
         finish_with(
@@ -168,7 +168,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Clone(args) => {
             let report = Box::pin(setup::clone(session, args)).await?;
             console.print(&report)?;
-            return fail_for(&report.problems);
+            return fail_for(report.problems.errors());
         }
         Command::Invite {
             view,
@@ -200,7 +200,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             ))
             .await?;
             console.print(&report)?;
-            return fail_for(&report.problems);
+            return fail_for(report.problems.errors());
         }
         Command::Member { arguments } => return member::run(session, arguments).await,
         Command::Completions { shell } => {
@@ -242,14 +242,14 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 async |repository: &mut _| exclusions::exclude(repository, directories).await;
             let report = Box::pin(finish(repository, exclude)).await?;
             console.print(&report)?;
-            return fail_for(&report.problems);
+            return fail_for(report.problems.errors());
         }
         Command::Include { directories } => {
             let include =
                 async |repository: &mut _| exclusions::include(repository, directories).await;
             let report = session.with_hosts(include).await?;
             console.print(&report)?;
-            return fail_for(&report.problems);
+            return fail_for(report.problems.errors());
         }
         Command::Warnings => print_locked!(status::warnings),
         Command::Record {
@@ -266,7 +266,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             };
             let report = Box::pin(finish(repository, checkout)).await?;
             console.print(&report)?;
-            return fail_for(&report.problems);
+            return fail_for(report.problems.errors());
         }
         Command::Mkdir { path } => return edit(Edit::MakeDirectory(relative(path)?)).await,
         Command::Touch { path } => return edit(Edit::Touch(relative(path)?)).await,

@@ -12,7 +12,7 @@ use units::{describe_size, plural};
 use super::Session;
 use super::sync::list_conflicts;
 use crate::prune::{PrunePlan, PruneStep, Role, begin_prune, finish_prune, plan_prune};
-use crate::repository::{ConflictReport, Repository, list_files};
+use crate::repository::{ConflictReport, ProblemReport, Repository, list_files};
 use crate::space::Sizes;
 
 const MAX_LISTED_PATHS: usize = 50;
@@ -31,6 +31,8 @@ pub(super) struct PruneReport {
     space: String,
     sizes: Sizes,
     conflicts: Vec<ConflictReport>,
+    #[serde(flatten)]
+    problems: ProblemReport,
 }
 
 impl fmt::Display for PruneReport {
@@ -44,6 +46,7 @@ impl fmt::Display for PruneReport {
             self.space
         )?;
         writeln!(f, "{}", describe_sizes(self.sizes))?;
+        write!(f, "{}", self.problems)?;
         list_conflicts(f, &self.conflicts)
     }
 }
@@ -88,6 +91,8 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
         conflicts: summary.conflicts().cloned().collect(),
         sizes: summary.sizes,
         space: summary.space,
+        // `finish_prune` has already failed for the paths that are errors.
+        problems: ProblemReport::new(&repository, |_, _| false),
     })
 }
 

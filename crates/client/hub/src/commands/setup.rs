@@ -20,7 +20,8 @@ use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{
-    Adoption, ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport, Repository,
+    Adoption, ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport,
+    ProblemReport, Repository,
 };
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
@@ -44,8 +45,8 @@ pub(super) struct SetupReport {
     mirrors: Vec<MirrorReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     conflicts: Vec<ConflictReport>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl SetupReport {
@@ -64,7 +65,7 @@ impl SetupReport {
 impl fmt::Display for SetupReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.version {
-            Some(version) if !self.problems.is_empty() => {
+            Some(version) if !self.problems.is_complete() => {
                 let version = short(version);
                 writeln!(f, "Partly cloned version {version} into {:?}", self.root)?;
             }
@@ -79,6 +80,7 @@ impl fmt::Display for SetupReport {
         for mirror in &self.mirrors {
             writeln!(f, "  mirror   {:?}", mirror.path)?;
         }
+        write!(f, "{}", self.problems)?;
         list_conflicts(f, &self.conflicts)?;
         writeln!(
             f,

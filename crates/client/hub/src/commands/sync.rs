@@ -12,7 +12,7 @@ use units::plural;
 
 use super::Session;
 use crate::console::{MAX_LISTED_CONFLICTS, describe_changes, short};
-use crate::repository::{ConflictReport, MirrorReport, Repository};
+use crate::repository::{ConflictReport, MirrorReport, ProblemReport, Repository};
 use crate::sync::{SyncOptions, exchange_records, use_mirror};
 
 /// The name of the role with write access, which [`Client::found`] defines in every new space.
@@ -29,9 +29,6 @@ pub(super) struct SyncReport {
     deleted: usize,
     merged: usize,
     updated: usize,
-    /// The number of paths that the sync could not record, plus the number that it could not update on
-    /// disk.
-    skipped: usize,
     pinned: bool,
     rescued: usize,
     conflicts: usize,
@@ -40,7 +37,8 @@ pub(super) struct SyncReport {
     mirrors: Vec<MirrorReport>,
     #[serde(rename = "openConflicts")]
     open_conflicts: Vec<ConflictReport>,
-    pub(super) problems: Vec<String>,
+    #[serde(flatten)]
+    pub(super) problems: ProblemReport,
 }
 
 impl fmt::Display for SyncReport {
@@ -73,13 +71,7 @@ impl fmt::Display for SyncReport {
                 "{outcome} at {version}: recorded {recorded}{merged}, updated {updated}."
             )?
         }
-        if self.skipped > 0 {
-            writeln!(
-                f,
-                "Skipped {}: see `hub status`.",
-                plural(self.skipped, "path")
-            )?;
-        }
+        write!(f, "{}", self.problems)?;
         if is_alone {
             writeln!(
                 f,
@@ -150,7 +142,6 @@ pub(super) async fn sync(
         recorded: synced.recording.changes.len(),
         deleted: synced.recording.deleted_files,
         merged: synced.merged,
-        skipped: synced.recording.skipped.len() + repository.index().unmaterialized().count(),
         open_conflicts: summary.conflicts().cloned().collect(),
         problems: synced.problems,
         updated: synced.updated,
@@ -211,10 +202,11 @@ pub(super) async fn invite(
         "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
          URL`, or ask the folder's founder for an invite"
     );
-    synced
-        .problems
-        .iter()
-        .for_each(|problem| console.warn(problem));
+    // Standard output has only the invite.
+    console.notify(&synced.problems.to_string());
+    for problem in synced.problems.errors() {
+        console.warn(problem);
+    }
     let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let create = async |client: &Client| {
         let handle = client.space(space)?;

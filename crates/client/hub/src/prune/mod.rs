@@ -32,9 +32,9 @@ use minca_client::{Client, ClientError};
 
 use crate::merge::Merger;
 use crate::repository::{
-    Login, REMOVED, RecordOptions, Repository, UnsentFile, begin_switch, contents_of,
-    describe_unreceived, earlier_spaces, files_where, forget_earlier_spaces, has_unfinished_prune,
-    keep_contents, label_names, list_files, unsent_report,
+    Login, ProblemReport, REMOVED, RecordOptions, Repository, UnsentFile, begin_switch,
+    contents_of, describe_unreceived, earlier_spaces, files_where, forget_earlier_spaces,
+    has_unfinished_prune, keep_contents, label_names, list_files, suggest_removal, unsent_report,
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
@@ -521,9 +521,12 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
     repository.flush_mirrors();
     let has_host = repository.save_caches()?.has_host;
     let mut problems = describe_unreceived(&repository);
+    problems.extend_from_slice(ProblemReport::for_folder(&repository).errors());
+    if failure.is_none() {
+        problems.extend(suggest_removal(&repository));
+    }
     problems.extend(mirror_problems(&repository)?);
     problems.extend(room::describe_remaining_packs(&repository)?);
-    problems.extend(repository.checkout_problems());
     if has_host {
         problems.extend(unsent_report(&mut repository)?.problems());
     }

@@ -690,36 +690,6 @@ impl Repository {
         (self.index.is_pinned() || self.index.base() == self.store.head())
             && self.index.unmaterialized().next().is_none()
     }
-
-    /// Returns a sentence for each reason why a checkout failed to update files on disk.
-    pub(crate) fn checkout_problems(&self) -> Vec<String> {
-        let mut problems = self.describe_outdated(Reason::is_failure);
-        if self.index.lacks_disk_space() {
-            problems.push(self.login.disks().advice());
-        }
-        problems
-    }
-
-    /// Describes the paths that a checkout could not update. Returns one sentence for each reason for which
-    /// `is_selected` returns `true`.
-    pub(crate) fn describe_outdated(&self, is_selected: fn(Reason) -> bool) -> Vec<String> {
-        let mut first: Vec<(&str, Reason, usize)> = Vec::new();
-        for (path, reason) in self
-            .index
-            .unmaterialized()
-            .filter(|(_, reason)| is_selected(*reason))
-        {
-            match first.iter_mut().find(|(_, known, _)| *known == reason) {
-                Some((_, _, others)) => *others += 1,
-                None => first.push((path, reason, 0)),
-            }
-        }
-        let describe = |(path, reason, others)| match others {
-            0 => format!("{path:?} is not updated: {reason}"),
-            _ => format!("{path:?} and {others} more are not updated: {reason}"),
-        };
-        first.into_iter().map(describe).collect()
-    }
 }
 
 struct Blobs<'a> {

@@ -15,7 +15,6 @@ use super::open::Repository;
 use super::standing::MOVED;
 use crate::console::{address, list_some};
 use crate::space::MissingInput;
-use crate::worktree::Reason;
 
 /// The files in the folder's latest version that the hosts lack. Each list has the largest file first.
 #[derive(Default)]
@@ -122,7 +121,7 @@ pub(crate) fn needs_upgrade(repository: &Repository) -> bool {
         .any(|batch| batch.missing == MissingInput::Upgrade)
 }
 
-/// Returns a sentence for each reason why this device lacks changes or contents of other devices.
+/// Returns a sentence for each reason why this device lacks changes of other devices.
 pub(crate) fn describe_unreceived(repository: &Repository) -> Vec<String> {
     let mut problems = Vec::new();
     if repository.has_moved() {
@@ -147,12 +146,7 @@ pub(crate) fn describe_unreceived(repository: &Repository) -> Vec<String> {
     }
     let names = repository.member_names();
     let problems = problems.into_iter();
-    let mut problems: Vec<_> = problems
-        .map(|problem| names.insert_into(&problem))
-        .collect();
-    let undownloaded = repository.describe_outdated(|reason| reason == Reason::NotDownloaded);
-    problems.extend(undownloaded.iter().map(|problem| {
-        format!("{problem}. If no device has it any more, `hub rm` removes the file")
-    }));
     problems
+        .map(|problem| names.insert_into(&problem))
+        .collect()
 }

@@ -39,6 +39,7 @@ mod mirrors;
 mod open;
 mod packs;
 mod private_labels;
+mod problems;
 mod removal;
 mod set_aside;
 mod standing;
@@ -64,6 +65,7 @@ pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_
 pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
 pub(crate) use open::Repository;
+pub(crate) use problems::{ProblemReport, describe_outdated, suggest_removal};
 pub(crate) use set_aside::{contents_by_node, describe_set_aside, keep_contents};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;

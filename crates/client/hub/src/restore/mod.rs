@@ -12,10 +12,10 @@ use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
 use crate::console::{path_word, short_id};
-use crate::repository::{Change, RecordOptions, Repository};
+use crate::repository::{Change, ProblemReport, RecordOptions, Repository};
 use crate::space::BatchWriter;
 use crate::sync::{download_available, download_or_warn};
-use crate::worktree::{LocalChanges, Reason, is_at_or_below, split};
+use crate::worktree::{LocalChanges, is_at_or_below, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -33,13 +33,12 @@ pub(crate) enum RestoreSource {
 }
 
 /// The result of [`restore`].
-#[derive(Default)]
 pub(crate) struct Restoration {
     pub(crate) changes: Vec<Change>,
     /// Sentences about files that were left because the user probably did not mean them.
     pub(crate) notes: Vec<String>,
-    /// Sentences about files that could not be restored.
-    pub(crate) problems: Vec<String>,
+    /// The files that could not be restored or written.
+    pub(crate) problems: ProblemReport,
 }
 
 /// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means the whole
@@ -57,19 +56,6 @@ pub(crate) async fn restore(
         RestoreSource::AllDeletions => restore_deleted(repository, paths, Selection::All).await?,
         RestoreSource::Version(version) => restore_version(repository, paths, &version).await?,
     };
-    for reason in [Reason::NotDownloaded, Reason::Obstructed] {
-        let unwritten: Vec<_> = repository
-            .index()
-            .unmaterialized()
-            .filter(|&(path, cause)| cause == reason && scope.contains(path))
-            .map(|(path, _)| path)
-            .collect();
-        if let Some(unwritten) = describe_paths(&unwritten) {
-            restoration.problems.push(format!(
-                "cannot write {unwritten}: {reason}. `hub sync` tries again"
-            ));
-        }
-    }
     for root in repository.index().excluded() {
         let changed = restoration.changes.iter().map(Change::path);
         if changed
@@ -107,8 +93,9 @@ async fn restore_deleted(
     let mut outcome = undelete(&mut draft, &before, &repository.store, &scope, selection)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
-    let mut problems = describe_taken(repository, &outcome);
-    problems.extend(describe_unaffected(repository, paths, &scope, &outcome));
+    let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
+    problems.add_errors(describe_taken(repository, &outcome));
+    problems.add_errors(describe_unaffected(repository, paths, &scope, &outcome));
     let restoration = Restoration {
         changes,
         notes: describe_left(repository, paths, &outcome),
@@ -159,10 +146,12 @@ async fn restore_version(
             short_id(version)
         )
     });
+    let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
+    problems.add_errors(problem);
     let restoration = Restoration {
         changes,
         notes: Vec::new(),
-        problems: problem.into_iter().collect(),
+        problems,
     };
     Ok((scope, restoration))
 }

@@ -16,8 +16,9 @@ use super::uploads::{
 };
 use crate::merge::Merger;
 use crate::repository::{
-    Adoption, MOVED, MirrorReport, REMOVED, RecordOptions, Recording, Repository, Summary,
-    UNFINISHED, describe_unreceived, has_unfinished_prune, unsent_report,
+    Adoption, MOVED, MirrorReport, ProblemReport, REMOVED, RecordOptions, Recording, Repository,
+    Summary, UNFINISHED, describe_outdated, describe_unreceived, has_unfinished_prune,
+    suggest_removal, unsent_report,
 };
 use crate::space::Warning;
 use crate::worktree::{LocalChanges, Reason};
@@ -50,9 +51,9 @@ pub(crate) struct SyncResult {
     /// The number of this device's withdrawn batches (recorded sets of changes) that the sync brought back
     /// into the folder's latest version.
     pub(crate) rescued: usize,
-    /// A sentence for each failure that affects only some paths.
-    pub(crate) problems: Vec<String>,
-    /// Whether `problems` is empty, every local change is recorded, the checkout has updated every file,
+    /// The skipped paths, and the failures that affect only some paths.
+    pub(crate) problems: ProblemReport,
+    /// Whether `problems` has no error, every local change is recorded, the checkout has updated every file,
     /// and every mirror is current.
     pub(crate) is_complete: bool,
     pub(crate) hosts: Vec<String>,
@@ -84,7 +85,7 @@ pub(crate) async fn sync(
     {
         synced.is_complete = false;
         let problem = format!("{path:?} changed during the sync: sync again");
-        synced.problems.push(problem);
+        synced.problems.add_errors([problem]);
     }
     Ok((repository, synced))
 }
@@ -301,7 +302,7 @@ impl Attempt {
         } = self;
         repository.replica.sync_mirrors()?;
         (synced.hosts, synced.summary) = (repository.nodes()?, summary?);
-        synced.is_complete = synced.problems.is_empty()
+        synced.is_complete = synced.problems.errors().is_empty()
             && synced.recording.is_complete()
             && repository.is_checked_out()
             && repository.mirrors().iter().all(MirrorReport::is_current);
@@ -310,23 +311,23 @@ impl Attempt {
 
     fn list_problems(&mut self, has_host: bool) -> Result<()> {
         let repository = &mut self.repository;
-        let mut problems = [
-            self.synced.recording.problems(),
-            repository.checkout_problems(),
-        ]
-        .concat();
-        if has_unfinished_prune(repository.login()) {
-            problems.push(UNFINISHED.to_owned());
+        let mut problems = ProblemReport::for_folder(repository);
+        if self.failures.hosts.is_none() {
+            problems.add_errors(suggest_removal(repository));
         }
-        problems.extend(describe_unreceived(repository));
-        problems.extend(mirror_problems(repository)?);
+        problems.add_recording(&self.synced.recording);
+        if has_unfinished_prune(repository.login()) {
+            problems.add_errors([UNFINISHED.to_owned()]);
+        }
+        problems.add_errors(describe_unreceived(repository));
+        problems.add_errors(mirror_problems(repository)?);
         let unsent = unsent_report(repository)?;
         if self.failures.hosts.is_some() {
             // Report only the files that this device cannot upload. The failed sync already explains why
             // the host lacks the other files.
-            problems.extend(unsent.describe_unsendable());
+            problems.add_errors(unsent.describe_unsendable());
         } else if has_host {
-            problems.extend(unsent.problems());
+            problems.add_errors(unsent.problems());
         }
         self.synced.problems = problems;
         if let Some(warning) = self.synced.recording.describe_excluded_files() {
@@ -347,15 +348,13 @@ impl Attempt {
             checkout,
         } = std::mem::take(&mut self.failures);
         let console = self.repository.console();
-        let mut problems = self.synced.problems.clone();
+        let mut problems = self.synced.problems.errors().to_vec();
         let (error, other) = match (hosts, recording, checkout) {
             (None, None, None) => return Ok(()),
             (None, None, Some(error)) => (error, None),
             (None, Some(error), checkout) => {
-                problems.extend(
-                    self.repository
-                        .describe_outdated(|reason| reason == Reason::Unrecorded),
-                );
+                let is_unrecorded = |reason| reason == Reason::Unrecorded;
+                problems.extend(describe_outdated(&self.repository, is_unrecorded));
                 (
                     error,
                     checkout.map(|cause| cause.context("the files were not updated")),

@@ -34,10 +34,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep_until;
 
 use crate::repository::{
-    Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_unreceived, needs_upgrade,
+    Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_outdated, describe_unreceived,
+    needs_upgrade, suggest_removal,
 };
 use crate::space::SpaceError;
 use crate::sync::{SyncOptions, has_connected_mirror, is_key_forked, recover_withdrawn, sync};
+use crate::worktree::Reason;
 use backoff::Backoff;
 use exchanges::{Exchanges, OtherHosts};
 use recorder::{RecordState, Recorder};
@@ -102,10 +104,19 @@ async fn sync_deferred(login: &Login, reporter: &mut Reporter<'_>) -> Result<()>
     if synced.is_complete && !synced.hosts.is_empty() {
         reporter.outcome(Outcome::Synced(version.clone()));
     }
-    for problem in &synced.problems {
+    for problem in synced.problems.errors() {
         reporter.warn(problem);
     }
     Ok(())
+}
+
+/// Returns a sentence for each reason why this device lacks changes or contents of other devices.
+fn describe_missing(repository: &Repository) -> Vec<String> {
+    let mut problems = describe_unreceived(repository);
+    let contents = describe_outdated(repository, |reason| reason == Reason::NotDownloaded);
+    problems.extend(contents);
+    problems.extend(suggest_removal(repository));
+    problems
 }
 
 /// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the repository
@@ -301,7 +312,7 @@ impl<'a> Watcher<'a> {
             self.uploader.note_change();
         }
         if is_changed && needs_upgrade(repository) {
-            let problems = describe_unreceived(repository);
+            let problems = describe_missing(repository);
             self.reporter.set_problems(Task::Receive, problems);
         }
         Ok(!records.is_empty())
@@ -533,7 +544,7 @@ impl<'a> Watcher<'a> {
             return None;
         }
         self.reporter
-            .set_problems(Task::Receive, describe_unreceived(repository));
+            .set_problems(Task::Receive, describe_missing(repository));
         let head = repository.store.head().clone();
         Some(if is_complete {
             Outcome::Synced(head)

@@ -14,7 +14,7 @@ use super::backoff::Backoff;
 use super::recorder::{RecordState, Recorder};
 use super::reporter::{Reporter, Task};
 use crate::merge::{MergedHead, Merger};
-use crate::repository::Repository;
+use crate::repository::{Repository, describe_outdated};
 use crate::space::Download;
 use crate::sync::missing_contents;
 use crate::worktree::{LocalChanges, Reason};
@@ -301,7 +301,11 @@ impl Updater {
         // Recompute the list of contents to download. The checkout may have freed disk space for more
         // downloads, or removed a damaged download that must be repeated.
         downloader.find_missing(repository)?;
-        reporter.set_problems(Task::Update, repository.checkout_problems());
+        // `watch` resolves the other reasons itself, or reports them in another task.
+        let needs_user = |reason: Reason| {
+            reason.is_failure() || !reason.is_temporary() || reason == Reason::Obstructed
+        };
+        reporter.set_problems(Task::Update, describe_outdated(repository, needs_user));
         Ok(records)
     }
 }

@@ -97,9 +97,9 @@ impl fmt::Display for Reason {
             Self::TooLong => "the path is too long or too deep",
             Self::Obstructed => "an ignored or untracked file is in the way, possibly under a name that this disk treats as equal; move it, or stop syncing the path with `hub rm --cached`",
             Self::Missing => "missing here, but not deleted from the folder; the next sync or checkout restores it",
-            Self::Unrecorded => "not updated, because it has an unrecorded change",
+            Self::Unrecorded => "it has an unrecorded change",
             Self::NotDownloaded => {
-                "its content has not arrived; unless a download is running, the device that changed it may be offline or over its quota, or the host may have a fault"
+                "its content has not arrived; if `hub sync` does not download it, the device that changed it may be offline or over its quota, or the host may have a fault"
             }
             Self::InvalidContent => {
                 "its stored content is damaged or invalid; sync again, or `hub restore` an earlier version"

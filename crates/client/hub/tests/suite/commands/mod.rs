@@ -16,6 +16,8 @@ mod moves;
 mod ownership;
 mod removals;
 mod siblings;
+#[cfg(target_os = "linux")]
+mod skipped_paths;
 mod status;
 mod times;
 mod undo;
