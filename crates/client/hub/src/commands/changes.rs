@@ -14,7 +14,7 @@ use crate::repository::{
     resolve_version,
 };
 use crate::restore::{self, RestoreSource};
-use crate::sync::download_or_warn;
+use crate::sync::download_and_write;
 use crate::worktree::LocalChanges;
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
@@ -181,8 +181,8 @@ pub(super) async fn checkout(
     };
     // Adopted files need no download.
     repository.finish_adoption()?;
-    download_or_warn(repository, &wanted, local_changes).await?;
-    let updated = repository.checkout(version, local_changes)?;
+    let write = |repository: &mut Repository| repository.checkout(version.clone(), local_changes);
+    let updated = download_and_write(repository, &wanted, local_changes, write).await?;
     Ok(CheckoutReport {
         updated,
         problems: ProblemReport::for_folder(repository),

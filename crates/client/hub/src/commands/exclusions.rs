@@ -16,10 +16,8 @@ use crate::repository::{
     ArgumentError, DiskSpace, Exclusions, ProblemReport, Repository, added_paths, is_within,
     list_files, refuse_new,
 };
-use crate::sync::{Hosts, download_or_warn, exchange_records};
-use crate::worktree::{
-    ChangeKind, LocalChanges, Omissions, Scan, ancestors, is_at_or_below, open_if_equal,
-};
+use crate::sync::{Hosts, complete_checkout, exchange_records};
+use crate::worktree::{ChangeKind, Omissions, Scan, ancestors, is_at_or_below, open_if_equal};
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
 
@@ -321,9 +319,7 @@ pub(super) async fn include(
     let parents: Vec<String> = parents.into_iter().collect();
     let paths = [paths, parents.clone()].concat();
     exclusions.save(repository.location())?;
-    let target = repository.target();
-    download_or_warn(repository, &target.version, LocalChanges::Keep).await?;
-    let updated = repository.apply(&target, LocalChanges::Keep)?;
+    let updated = complete_checkout(repository).await?;
     Ok(IncludeReport {
         included,
         parents,

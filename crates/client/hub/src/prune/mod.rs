@@ -38,8 +38,8 @@ use crate::repository::{
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
-    ExchangeOutcome, Hosts, Repair, admission, check_hosts, exchange_records, mirror_problems,
-    missing_contents, recover_withdrawn, supply_mirrors,
+    ExchangeOutcome, Hosts, Repair, admission, check_hosts, download_in_rounds, exchange_records,
+    mirror_problems, missing_contents, recover_withdrawn, supply_mirrors,
 };
 use crate::worktree::LocalChanges;
 use destination::{
@@ -504,11 +504,19 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
     (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
     if !repository.index().is_pinned() {
         let head = repository.store.head().clone();
-        let missing = missing_contents(&mut repository, &head)?;
-        let downloaded = Hosts::of(&mut repository).download(missing).await;
-        failure = failure.or(downloaded.err());
-        Merger::new(&mut repository).merge()?;
-        repository.checkout(None, LocalChanges::Keep)?;
+        let on_failure = |_: &Repository, error| _ = failure.get_or_insert(error);
+        let write = |repository: &mut Repository| {
+            Merger::new(repository).merge()?;
+            repository.checkout(None, LocalChanges::Keep)
+        };
+        download_in_rounds(
+            &mut repository,
+            &head,
+            LocalChanges::Keep,
+            on_failure,
+            write,
+        )
+        .await?;
     }
     if failure.is_none() {
         // This exchanges records with each host, and so also uploads the merges.

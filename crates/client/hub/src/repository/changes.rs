@@ -703,28 +703,29 @@ struct Blobs<'a> {
     progress: Progress,
 }
 
+impl Blobs<'_> {
+    /// Returns why `blob` is unavailable. A content that does not fit on the disk is not downloaded.
+    fn explain_absence(&mut self, blob: BlobId) -> Reason {
+        let size = self.store.blob_size(&blob).unwrap_or_default();
+        if self.space.take_in_turn(size) {
+            Reason::NotDownloaded
+        } else {
+            Reason::NoSpace
+        }
+    }
+}
+
 impl BlobSource for Blobs<'_> {
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
         if self.unmerged.contains(&blob) {
-            return Err(Reason::NotDownloaded);
+            return Err(self.explain_absence(blob));
         }
-        self.reader
-            .read(&blob, file)
-            .map(drop)
-            .map_err(|error| match error {
-                SpaceError::NotDownloaded => {
-                    let size = self.store.blob_size(&blob).unwrap_or_default();
-                    // A content that does not fit on the disk is never downloaded, so report the lack of
-                    // space as the cause.
-                    if self.space.take(size, size) {
-                        Reason::NotDownloaded
-                    } else {
-                        Reason::NoSpace
-                    }
-                }
-                SpaceError::Io(error) => error.into(),
-                _ => Reason::InvalidContent,
-            })
+        match self.reader.read(&blob, file) {
+            Ok(_) => Ok(()),
+            Err(SpaceError::NotDownloaded) => Err(self.explain_absence(blob)),
+            Err(SpaceError::Io(error)) => Err(error.into()),
+            Err(_) => Err(Reason::InvalidContent),
+        }
     }
 
     fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {

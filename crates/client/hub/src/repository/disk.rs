@@ -49,4 +49,14 @@ impl DiskSpace {
         self.free = left.unwrap_or(self.free);
         left.is_some() || size <= SMALL_CONTENT_BYTES
     }
+
+    /// Returns whether a file of `size` bytes can be downloaded and written after the files of the
+    /// earlier calls. If so, reserves the space that stays in use: the file and one encrypted copy.
+    pub(crate) fn take_in_turn(&mut self, size: u64) -> bool {
+        let fits = self.shortfall(size, size) == 0;
+        if fits {
+            self.free = self.free.saturating_sub(size.saturating_mul(2));
+        }
+        fits
+    }
 }

@@ -12,9 +12,9 @@ use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
 use crate::console::{path_word, short_id};
-use crate::repository::{Change, ProblemReport, RecordOptions, Repository};
+use crate::repository::{Change, DiskSpace, ProblemReport, RecordOptions, Repository};
 use crate::space::BatchWriter;
-use crate::sync::{download_available, download_or_warn};
+use crate::sync::{complete_checkout, download_and_write, download_available};
 use crate::worktree::{LocalChanges, is_at_or_below, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
@@ -131,6 +131,11 @@ async fn restore_version(
     let blobs = entries.iter().map(|(_, entry)| entry.blob);
     let needed = blobs.filter(|blob| !present.contains(blob)).collect();
     let unavailable = download_available(repository, needed).await?;
+    let mut space = DiskSpace::measure(&repository.login().disks(), repository.index());
+    let mut sizes = unavailable
+        .iter()
+        .filter_map(|blob| repository.store.blob_size(blob));
+    let lacks_space = sizes.any(|size| !space.take_in_turn(size));
     let left: Vec<_> = entries
         .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
         .map(|(path, _)| path)
@@ -139,9 +144,13 @@ async fn restore_version(
     restore_entries(&mut draft, &before, &entries, &scope)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     let problem = describe_paths(&left).map(|left| {
+        let cause = if lacks_space {
+            format!("{}. Then", repository.login().disks().advice())
+        } else {
+            "this device lacks the content, and cannot download it. Once a host has it,".to_owned()
+        };
         format!(
-            "cannot restore {left}: this device lacks the content, and cannot download it. Once a host has it, \
-             run `hub restore {} --at {}` again",
+            "cannot restore {left}: {cause} run `hub restore {} --at {}` again",
             arguments(repository, paths),
             short_id(version)
         )
@@ -166,8 +175,13 @@ async fn commit(
     let Some((version, _)) = repository.commit(batch, draft.finish())? else {
         return Ok(Vec::new());
     };
-    download_or_warn(repository, &version, LocalChanges::Keep).await?;
-    repository.show(version, before)
+    let mut changes = Vec::new();
+    let write = |repository: &mut Repository| {
+        changes = repository.show(version.clone(), before)?;
+        Ok(changes.len())
+    };
+    download_and_write(repository, &version, LocalChanges::Keep, write).await?;
+    Ok(changes)
 }
 
 /// Writes the files in `scope` again whose deletion is not recorded, and returns their paths.
@@ -189,9 +203,7 @@ async fn undo_unrecorded_deletions(
         .index_without_deleted(|path| scope.contains(path));
     if !gone.is_empty() {
         repository.replace_index(index)?;
-        let version = repository.target().version;
-        download_or_warn(repository, &version, LocalChanges::Keep).await?;
-        repository.apply(&repository.target(), LocalChanges::Keep)?;
+        complete_checkout(repository).await?;
     }
     Ok(gone)
 }

@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Error, Result, ensure};
 use hub_core::{BlobId, Frontier, Kind};
 
 use super::hosts::Hosts;
 use crate::merge::Merger;
 use crate::repository::{DiskSpace, Repository};
-use crate::space::SpaceError;
+use crate::space::{MissingBlob, SpaceError};
 use crate::worktree::LocalChanges;
 
 /// Returns the contents to download before checking out `version` and merging its conflicts. Contents
@@ -17,6 +17,17 @@ pub(crate) fn missing_contents(
     repository: &mut Repository,
     version: &Frontier,
 ) -> Result<Vec<BlobId>> {
+    let missing = needed_contents(repository, version, LocalChanges::Keep)?;
+    Ok(select_fitting(repository, &missing))
+}
+
+/// Like [`missing_contents`], but includes the contents that do not fit. For
+/// [`LocalChanges::Discard`], also includes the recorded contents of the files with unrecorded edits.
+fn needed_contents(
+    repository: &mut Repository,
+    version: &Frontier,
+    local_changes: LocalChanges,
+) -> Result<Vec<MissingBlob>> {
     let tree = repository.tree(version)?;
     let mut wanted = Merger::new(repository).contents_to_merge(&tree)?;
     let index = repository.index();
@@ -38,37 +49,93 @@ pub(crate) fn missing_contents(
             changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id && !is_omitted(node.id));
         wanted.extend(shown.map(|node| node.blob));
     }
-    let mut space = DiskSpace::measure(&repository.login().disks(), index);
-    let store = &repository.store;
-    let mut missing = store.missing_blobs(&mut repository.replica, wanted)?;
-    missing.retain(|blob| space.take(blob.missing_bytes, blob.size));
-    Ok(missing.iter().map(|blob| blob.id).collect())
-}
-
-/// Downloads the contents that a checkout of `version` needs, and warns if the download fails. For
-/// [`LocalChanges::Discard`], also downloads the recorded contents of the files that have unrecorded
-/// edits.
-pub(crate) async fn download_or_warn(
-    repository: &mut Repository,
-    version: &Frontier,
-    local_changes: LocalChanges,
-) -> Result<()> {
-    let mut missing = missing_contents(repository, version)?;
     if local_changes == LocalChanges::Discard {
         let scan = repository.location().worktree().scan(repository.index())?;
         let intact: HashSet<_> = scan
             .files()
             .filter_map(|(path, _, blob)| Some((path, blob?)))
             .collect();
-        let tree = repository.store.history().tree(version)?;
         let excluded = repository.excluded(&tree)?;
         let projection = tree.projection();
         let changed = projection.iter().filter(|(path, entry)| {
             !intact.contains(&(path, entry.blob)) && !excluded.contains(path)
         });
-        missing.extend(changed.map(|(_, entry)| entry.blob));
+        wanted.extend(changed.map(|(_, entry)| entry.blob));
     }
-    download_available(repository, missing).await.map(drop)
+    let store = &repository.store;
+    Ok(store.missing_blobs(&mut repository.replica, wanted)?)
+}
+
+/// Returns those of `missing` that can be downloaded and written together.
+fn select_fitting(repository: &Repository, missing: &[MissingBlob]) -> Vec<BlobId> {
+    let mut space = DiskSpace::measure(&repository.login().disks(), repository.index());
+    let fitting = missing
+        .iter()
+        .filter(|blob| space.take(blob.missing_bytes, blob.size));
+    fitting.map(|blob| blob.id).collect()
+}
+
+/// Downloads the contents that a checkout of `version` needs, and calls `write` to update the files.
+/// Returns the sum of the file counts that `write` has returned. If a download fails, this function
+/// passes the error to `on_failure`, and calls `write` one last time.
+///
+/// A download needs more disk space while it runs than afterwards, and a checkout can free space.
+/// On a small disk, both steps therefore repeat until no further content fits.
+pub(crate) async fn download_in_rounds(
+    repository: &mut Repository,
+    version: &Frontier,
+    local_changes: LocalChanges,
+    on_failure: impl FnOnce(&Repository, Error),
+    mut write: impl FnMut(&mut Repository) -> Result<usize>,
+) -> Result<usize> {
+    // Each content is requested once. That ends the loop, and a content that no host has does not
+    // keep its space reserved.
+    let mut requested = HashSet::new();
+    let mut updated = 0;
+    let mut was_idle = false;
+    loop {
+        let mut missing = needed_contents(repository, version, local_changes)?;
+        missing.retain(|blob| !requested.contains(&blob.id));
+        let fitting = select_fitting(repository, &missing);
+        let is_last = fitting.len() == missing.len();
+        // One round runs without a download, so that its checkout judges the final free space.
+        if fitting.is_empty() && was_idle {
+            return Ok(updated);
+        }
+        was_idle = fitting.is_empty();
+
+        requested.extend(fitting.iter().copied());
+        if let Err(error) = Box::pin(Hosts::of(repository).download(fitting)).await {
+            on_failure(repository, error);
+            return Ok(updated + write(repository)?);
+        }
+        updated += write(repository)?;
+        if is_last {
+            return Ok(updated);
+        }
+    }
+}
+
+/// Like [`download_in_rounds`], but a failed download causes a warning.
+pub(crate) async fn download_and_write(
+    repository: &mut Repository,
+    version: &Frontier,
+    local_changes: LocalChanges,
+    write: impl FnMut(&mut Repository) -> Result<usize>,
+) -> Result<usize> {
+    download_in_rounds(repository, version, local_changes, warn_of_failure, write).await
+}
+
+/// Downloads and writes the files that the checked-out version still lacks, and returns their number.
+pub(crate) async fn complete_checkout(repository: &mut Repository) -> Result<usize> {
+    let target = repository.target();
+    let write = |repository: &mut Repository| repository.apply(&target, LocalChanges::Keep);
+    download_and_write(repository, &target.version, LocalChanges::Keep, write).await
+}
+
+fn warn_of_failure(repository: &Repository, error: Error) {
+    let console = repository.console();
+    console.warn(console.explain(error.context("cannot download some contents")));
 }
 
 /// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
@@ -79,8 +146,7 @@ pub(crate) async fn download_available(
     let missing = match Hosts::of(repository).download(blobs.clone()).await {
         Ok(missing) => missing,
         Err(error) => {
-            let console = repository.console();
-            console.warn(console.explain(error.context("cannot download some contents")));
+            warn_of_failure(repository, error);
             repository
                 .store
                 .missing_ids(&mut repository.replica, blobs)?

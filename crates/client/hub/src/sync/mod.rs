@@ -11,7 +11,8 @@ mod syncer;
 mod uploads;
 
 pub(crate) use download::{
-    download_available, download_or_warn, missing_contents, require_contents,
+    complete_checkout, download_and_write, download_available, download_in_rounds,
+    missing_contents, require_contents,
 };
 pub(crate) use exchange::{admission, exchange_records};
 pub(crate) use handover::{Departure, hand_over_directory, hand_over_space};

@@ -6,7 +6,7 @@ use anyhow::{Error, Result, anyhow};
 use minca_client::{ClientError, HostInfo};
 use minca_record::files::FileId;
 
-use super::download::missing_contents;
+use super::download::download_in_rounds;
 use super::exchange::exchange;
 use super::hosts::{Hosts, ids};
 use super::mirrors::{mirror_problems, supply_mirrors};
@@ -256,15 +256,14 @@ impl Attempt {
             return Ok(());
         }
         let head = repository.store.head().clone();
-        let missing = missing_contents(repository, &head)?;
-        let downloaded = Hosts::of(repository).download(missing).await;
-        self.failures.note_hosts(downloaded);
-        let updated = Merger::new(repository).merge().and_then(|(merged, _)| {
-            self.synced.merged += merged;
-            self.synced.updated += repository.checkout(None, LocalChanges::Keep)?;
-            Ok(())
-        });
-        self.failures.checkout = updated.err();
+        let on_failure = |_: &Repository, error| self.failures.note_hosts::<()>(Err(error));
+        let write = |repository: &mut Repository| {
+            self.synced.merged += Merger::new(repository).merge()?.0;
+            repository.checkout(None, LocalChanges::Keep)
+        };
+        let updated =
+            download_in_rounds(repository, &head, LocalChanges::Keep, on_failure, write).await;
+        self.failures.checkout = updated.map(|files| self.synced.updated += files).err();
         Ok(())
     }
 

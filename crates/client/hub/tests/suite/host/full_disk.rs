@@ -1,5 +1,7 @@
 //! A full disk causes a clear error, and loses nothing.
 
+use std::process::Command;
+
 use testkit::small_disk::SmallDisk;
 
 use super::fixture::{Device, Host, failure, noise, output};
@@ -101,4 +103,96 @@ fn a_full_data_folder_is_named_with_the_remedy_as_root() {
     alice.sync();
     failure(&mut command(&["sync"]));
     assert_named(&[&["sync"], &["checkout"]]);
+}
+
+/// A device whose working directory and data folder share a small disk.
+struct SmallDevice {
+    disk: SmallDisk,
+    inside: Device,
+    outside: Device,
+}
+
+impl SmallDevice {
+    fn new(host: &Host, name: &str, mebibytes: u32) -> SmallDevice {
+        let disk = SmallDisk::mount(host.path(name), mebibytes);
+        SmallDevice {
+            inside: Device::new(disk.folder().to_owned()),
+            outside: Device::new(disk.outside_path()),
+            disk,
+        }
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        self.disk.in_namespace(&self.inside.command(arguments))
+    }
+}
+
+/// Syncs `count` incompressible files of `size` bytes in `films`, and returns the version.
+fn add_films(device: &Device, count: usize, size: usize) -> String {
+    device.shell(&format!(
+        "mkdir films; for n in $(seq {count}); do head -c {size} /dev/urandom > films/$n; done"
+    ));
+    device.sync()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn one_command_writes_files_that_fit_only_twice_as_root() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let version = add_films(&alice, 20, 2_000_000);
+    let tree = alice.tree();
+    let invite = alice.invite();
+    let assert_completes = |commands: &[&[&str]]| {
+        let name = commands.last().unwrap()[0];
+        let bob = SmallDevice::new(&host, name, 100);
+        for arguments in commands {
+            output(&mut bob.command(arguments));
+        }
+        bob.outside.assert_tree(&tree);
+    };
+
+    assert_completes(&[&["clone", &invite]]);
+    assert_completes(&[
+        &["clone", &invite, "--exclude", "films"],
+        &["include", "films"],
+    ]);
+    alice.shell("hub rm films; hub sync");
+    assert_completes(&[&["clone", &invite], &["checkout", &version]]);
+    assert_completes(&[&["clone", &invite], &["restore", "films"]]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_that_do_not_fit_are_blamed_only_on_the_disk_as_root() {
+    // Small files are downloaded without a check of the free space.
+    for (count, size) in [(12, 1_000_000), (200, 100_000)] {
+        let host = Host::start(&[]);
+        let alice = host.init("alice");
+        let version = add_films(&alice, count, size);
+        let invite = alice.invite();
+        let assert_names_disk = |device: &SmallDevice, arguments: &[&str]| {
+            let error = failure(&mut device.command(arguments));
+            assert!(error.contains("is too full"), "{arguments:?}: {error}");
+            let status = String::from_utf8(output(&mut device.command(&["status"]))).unwrap();
+            for blame in ["not arrived", "`hub rm`", "Once a host has it"] {
+                assert!(!error.contains(blame), "{arguments:?}: {error}");
+                assert!(!status.contains(blame), "{arguments:?}: {status}");
+            }
+        };
+
+        let bob = SmallDevice::new(&host, "bob", 16);
+        assert_names_disk(&bob, &["clone", &invite]);
+        assert_names_disk(&bob, &["sync"]);
+        assert_names_disk(&bob, &["checkout", "--force"]);
+
+        let carol = SmallDevice::new(&host, "carol", 16);
+        output(&mut carol.command(&["clone", &invite, "--exclude", "films"]));
+        assert_names_disk(&carol, &["include", "films"]);
+
+        alice.shell("hub rm films; hub sync");
+        let dave = SmallDevice::new(&host, "dave", 10);
+        output(&mut dave.command(&["clone", &invite]));
+        assert_names_disk(&dave, &["restore", "--at", &version]);
+    }
 }
