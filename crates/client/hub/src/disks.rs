@@ -49,7 +49,7 @@ impl Disks {
             format!("the disk of {root:?} and of the data folder {folder:?} is too full: {MOVE}")
         } else if free_bytes(folder) < free_bytes(&self.state_directory) {
             format!(
-                "the disk of the data folder {folder:?}, which has a second copy of the files, is too full: {MOVE}"
+                "the disk of the data folder {folder:?}, which has an encrypted copy of the files, is too full: {MOVE}"
             )
         } else {
             format!(

@@ -30,7 +30,7 @@ pub(super) struct ExcludeReport {
     removed: usize,
     freed_bytes: u64,
     /// The room that the stored contents and records of the whole folder take on this device.
-    history_bytes: u64,
+    encrypted_copy_bytes: u64,
     /// The files that remain in the excluded directories.
     kept: Vec<String>,
     #[serde(flatten)]
@@ -57,8 +57,9 @@ impl fmt::Display for ExcludeReport {
         }
         writeln!(
             f,
-            "The folder's history still takes {} on this device. See \"Free the room of excluded directories\" in hub's guide.",
-            describe_size(self.history_bytes)
+            "This device's encrypted copy of the folder still takes {}. To free that room, see \
+             \"Free the room of excluded directories\" in hub's guide.",
+            describe_size(self.encrypted_copy_bytes)
         )
     }
 }
@@ -148,7 +149,7 @@ pub(super) async fn exclude(
             .iter()
             .sum::<u64>()
             .saturating_sub(after.iter().sum()),
-        history_bytes: packs + allocated_bytes(&repository.location().state_path("state")),
+        encrypted_copy_bytes: packs + allocated_bytes(&repository.location().state_path("state")),
         kept,
         problems: report_problems(repository, &paths),
         excluded: paths,

@@ -547,10 +547,10 @@ fn account_is_founder(repository: &Repository) -> bool {
     repository.replica.is_founder(&account)
 }
 
-/// Completes the new space, ends the hosting of the old one, and deletes the old history from this device.
+/// Completes the new space, ends the hosting of the old one, and deletes it from this device.
 pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
     const KEPT: &str = "this directory now uses the new space, but the prune is unfinished and the old \
-        history is still on this device (repeat `hub prune`)";
+        space is still on this device (repeat `hub prune`)";
     let mut repository = Repository::open(login).await?;
     let mut deadline = None;
     let mut is_retired = false;

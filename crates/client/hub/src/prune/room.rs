@@ -26,7 +26,7 @@ pub(super) struct Demand {
     pub(super) written: u64,
 }
 
-/// Fails unless the move fits on this device. The old history cannot make room, because it is deleted last.
+/// Fails unless the move fits on this device. The old space cannot make room, because it is deleted last.
 pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> {
     let disks = repository.login().disks();
     let space = DiskSpace::measure(&disks, repository.index());
@@ -125,7 +125,7 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
             let [_, packs] = mirrors::space_directories(&status.path, space);
             if matches!(status.failure, Some(MirrorFailure::Write(_))) && packs.is_dir() {
                 sentences.push(format!(
-                    "`rm -r {}` frees the {} that the old history takes there",
+                    "`rm -r {}` frees the {} that the old space's contents take there",
                     path_word(&packs),
                     describe_size(bytes_below(&packs))
                 ));
@@ -135,7 +135,7 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
     Ok(sentences)
 }
 
-/// Deletes this working directory's history of the old space `id`, and names each directory that still has
+/// Deletes this working directory's encrypted copy of the old space `id`, and names each directory that still has
 /// contents of that space. Those stay, because a working directory that has not moved may need them.
 pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<()> {
     let folder = repository.client.folder();
@@ -147,7 +147,7 @@ pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<
     for directory in directories {
         if let bytes @ 1.. = bytes_below(&directory) {
             repository.console().notify(&format!(
-                "{directory:?} still has {} of the old history, which other working directories may need. Once \
+                "{directory:?} still has {} of the old space's contents, which other working directories may need. Once \
                  all of them have moved or are gone, `rm -r {}` frees that room.",
                 describe_size(bytes),
                 path_word(&directory)

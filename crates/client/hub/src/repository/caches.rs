@@ -198,7 +198,7 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
         }
         Some(MirrorFailure::Write(cause)) => Some(format!(
             "cannot write to the mirror {path:?}: {cause}. Nothing is lost: make sure that its drive is \
-             writable and has room, and sync again. If the history does not fit, the founder can free the drive with `hub prune`"
+             writable and has room, and sync again. If the history takes too much room, the founder can delete it with `hub prune`"
         )),
     };
     Ok(MirrorReport {

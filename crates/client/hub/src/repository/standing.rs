@@ -8,7 +8,7 @@ pub(crate) const REMOVED: &str = "this account was removed from the shared folde
 pub(crate) const MOVED: &str = "the founder has pruned this folder, which continues in a new space: run `hub \
     prune` to move there with this device's changes";
 
-pub(crate) const UNFINISHED: &str = "a prune is unfinished, and the old history is still on this device: run \
+pub(crate) const UNFINISHED: &str = "a prune is unfinished, and the old space is still on this device: run \
     `hub prune`";
 
 /// What the exchanges with the hosts have shown about this device's place in the space.

@@ -184,7 +184,7 @@ fn a_prune_a_mirror_and_a_move_cover_the_files_that_only_the_host_has() {
 
 #[test]
 #[ignore = "slow"]
-fn the_reported_history_omits_the_parts_of_a_pack_that_were_never_downloaded() {
+fn the_reported_encrypted_copy_omits_the_parts_of_a_pack_that_were_never_downloaded() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
     alice.shell(
@@ -193,34 +193,37 @@ fn the_reported_history_omits_the_parts_of_a_pack_that_were_never_downloaded() {
         hub sync",
     );
     let bob = join_without_videos(&host, &alice);
-    let history = bob.run(&["exclude", "work"])["historyBytes"].as_u64();
-    assert!(
-        (200_000..4_000_000).contains(&history.unwrap()),
-        "{history:?}"
-    );
+    let size = bob.run(&["exclude", "work"])["encryptedCopyBytes"].as_u64();
+    assert!((200_000..4_000_000).contains(&size.unwrap()), "{size:?}");
 }
 
 /// Runs the guide's steps under "Free the room of excluded directories".
 #[test]
 #[ignore = "slow"]
-fn cloning_again_frees_the_history() {
+fn deleting_the_encrypted_copy_frees_the_room_and_loses_nothing() {
     let host = Host::start(&[]);
     let alice = founder(&host);
-    let tree = alice.tree();
-    let history = alice.run(&["exclude", "videos"])["historyBytes"].as_u64();
-    assert!(history.unwrap() > FILM_BYTES as u64);
+    alice.shell("seq 9 > list; hub commit -m private");
+    let bob = host.join("bob", &alice);
+    let report = alice.shell("hub exclude videos");
+    assert!(report.contains("encrypted copy"), "{report}");
+    assert!(!report.contains("history"), "{report}");
+
     let space = alice.space();
     let data = alice.data_folder().display().to_string();
     alice.shell(&format!(
-        "hub sync; hub member verify --all
-        mv .hub ../old-hub; mv {data}/accounts/*/stores/spaces/files/{space} ../old-contents
-        hub clone {space} . --exclude videos
-        rm -r ../old-hub ../old-contents"
+        "hub sync && hub member verify --all &&
+            rm -r {data}/accounts/*/stores/spaces/files/{space}"
     ));
     assert_eq!(alice.run(&["sync"])["synced"], true);
     assert!(packs(&alice.home).is_empty());
-    alice.run(&["include", "videos"]);
-    alice.assert_tree(&tree);
+
+    bob.shell("sed -i 1s/1/first/ list; hub sync");
+    alice.shell("sed -i 9s/9/last/ list; hub sync; hub include videos");
+    bob.sync();
+    alice.assert_tree(&bob.tree());
+    assert_eq!(alice.shell("sed -n '1p;9p' list"), "first\nlast\n");
+    alice.shell("hub cat list --at private | cmp - <(seq 9)");
 }
 
 #[test]
