@@ -707,7 +707,10 @@ impl Blobs<'_> {
     /// Returns why `blob` is unavailable. A content that does not fit on the disk is not downloaded.
     fn explain_absence(&mut self, blob: BlobId) -> Reason {
         let size = self.store.blob_size(&blob).unwrap_or_default();
-        if self.space.take_in_turn(size) {
+        let pack_bytes = self
+            .store
+            .largest_incomplete_pack(self.reader.replica(), &blob);
+        if self.space.take_in_turn(size, pack_bytes) {
             Reason::NotDownloaded
         } else {
             Reason::NoSpace

@@ -17,6 +17,9 @@ const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct DiskSpace {
     free: u64,
+    /// The part of the reserved space that no download takes. It is still free while packs move to
+    /// the data folder.
+    unwritten: u64,
     /// How many times a new pack (bundle of file contents) may be on the file system at once. Its copy in `.hub`
     /// is deleted only after the data folder has one, which counts if it is on the same file system.
     copies: u64,
@@ -27,6 +30,7 @@ impl DiskSpace {
         let reserved = RESERVED_BYTES + RESERVED_BYTES_PER_FILE * index.files().count() as u64;
         DiskSpace {
             free: disks.free_bytes().saturating_sub(reserved),
+            unwritten: 0,
             copies: 1 + u64::from(disks.are_same()),
         }
     }
@@ -44,19 +48,31 @@ impl DiskSpace {
 
     /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
     /// the download may go ahead, which is always true for a small file.
-    pub(crate) fn take(&mut self, stored_bytes: u64, size: u64) -> bool {
-        let left = self.free.checked_sub(stored_bytes * self.copies + size);
-        self.free = left.unwrap_or(self.free);
-        left.is_some() || size <= SMALL_CONTENT_BYTES
+    ///
+    /// `pack_bytes` is the size of the largest pack that the download may complete. A complete pack is
+    /// copied to the data folder as a whole, even if only its last part was missing.
+    pub(crate) fn take(&mut self, stored_bytes: u64, size: u64, pack_bytes: u64) -> bool {
+        let fits = self.fits(stored_bytes, size, pack_bytes);
+        if fits {
+            self.free -= stored_bytes * self.copies + size;
+            self.unwritten += stored_bytes * (self.copies - 1) + size;
+        }
+        fits || size <= SMALL_CONTENT_BYTES
     }
 
     /// Returns whether a file of `size` bytes can be downloaded and written after the files of the
     /// earlier calls. If so, reserves the space that stays in use: the file and one encrypted copy.
-    pub(crate) fn take_in_turn(&mut self, size: u64) -> bool {
-        let fits = self.shortfall(size, size) == 0;
+    /// See [`take`](Self::take) for `pack_bytes`.
+    pub(crate) fn take_in_turn(&mut self, size: u64, pack_bytes: u64) -> bool {
+        let fits = self.fits(size, size, pack_bytes);
         if fits {
             self.free = self.free.saturating_sub(size.saturating_mul(2));
         }
         fits
+    }
+
+    fn fits(self, stored_bytes: u64, size: u64, pack_bytes: u64) -> bool {
+        self.shortfall(stored_bytes, size) == 0
+            && stored_bytes.saturating_add(pack_bytes) <= self.free + self.unwritten
     }
 }

@@ -135,7 +135,7 @@ async fn restore_version(
     let mut sizes = unavailable
         .iter()
         .filter_map(|blob| repository.store.blob_size(blob));
-    let lacks_space = sizes.any(|size| !space.take_in_turn(size));
+    let lacks_space = sizes.any(|size| !space.take_in_turn(size, 0));
     let left: Vec<_> = entries
         .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
         .map(|(path, _)| path)

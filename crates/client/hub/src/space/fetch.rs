@@ -140,6 +140,14 @@ impl Store {
         Ok(missing)
     }
 
+    /// Returns the size in bytes of the largest pack that has a part of `blob` and is not completely
+    /// downloaded, or 0 if there is no such pack.
+    pub fn largest_incomplete_pack(&self, replica: &Replica, blob: &BlobId) -> u64 {
+        let packs = self.packs_of([blob]).into_iter();
+        let incomplete = packs.filter(|pack| !replica.sync().files().is_complete(&pack.id));
+        incomplete.map(|pack| pack.size).max().unwrap_or(0)
+    }
+
     /// Like [`missing_blobs`](Store::missing_blobs), but returns only the hashes.
     ///
     /// # Errors

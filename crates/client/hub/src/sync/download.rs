@@ -69,9 +69,11 @@ fn needed_contents(
 /// Returns those of `missing` that can be downloaded and written together.
 fn select_fitting(repository: &Repository, missing: &[MissingBlob]) -> Vec<BlobId> {
     let mut space = DiskSpace::measure(&repository.login().disks(), repository.index());
-    let fitting = missing
-        .iter()
-        .filter(|blob| space.take(blob.missing_bytes, blob.size));
+    let Repository { store, replica, .. } = repository;
+    let fitting = missing.iter().filter(|blob| {
+        let pack_bytes = store.largest_incomplete_pack(replica, &blob.id);
+        space.take(blob.missing_bytes, blob.size, pack_bytes)
+    });
     fitting.map(|blob| blob.id).collect()
 }
 
@@ -108,6 +110,11 @@ pub(crate) async fn download_in_rounds(
         if let Err(error) = Box::pin(Hosts::of(repository).download(fitting)).await {
             on_failure(repository, error);
             return Ok(updated + write(repository)?);
+        }
+        if !was_idle {
+            // Move the complete packs to the data folder before the files take the space for that.
+            // Closing the replica reports an error.
+            repository.replica.sync_mirrors().ok();
         }
         updated += write(repository)?;
         if is_last {

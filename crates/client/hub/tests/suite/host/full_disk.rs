@@ -164,6 +164,28 @@ fn one_command_writes_files_that_fit_only_twice_as_root() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_clone_leaves_space_to_move_its_packs_to_the_data_folder_as_root() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    add_films(&alice, 20, 2_000_000);
+    let invite = alice.invite();
+    for mebibytes in [76, 84, 92] {
+        let bob = SmallDevice::new(&host, &format!("bob{mebibytes}"), mebibytes);
+        let result = bob.command(&["clone", &invite]).output().unwrap();
+        let report = String::from_utf8_lossy(&result.stdout);
+        let error = String::from_utf8_lossy(&result.stderr);
+        if result.status.success() {
+            bob.outside.assert_tree(&alice.tree());
+        } else {
+            assert!(report.starts_with("Partly cloned"), "{error}");
+            assert!(error.contains("is too full"), "{error}");
+            assert!(!error.contains("not arrived"), "{error}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn files_that_do_not_fit_are_blamed_only_on_the_disk_as_root() {
     // Small files are downloaded without a check of the free space.
     for (count, size) in [(12, 1_000_000), (200, 100_000)] {
