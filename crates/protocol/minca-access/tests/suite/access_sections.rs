@@ -6,10 +6,7 @@ use crate::support::vectors;
 const SECTIONS: [(&str, &str); 13] = [
     ("about", "nothing: file metadata"),
     ("boxes", "minca-access/tests/suite/boxes.rs"),
-    (
-        "constitutions",
-        "protocol-tests/tests/suite/record/constitutions.rs",
-    ),
+    ("constitutions", "minca-record/tests/suite/constitutions.rs"),
     ("earlier", "minca-access/tests/suite/key_changes.rs"),
     ("events", "minca-access/tests/suite/events.rs"),
     ("format", "nothing: file metadata"),
