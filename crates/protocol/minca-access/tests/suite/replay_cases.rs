@@ -3,7 +3,6 @@
 use crate::support::cases::{cases, differences};
 
 #[test]
-#[ignore = "slow: ./test core"]
 fn replay_matches_every_case() {
     let mut count = 0;
     for (name, case) in cases() {

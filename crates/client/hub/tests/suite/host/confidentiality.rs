@@ -59,7 +59,6 @@ fn the_search_finds_every_encoding() {
 }
 
 #[test]
-#[ignore = "slow: ./test core"]
 fn planted_names_and_contents_never_reach_the_host() {
     let mut host = Host::start(&["--log-filter=trace,h2=info"]);
     let names = [
