@@ -17,6 +17,9 @@ jobs:
   gate:
     uses: ./.github/workflows/gate.yaml
 
+  groups:
+    uses: ./.github/workflows/scheduled.yaml
+
   build:
     strategy:
       matrix:
@@ -46,7 +49,7 @@ jobs:
           path: dist
 
   publish:
-    needs: [gate, build]
+    needs: [gate, groups, build]
     runs-on: ubuntu-24.04
     permissions:
       attestations: write

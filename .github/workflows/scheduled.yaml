@@ -1,6 +1,10 @@
-name: Scheduled checks
+# A release needs this workflow. Only the weekly run uses all seeds of the simulations.
+name: Test groups
 
 on:
+  push:
+    branches: [main]
+  workflow_call:
   schedule:
     - cron: "17 3 * * 1"
   workflow_dispatch:
@@ -41,7 +45,6 @@ jobs:
     env:
       GROUP: ${{ matrix.group }}
       CARGO_INCREMENTAL: "0"
-      HOLDFAST_EXHAUSTIVE_TESTS: "1"
     steps:
       - uses: actions/checkout@v5
         with:
@@ -52,6 +55,8 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$PWD"
+      - if: github.event_name == 'schedule'
+        run: echo HOLDFAST_EXHAUSTIVE_TESTS=1 >>"$GITHUB_ENV"
       - run: ./test --install "$GROUP"
       - run: ./test "$GROUP"
 
