@@ -58,6 +58,7 @@ impl Front {
         let shared = Arc::new(Shared::new(&config, identity, directory, metrics));
         let router = routes(&shared, config.extra_routes);
         let connections = TaskTracker::new();
+
         let mut tasks = vec![
             tokio::spawn(Arc::clone(&shared.router).run()),
             tokio::spawn(close_suspended(
@@ -76,6 +77,7 @@ impl Front {
         }));
         let mailbox = shared.mailbox.clone();
         tasks.extend(mailbox.map(|mailbox| tokio::spawn(mailbox.deliver_new_mail())));
+
         FrontHandle {
             shared,
             connections,
@@ -181,6 +183,7 @@ async fn accept(
     // With TLS, rejected connections are just closed. A response would need a TLS handshake, which
     // is the cost that the limits prevent.
     let rejector = tls.is_none().then_some(rejector);
+
     let mut may_wait = true;
     loop {
         let (io, from) = listener.accept().await;
@@ -189,6 +192,7 @@ async fn accept(
             .as_ref()
             .is_some_and(|proxy| proxy.trusts(from.ip()));
         let client = (!is_proxy).then(|| AddressKey::of(from.ip()));
+
         let mut acquired = shared.http_connections.try_acquire(client);
         // After a burst from a proxy, no address is heavy until the requests have been read.
         let deadline = Instant::now() + BURST_WAIT;
@@ -197,6 +201,7 @@ async fn accept(
             acquired = shared.http_connections.try_acquire(client);
         }
         may_wait = acquired.is_ok();
+
         let permit = match acquired {
             Ok((permit, has_evicted)) => {
                 if has_evicted {
@@ -219,6 +224,7 @@ async fn accept(
                 continue;
             }
         };
+
         let shared = Arc::clone(&shared);
         let router = router.clone();
         let accepted = Accepted {
@@ -264,6 +270,7 @@ async fn serve<S>(
         () = shared.reached(Phase::Stopped) => None,
         () = permit.evicted() => None,
     };
+
     permit.unassign();
     match upgrade {
         Some((upgrade, Endpoint::Peer(request))) => {

@@ -261,6 +261,7 @@ impl FrontMetrics {
                 &["lookup", "admit", "watch"],
             )?,
         };
+
         for HandshakeResult(result, fault) in HandshakeResult::ALL {
             metrics.handshakes.with_label_values(&[result, fault]);
         }

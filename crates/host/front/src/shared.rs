@@ -66,6 +66,7 @@ impl Shared {
         metrics
             .message_memory_limit
             .set(gauge_value(limits.message_memory));
+
         Self {
             limits,
             timeouts: config.timeouts,

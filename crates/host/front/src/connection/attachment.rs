@@ -87,12 +87,14 @@ impl Attachment {
             if let Some(command) = peer.permit.inbox.close_command() {
                 return Err(command.into());
             }
+
             let relay = &mut self.relay;
             let route = self.route.as_ref();
             let Some(route) = route.filter(|_| !relay.should_leave(Instant::now().into_std()))
             else {
                 return Ok(());
             };
+
             let link = relay.has_message_for_worker().then(|| route.link());
             let until = relay.next_wake().map(Instant::from_std);
             let event = peer.next_event(may_read(peer, relay), relay.buffered_bytes(), link, until);
@@ -151,12 +153,14 @@ impl Attachment {
         if has_lost_worker {
             self.route = None;
         }
+
         // Parking and waking are routine, and would hide the results of real changes of worker.
         let count = |result| {
             if has_lost_worker || result == Reattachment::Expired {
                 shared.metrics.record_reattachment(result);
             }
         };
+
         let unwritten = peer.permit.inbox.unsent_bytes();
         let (result, code) = if has_lost_worker && shared.is_stopping_worker() {
             (Reattachment::Abandoned, Close::ShuttingDown.code())
@@ -190,6 +194,7 @@ impl Attachment {
                 Err(Failure::Refused(refusal)) => (classify(refusal), refusal.code()),
             }
         };
+
         count(result);
         self.failure = Some(result);
         Err(Disconnect::Close {
@@ -243,6 +248,7 @@ impl Attachment {
         let caller = reattaching(&applicant, &shared, self.relay.urgency());
         let detached_at = Instant::now() + DETACHED_THRESHOLD;
         let mut detached = None;
+
         loop {
             // An abandoned `Watch` may have left signals, which do not concern the next request.
             inbox.take_signals().for_each(drop);
@@ -253,6 +259,7 @@ impl Attachment {
                 &inbox,
                 &caller
             ));
+
             while self.relay.request() == request {
                 self.update(peer);
                 caller.set_urgency(self.relay.urgency());
@@ -261,6 +268,7 @@ impl Attachment {
                         GaugeGuard::new(shared.metrics.detached_sockets.clone())
                     });
                 }
+
                 let relay = &mut self.relay;
                 let timers = [
                     relay.next_wake().map(Instant::from_std),

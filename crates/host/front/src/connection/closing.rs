@@ -79,6 +79,7 @@ async fn exchange_close_frames<S>(
             true
         }
     };
+
     let mut peer_has_closed = !awaits_reply;
     let close_timeout = peer.shared.timeouts.close;
     let (send_timeout, delivery) = match disconnect {
@@ -89,6 +90,7 @@ async fn exchange_close_frames<S>(
     };
     let send_by = Instant::now() + send_timeout;
     let mut reply_by = None;
+
     if let Some(delivery) = delivery {
         match read_last_writes(peer, delivery, send_by, &mut reply_by).await {
             Err(Disconnect::Dropped(_)) => return,
@@ -96,6 +98,7 @@ async fn exchange_close_frames<S>(
             Ok(()) | Err(Disconnect::Close { .. }) => {}
         }
     }
+
     // Discard further input. Closing with unread data sends a reset, which can overtake the close
     // frame.
     peer.socket.decoder.discard();
@@ -104,6 +107,7 @@ async fn exchange_close_frames<S>(
     if !matches!(sent, Ok(Ok(()))) {
         return;
     }
+
     let reply_by = reply_by.unwrap_or_else(|| Instant::now() + close_timeout);
     let _ = timeout_at(reply_by, async {
         if peer.socket.has_decode_error() {
@@ -166,6 +170,7 @@ where
             Poll::Ready(Ok(None))
         })
         .await?;
+
         consume_budget_for(sent.map_or(MAX_READ, |sent| sent.bytes)).await;
         if let Some(bytes) = sent.and_then(|sent| sent.message) {
             peer.permit.inbox.record_written(bytes);

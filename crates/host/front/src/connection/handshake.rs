@@ -49,6 +49,7 @@ where
     let shared = Arc::clone(&peer.shared);
     let _gauge = shared.metrics.socket_in("handshake");
     let span = span!(None, "handshake");
+
     let mut progress = Progress {
         started: Instant::now(),
         slot: None,
@@ -58,6 +59,7 @@ where
         result = admit(peer, &target, &mut progress).instrument(span.clone()) => result,
         () = shared.shutdown_grace_elapsed() => Err(Disconnect::close(Close::ShuttingDown)),
     };
+
     let refused = |code| Disconnect::Close {
         code,
         after_output: false,
@@ -84,12 +86,14 @@ where
         }
         Err(end) => (classify(end), Err(end)),
     };
+
     // A database that may be out of date cannot show that the device is at fault.
     let (label, result) = if shared.is_unverified && label == HandshakeResult::UNAUTHORIZED {
         (HandshakeResult::UNAVAILABLE, Err(refused(overloaded)))
     } else {
         (label, result)
     };
+
     shared.metrics.record_handshake(label);
     record_result(&span, label.0, label.is_host_fault());
     result
@@ -288,11 +292,13 @@ where
             Some(Incoming::Binary(bytes)) => bytes.len(),
             _ => 0,
         };
+
         let event = tokio::select! {
             biased;
             value = &mut future => return Ok(Some(value)),
             event = peer.next_event(reading, saved, None, deadline) => event,
         };
+
         match event {
             Ok(Event::Message(message)) => peer.early_message = Some(message),
             Ok(_) => {}

@@ -32,6 +32,7 @@ pub(super) async fn receive(
     let inbox = Arc::new(Inbox::default());
     let started = Instant::now();
     let mut memory = shared.sockets.body_share(address, Arc::clone(&inbox));
+
     let read = async {
         let length = body
             .size_hint()
@@ -55,6 +56,7 @@ pub(super) async fn receive(
                     ..MemoryUsage::default()
                 });
             }
+
             let Some(chunk) = chunks.next().await else {
                 break;
             };
@@ -62,12 +64,14 @@ pub(super) async fn receive(
         }
         Ok::<_, StatusCode>(bytes)
     };
+
     let bytes = tokio::select! {
         biased;
         () = inbox.dropped() => return Err(StatusCode::SERVICE_UNAVAILABLE),
         bytes = read => bytes?,
         () = sleep(3 * shared.timeouts.headers) => return Err(StatusCode::REQUEST_TIMEOUT),
     };
+
     memory.set(MemoryUsage {
         in_flight: bytes.capacity(),
         ..MemoryUsage::default()

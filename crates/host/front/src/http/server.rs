@@ -164,6 +164,7 @@ where
         .max_header_size(MAX_HEAD)
         .max_buf_size(2 * MAX_HEAD)
         .serve_connection(TokioIo::new(io), service);
+
     let shutdown = async {
         shared.reached(Phase::Draining).await;
         // A new connection's first request is probably in flight.
@@ -185,6 +186,7 @@ where
             timeout(max_age, remaining).await.ok()
         }
     };
+
     let result = result?;
     let parts = conn.into_parts();
     let mut io = parts.io.into_inner();
@@ -192,10 +194,12 @@ where
         let mut outcome = connection.outcome.lock();
         std::mem::take(&mut *outcome)
     };
+
     if let (Ok(()), Some((permit, endpoint))) = (&result, outcome.upgraded) {
         let unread = parts.read_buf.to_vec();
         return Some((Upgrade { io, unread, permit }, endpoint));
     }
+
     if let Err(error) = &result {
         tracing::debug!(%error, "an HTTP connection failed");
         // An idle keep-alive connection is closed without a response.
@@ -211,6 +215,7 @@ where
             let _ = io.write_all(response.as_bytes()).await;
         }
     }
+
     let _ = timeout(LINGER, async {
         io.shutdown().await?;
         let mut discarded = [0; 1024];
@@ -250,11 +255,13 @@ impl Connection {
             let body = r#"{"error":"the host is stopping: try again later"}"#;
             return self.json_rejection(Rejection::Full, body);
         }
+
         // Direct clients were counted when their connection was accepted.
         let is_proxied = address != AddressKey::of(self.accepted.from.ip());
         if is_proxied && !self.permit.try_assign(address) {
             return self.too_many_requests("http_connections_per_address");
         }
+
         let (mut parts, unread) = request.into_parts();
         parts.extensions.insert(address);
         let (received, _memory) = match body::receive(unread, address, shared).await {
@@ -263,6 +270,7 @@ impl Connection {
         };
         let request = Request::from_parts(parts, received);
         let Ok(response) = self.router.clone().oneshot(request).await;
+
         if is_proxied {
             self.permit.unassign();
         }
@@ -319,6 +327,7 @@ impl Connection {
                 return response;
             }
         };
+
         let address = self.client_address(&request.headers);
         let permit = match &endpoint {
             _ if !self.accepted.predates_shutdown => Err(Rejection::Full),
@@ -337,6 +346,7 @@ impl Connection {
             (Err(rejection), Endpoint::Peer(_)) => return self.reject_upgrade(rejection),
             (Err(rejection), Endpoint::Mailbox(_)) => return self.rejection(rejection),
         }
+
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         let headers = response.headers_mut();
@@ -405,6 +415,7 @@ async fn respond(
         .map_or(0, |target| target.as_str().len());
     let agent = parts.headers.get(USER_AGENT);
     let is_address_check = agent.is_some_and(|agent| agent == ADDRESS_CHECK_AGENT);
+
     let mut response = if parts.method == Method::OPTIONS {
         // Preflights are never refused, because the page could then not see why its request failed.
         cors::preflight()
@@ -420,12 +431,14 @@ async fn respond(
             .await
     };
     cors::allow_any_origin(response.headers_mut());
+
     connection.outcome.lock().has_responded = true;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     if connection.shared.phase() >= Phase::Draining && !is_upgrade {
         let close = HeaderValue::from_static("close");
         response.headers_mut().insert(CONNECTION, close);
     }
+
     let route = response.extensions().get::<RouteLabel>();
     let route = if is_address_check {
         "address_check"

@@ -130,11 +130,13 @@ impl SocketRegistry {
         let limits = &self.limits;
         let address = (self.limit_key)(client);
         let mut inner = self.inner.lock();
+
         // Checked under the lock, so that `close_suspended` cannot miss a concurrent registration.
         if self.suspended.contains(client) {
             self.metrics.record_limit("suspended");
             return Err(Rejection::Address);
         }
+
         let admitted = inner.admitted;
         let preemptible = inner
             .by_payer
@@ -144,6 +146,7 @@ impl SocketRegistry {
             self.metrics.record_limit("sockets");
             return Err(Rejection::Full);
         }
+
         inner.prune_idle_addresses(now);
         let per_address = inner
             .addresses
@@ -165,6 +168,7 @@ impl SocketRegistry {
             self.metrics.record_limit(limit);
             return Err(Rejection::Address);
         }
+
         per_address.open += 1;
         per_address.redials = per_address.redials.saturating_sub(1);
         let address_limits = Arc::clone(&per_address.address_limits);
@@ -174,6 +178,7 @@ impl SocketRegistry {
         let entry = (client, Arc::clone(&inbox));
         inner.connections.insert(connection, entry);
         inner.pending.insert(address, connection.0);
+
         // Handshakes are not authenticated, so they displace only each other. A few may exceed the
         // limit, to find out whether they may displace a socket of the heaviest payer.
         let headroom = if preemptible > 0 {
@@ -187,6 +192,7 @@ impl SocketRegistry {
             inner.drop_socket(evicted);
             self.metrics.record_limit("sockets");
         }
+
         Ok(SocketPermit {
             sockets: Arc::clone(self),
             connection,

@@ -102,6 +102,7 @@ impl Router {
                 self.retry.send_replace(());
             }
         };
+
         let coalesce_refreshes = async {
             while !self.stop.is_cancelled() {
                 self.refresh.notified().await;
@@ -109,6 +110,7 @@ impl Router {
                 sleep(MIN_REFRESH_INTERVAL).await;
             }
         };
+
         futures::future::join(follow_map, coalesce_refreshes).await;
     }
 
@@ -188,12 +190,14 @@ impl Router {
                 Attempt::NoOwner => None,
                 Attempt::Unavailable => Some(delays.next().unwrap_or(MAX_BACKOFF)),
             };
+
             self.refresh.notify_one();
             let _gauge = GaugeGuard::new(
                 self.metrics
                     .admission_requests
                     .with_label_values(&["deferred"]),
             );
+
             let deadline = caller.deadline();
             let until = delay.map_or(deadline, |delay| deadline.min(Instant::now() + delay));
             let _ = timeout_at(until, retry.changed()).await;
@@ -223,6 +227,7 @@ impl Router {
         if self.has_moved(&space, &worker) {
             return Attempt::NoOwner;
         }
+
         let mut urgency = caller.urgency();
         let opens = operation.may_open.then_some(space);
         let (entry, turn) =
@@ -256,6 +261,7 @@ impl Router {
                 }
             }
         };
+
         caller.extend(entry.time_in_progress());
         match answer {
             Some(answer) if is_final(&answer) => {
@@ -285,6 +291,7 @@ impl Router {
         let failures = &self.metrics.link_failures;
         let mut delays = backoff();
         let mut has_warned = false;
+
         while !self.forget_if_gone(&worker) {
             let link = timeout(CONNECT_TIMEOUT, self.directory.connect(&worker)).await;
             match link.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -314,6 +321,7 @@ impl Router {
                     }
                 }
             }
+
             self.refresh.notify_one();
             sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
         }
@@ -339,6 +347,7 @@ impl Router {
             .insert(worker.clone(), Some(Arc::clone(&session)));
         self.retry.send_replace(());
         self.directory.set_connected(worker, true);
+
         tokio::select! {
                     () = async {
                         while let Some(message) = receiver.recv().await {
@@ -352,6 +361,7 @@ impl Router {
                         }
                     } => {}
                 }
+
         self.sessions.lock().insert(worker.clone(), None);
         self.directory.set_connected(worker, false);
         session.close();

@@ -196,6 +196,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         {
             (self.writing, self.compressing) = (Some(frame), None);
         }
+
         let Some(frame) = &mut self.writing else {
             if !self.is_flushed {
                 ready!(Pin::new(&mut self.io).poll_flush(cx))?;
@@ -203,6 +204,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             }
             return Poll::Pending;
         };
+
         let header_written = frame.written.min(frame.header.len());
         let parts = [
             IoSlice::new(&frame.header[header_written..]),
@@ -212,6 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
+
         self.is_flushed = false;
         frame.written += written;
         if frame.written < frame.header.len() + frame.payload.len() {
@@ -220,6 +223,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 message: None,
             }));
         }
+
         let message = frame.message;
         let saved = message.map_or(0, |size| size.saturating_sub(frame.payload.len()));
         self.writing = None;
@@ -248,6 +252,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             inbox.discard_outgoing();
             return None;
         }
+
         let control_frame = |header| OutgoingFrame::new(header, Bytes::new(), None);
         if let Some(payload) = self.pong.take() {
             return Some(control_frame(pong_frame(&payload)));
@@ -259,6 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             let header = data_frame_header(Data::Text, payload.len());
             return Some(OutgoingFrame::new(header, payload, None));
         }
+
         if let Some(payload) = inbox.next_outgoing() {
             let kind = self.inbox_frames;
             let size = payload.len();

@@ -66,9 +66,11 @@ async fn only_large_messages_that_shrink_are_compressed_and_the_order_is_kept() 
         (noise(20_000), false),
         (vec![0; (4 << 20) + 1], false),
     ];
+
     for (message, _) in &messages {
         host.worker.send(connection, message.clone()).await;
     }
+
     for (message, is_compressed) in &messages {
         let (first, mut payload) = client.read_frame().await.unwrap();
         assert_eq!(first == FIN | COMPRESSED | BINARY, *is_compressed);
@@ -80,10 +82,12 @@ async fn only_large_messages_that_shrink_are_compressed_and_the_order_is_kept() 
         }
         assert!(payload == *message);
     }
+
     // Flow control and metrics count inflated bytes.
     let total: usize = messages.iter().map(|(message, _)| message.len()).sum();
     let sent = host.metrics.socket_bytes.with_label_values(&["out"]);
     eventually_eq!(sent.get(), total as u64);
+
     // A close frame waits for a message that is being compressed.
     host.worker.send(connection, text(500_000)).await;
     host.worker.close(connection, 1001).await;

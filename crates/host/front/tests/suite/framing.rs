@@ -243,6 +243,7 @@ async fn echoed_messages_keep_their_order() {
     let mut host = Host::start(|_| {}).await;
     let (client, connection) = host.admitted(2).await;
     let (mut client, mut writer) = client.writer();
+
     let writing = tokio::spawn(async move {
         for (n, size) in sizes(MESSAGES).enumerate() {
             let message = vec![n as u8; size];
@@ -252,6 +253,7 @@ async fn echoed_messages_keep_their_order() {
         }
         writer
     });
+
     let mut worker = host.worker;
     let echoing = tokio::spawn(async move {
         let mut window = Window::new(OUTBOUND_WINDOW);
@@ -272,6 +274,7 @@ async fn echoed_messages_keep_their_order() {
         }
         worker
     });
+
     for (n, size) in sizes(MESSAGES).enumerate() {
         assert!(
             client.read_binary().await == vec![n as u8; size],

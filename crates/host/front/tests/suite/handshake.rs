@@ -100,6 +100,7 @@ async fn all_refusals_are_identical() {
         b"not a reader of this space",
     ]
     .concat();
+
     let cases = [
         (
             "not hosted",
@@ -130,6 +131,7 @@ async fn all_refusals_are_identical() {
             refusal(&host, &public, 1, None, false).await,
         ),
     ];
+
     let refused = cases.len() as u64;
     for (case, bytes) in cases {
         assert_eq!(bytes, expected, "{case}");

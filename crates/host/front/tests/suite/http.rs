@@ -113,6 +113,7 @@ async fn malformed_upgrades_are_refused() {
             "HTTP/1.1 400 Bad Request",
         ),
     ];
+
     for (request, expected) in cases {
         let (line, headers, _) =
             split_response(&http_request(host.address, request.as_bytes()).await);
@@ -121,6 +122,7 @@ async fn malformed_upgrades_are_refused() {
         assert!(headers.contains("connection: close"), "{request}");
         assert!(headers.contains("content-length: 0"), "{request}");
     }
+
     let garbage = http_request(host.address, b"\x16\x03\x01 not http\r\n\r\n").await;
     assert!(garbage.starts_with("HTTP/1.1 400 "), "{garbage}");
 }

@@ -99,6 +99,7 @@ impl Worker {
                 },
             ),
         ]);
+
         let gate = Arc::new(tokio::sync::Mutex::new(()));
         let task_gate = Arc::clone(&gate);
         let task = tokio::spawn(async move {
@@ -135,12 +136,14 @@ impl Worker {
                     }
                     _ => None,
                 };
+
                 if let Some(response) = response {
                     let _ = sender.send(response).await;
                 }
                 log.send(message).await.unwrap();
             }
         });
+
         Self {
             link,
             received,
