@@ -372,6 +372,7 @@ fn build_sync(
         to_front.clone(),
         users.clone(),
     );
+
     let files = Arc::new(FileStorage::new(
         store.clone(),
         common.bucket.clone(),
@@ -407,6 +408,7 @@ fn build_sync(
         connections: connections.clone(),
         parked: parked.clone(),
     };
+
     let open_spaces = OpenSpaces::default();
     let source = BucketSource::new(
         store.clone(),
@@ -428,6 +430,7 @@ fn build_sync(
         source,
         metrics,
     );
+
     let parser = Parser::new(common.pool.clone(), config, metrics);
     let (router_task, router) = Router::new(
         opener,
@@ -438,6 +441,7 @@ fn build_sync(
         to_front.clone(),
         metrics,
     );
+
     let sync = SyncHandles {
         router,
         open_spaces,

@@ -113,6 +113,7 @@ impl Parser {
             consume_budget_for(length).await;
             excess_memory(&bytes)
         };
+
         let admission = async {
             let reservation = self.reserve(from, excess).await?;
             let thread = if is_large {
@@ -127,6 +128,7 @@ impl Parser {
             admitted = admission => admitted?,
             () = disconnected.cancelled() => return Err(ParseError::Disconnected),
         };
+
         let work = move || parse_message(&bytes);
         let result = if is_large {
             tokio::task::spawn_blocking(work).await.ok()
@@ -136,12 +138,14 @@ impl Parser {
             catch_unwind(work).ok()
         };
         let (message, limit) = result.ok_or(ParseError::Panicked)?;
+
         if let Some(limit) = limit {
             self.count_limit_hit(limit);
         }
         if let PeerMessage::UnknownVersion(version) = message {
             self.warn_about_version(version);
         }
+
         Ok(ParsedMessage {
             message,
             excess,

@@ -188,6 +188,7 @@ impl Router {
                 if authenticated.is_reattaching() {
                     self.parked.wake(&space);
                 }
+
                 let space_task = self.ensure_task(space);
                 let to_front = self.to_front.clone();
                 let handle = Connection::start(

@@ -78,6 +78,7 @@ impl Connection {
             credit: Arc::clone(&task.credit),
             _connected: task.disconnected.clone().drop_guard(),
         };
+
         tokio::spawn(async move {
             if let Err(close) = task.run(authenticated, inbound).await {
                 let code = close.code();
@@ -166,6 +167,7 @@ impl Task {
                 span,
             })
         };
+
         // The bytes of memory that the forwarded messages use beyond ordinary messages of the same length.
         // The count restarts whenever the space confirms, by dropping a `Barrier`, that it has handled
         // them.
@@ -175,6 +177,7 @@ impl Task {
                 forward(PeerMessage::Oversized, 0, Span::none()).await?;
                 continue;
             };
+
             let length = bytes.len();
             let span = span!(None, "receive", bytes = length);
             // Box the parser's future. Otherwise its state would be part of every connection's task, and
@@ -189,6 +192,7 @@ impl Task {
                     return Err(Close::TooBig);
                 }
             };
+
             forward(parsed.message, length, span).await?;
             excess += parsed.excess;
             if excess > UNRESERVED_BYTES {

@@ -116,6 +116,7 @@ pub(crate) async fn read_group<Request, Answer>(
         if requests.is_empty() {
             continue;
         }
+
         let outcome = AssertUnwindSafe(read(store, &requests))
             .catch_unwind()
             .await;
@@ -143,6 +144,7 @@ pub(crate) async fn read_group<Request, Answer>(
                 unavailable("the operation panicked")
             }
         };
+
         for reply in replies {
             let _ = reply.send(Err(error.clone()));
         }

@@ -125,6 +125,7 @@ impl StoreMonitor {
             tracing::error!(%error, "a database operation failed");
             return;
         }
+
         let now = Instant::now();
         let cause = error.to_string();
         let mut outage = self.outage.lock();
@@ -138,6 +139,7 @@ impl StoreMonitor {
                 healthy_since: None,
             }
         });
+
         outage
             .recent_causes
             .retain(|_, seen| now - *seen < MAX_FAILURE_GAP);
@@ -146,6 +148,7 @@ impl StoreMonitor {
             tracing::error!(%error, "the database outage has a new cause");
             outage.logged_cause.clone_from(&cause);
         }
+
         let since = match outage.streaks.get(&operation) {
             Some(streak) if !is_isolated && now - streak.last < MAX_FAILURE_GAP => streak.since,
             _ => now,

@@ -209,6 +209,7 @@ impl PassApplier {
         let store = self.hosting.store();
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
         let changed = self.hosting.read(changed).await?;
+
         if changed.is_empty() {
             // A commit waits for this call, so an account that keeps writing passes cannot keep its
             // queue from being empty here.
@@ -218,6 +219,7 @@ impl PassApplier {
             }
             return Ok(false);
         }
+
         // Read the access history after the pending passes, so that it includes the access changes
         // that made them pending.
         let Some(size) = self.store.load_size(&carry_space).await? else {
@@ -233,6 +235,7 @@ impl PassApplier {
         } else {
             None
         };
+
         let Some(mut stored) = self.histories.read(&account, &size).await? else {
             return Ok(false);
         };
@@ -248,6 +251,7 @@ impl PassApplier {
             }
         };
         drop(stored);
+
         let subscriptions = store.subscriptions_for(&carry_space);
         let subscriptions = self.hosting.read(subscriptions).await?;
         let Some(readers) = self.readers(&account, &subscriptions).await else {
@@ -271,6 +275,7 @@ impl PassApplier {
             unchanged_recorded: Vec::new(),
             unchanged_unrecorded: Vec::new(),
         };
+
         let opened = OpenedCarrySpace::new(judge, readers);
         let mut result = self.apply_all(&mut context, opened, &changed).await;
         let unchanged = [
@@ -283,6 +288,7 @@ impl PassApplier {
                 result = self.hosting.write(dequeued).await.and(result);
             }
         }
+
         // Notify the shard owners even after an error, because some passes may have been written.
         self.control.notify().await;
         if limits.charges_offline_time {
@@ -312,6 +318,7 @@ impl PassApplier {
                 self.damage.trigger((carry_space, Damage::CorruptRows));
                 versions.retain(|version| !version.is_damaged());
             }
+
             let bytes = versions.iter().map(|version| version.stored_bytes()).sum();
             let micros = versions.len() as u64 * PASS_MICROS + estimate_micros(bytes);
             let decode = move || {
@@ -326,6 +333,7 @@ impl PassApplier {
             else {
                 return Ok(false);
             };
+
             let keys = self.overwritten_keys(context, remaining, &records).await?;
             // The future is large and rarely has work to do.
             let read = Box::pin(self.read_own_versions(context, returned, &keys));
@@ -333,6 +341,7 @@ impl PassApplier {
                 return Ok(false);
             };
             opened = returned;
+
             let mut records = records.into_iter().peekable();
             let mut links = Vec::new();
             // Some versions may be missing, and the byte limit may have cut off the last ones.
@@ -353,12 +362,14 @@ impl PassApplier {
                     None => is_done = false,
                 }
             }
+
             if !links.is_empty() {
                 let store = self.hosting.store();
                 let now = clock::unix_seconds();
                 let written = store.apply_links(context.lease, &carry_space, &links, now);
                 self.hosting.write(written).await?;
             }
+
             if ids.len() == remaining.len() {
                 return Ok(false);
             }
@@ -458,6 +469,7 @@ impl PassApplier {
             PassRecord::Deleted(at) if is_undone(at) => PassRecord::Unreadable,
             record => record,
         };
+
         let (reader_key, has_new_key) = match &record {
             PassRecord::Pass(parsed) => {
                 let text = parsed.read_key().map(|key| key.to_string());
@@ -469,6 +481,7 @@ impl PassApplier {
             _ => (None, false),
         };
         let is_in_effect = context.tracker.is_in_effect(&pass.key) && !has_new_key;
+
         let (result, space) = match record {
             PassRecord::Pass(_) if is_in_effect => {
                 context.unchanged_recorded.push(pass.clone());
@@ -489,6 +502,7 @@ impl PassApplier {
             | PassRecord::Unauthorized
             | PassRecord::Removed => ("removed", None),
         };
+
         let is_removed = space.is_none() && context.tracker.remove(&pass.key);
         let space = space.filter(|space| space.space != context.carry_space);
         let mut exceeds_ceiling = false;
@@ -502,6 +516,7 @@ impl PassApplier {
                 .await?;
             exceeds_ceiling = context.tracker.exceeds_ceiling(bytes);
         }
+
         let requested = space.and_then(|space| {
             let is_waiting = context.tracker.add(&pass.key, space.space)? || exceeds_ceiling;
             Some(PassTarget {
@@ -512,6 +527,7 @@ impl PassApplier {
                 unpaid_at: self.hosting.policy().pricing.map(|_| self.hosting.now()),
             })
         });
+
         if requested.is_some() && is_in_effect {
             context.unchanged_recorded.push(pass.clone());
         } else if requested.is_none() && !is_removed && !context.has_unclaimed_spaces {

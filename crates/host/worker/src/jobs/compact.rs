@@ -104,6 +104,7 @@ impl Compactor {
             let plan = Compaction::plan(store, bucket, lease, &space, now, self.segment_bytes);
             (plan.await?, reading)
         };
+
         reading.finish_and_wait().await;
         if compaction.skipped_segments > 0 {
             tracing::warn!(
@@ -111,6 +112,7 @@ impl Compactor {
                 "the bucket has versions that the database lacks; the next scrub restores them"
             );
         }
+
         loop {
             let _reserved = self.budget.reserve(compaction.next_step_bytes()).await?;
             let _permit = self.pause.permit().await?;
@@ -118,6 +120,7 @@ impl Compactor {
             if store.needs_restore(&space).await? {
                 return Ok(());
             }
+
             let step = compaction.step(store, bucket, random_writer_id()?, unix_seconds());
             let step = step.await.inspect_err(|error| {
                 if let backup::BackupError::Store(store::StoreError::Corrupt(_)) = error {

@@ -185,6 +185,7 @@ impl FileCopier {
         // to fetch, that object is either damaged or part of an unfinished upload.
         let own = self.store.store_writers(&space).await?;
         listed.retain(|file| !own.contains(&file.location.writer));
+
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
         // The key of `copies` includes the object's size as well as the file's id. A truncated object has
         // the wrong size, so the lookup for the complete file does not find it.
@@ -195,6 +196,7 @@ impl FileCopier {
                 .or_default()
                 .push(location);
         }
+
         let mut result = Ok(());
         loop {
             for file in &page {
@@ -206,6 +208,7 @@ impl FileCopier {
                     result = Err(error);
                 }
             }
+
             let Some(last) = page.last().filter(|_| page.len() == PAGE_SIZE) else {
                 return result;
             };
@@ -262,11 +265,13 @@ impl FileCopier {
         else {
             return Ok(());
         };
+
         let list = Arc::new(list);
         let upload = self
             .uploader
             .for_space(space, *lease)
             .file(file, Arc::clone(&list));
+
         let parts = u32::try_from(file.size.div_ceil(FILE_PART_BYTES))?;
         let payer = SpaceAccount::open(&self.accounts, space).await?.payer();
         for part in (0..parts).filter(|part| !pending.stored_parts.contains(part)) {
@@ -284,6 +289,7 @@ impl FileCopier {
                 return Ok(());
             }
         }
+
         if parts == 1 || is_stored(upload.complete().await)? {
             // The file is now stored. If the space is open, make its task stop fetching the file from peers
             // and reload how much storage the space uses.

@@ -152,6 +152,7 @@ impl Flusher {
             queue.forget(space);
             return Ok(Next::Done);
         };
+
         let work = queue.next_work(space);
         let mut reserved = resources.budget.reserve(self.policy.max_bytes).await?;
         let mut reading = resources.read_barrier.begin();
@@ -161,9 +162,11 @@ impl Flusher {
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
+
         let Some(work) = work else {
             return Ok(queue.finish(space, 0, None));
         };
+
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
@@ -178,6 +181,7 @@ impl Flusher {
         } else {
             None
         };
+
         let on_packed = |bytes| {
             resources.budget.shrink(&mut reserved, bytes);
             reading.finish_and_wait()
@@ -188,6 +192,7 @@ impl Flusher {
             // whether this worker still has a valid lease.
             return Ok(Next::Continue);
         };
+
         Ok(match work {
             FlushWork::Full(_) if flushed.has_more => queue.finish(space, flushed.bytes, None),
             FlushWork::Full(bytes) => queue.finish(space, bytes, None),
@@ -216,6 +221,7 @@ impl Flusher {
             tracing::error!("damaged rows were left out of a backup");
             self.damage.trigger((space, Damage::CorruptRows));
         };
+
         let write = async {
             let versions = store.versions_to_flush(lease, &space, size, &report_damage);
             let segment = PendingSegment::pack(&versions.await?, size);
@@ -229,6 +235,7 @@ impl Flusher {
                 result => result,
             }
         };
+
         let span = span!(None, "flush");
         let write = Box::pin(write.instrument(span.clone()));
         let flushed = self.breaker.call(write).await;
@@ -243,6 +250,7 @@ impl Flusher {
     pub(super) async fn flush_all(&self) -> bool {
         let leases = self.leases.current().clone();
         self.breaker.close();
+
         let mut runs = FuturesUnordered::new();
         for shard in self.leases.shards() {
             // The error can be discarded, because the store's middleware has already logged it.
@@ -260,6 +268,7 @@ impl Flusher {
                 runs.push(self.queue.spaces().run_now(space));
             }
         }
+
         let mut is_complete = true;
         loop {
             let segments = self.segments.get();

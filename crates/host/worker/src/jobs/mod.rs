@@ -165,6 +165,7 @@ async fn start_sync(runners: &Runners, common: &CommonHandles, sync: &SyncHandle
         passes: queues.passes.clone(),
         suspend: queues.suspend.clone(),
     };
+
     // Ignore a failure: the outbox job reads the outbox again once it has started.
     let _ = outbox.read().await;
     let runner = &runners.maintenance;
@@ -195,6 +196,7 @@ fn start_hosting(
         log: common.metrics.deletions.clone(),
     };
     orphans.spawn(runner, &queues.expire, &queues.strip);
+
     if let Some(hosting) = hosting {
         let passes = Arc::clone(&hosting.passes);
         let suspender = Arc::new(Suspender { restorer, passes });
@@ -312,6 +314,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> 
         results: common.metrics.scrubs.clone(),
     });
     repairer.spawn(runner);
+
     let copier = FileCopier {
         store: common.store.clone(),
         bucket: common.bucket.clone(),
@@ -328,6 +331,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> 
     queues
         .copy_files
         .spawn(runner, &common.leases, Arc::new(copier));
+
     let restorer = Arc::new(Restorer {
         store: common.store.clone(),
         leases: common.leases.clone(),
@@ -337,6 +341,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> 
     queues
         .restore
         .spawn(runner, &common.leases, Arc::clone(&restorer));
+
     let scrubber = Scrubber {
         repairer,
         interval: config.scrub_interval,

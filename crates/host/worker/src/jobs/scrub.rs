@@ -172,6 +172,7 @@ impl Scrubber {
                 queues.scrub.spaces().trigger(space);
             }
         }
+
         let Some(at) = store.milestone(Milestone::ScrubRequest).await? else {
             return Ok(Next::Done);
         };
@@ -179,6 +180,7 @@ impl Scrubber {
         if self.seen_request.swap(at, Ordering::Relaxed) != at {
             shards.iter().for_each(|shard| queues.scrub.scan(*shard));
         }
+
         let listed: BTreeMap<_, _> = store.listings_after(at).await?.into_iter().collect();
         shards.retain(|shard| !listed.contains_key(shard));
         if !shards.is_empty() && at <= store.database_clock().await? {
@@ -201,11 +203,13 @@ impl Scrubber {
         if times.now == times.requested_at {
             return Ok(Next::After(CLOCK_POLL_INTERVAL));
         }
+
         let mut unknown: BTreeMap<_, _> = leases
             .shards()
             .into_iter()
             .map(|shard| (shard, 0))
             .collect();
+
         let mut pages = listed_spaces(bucket).try_chunks(LISTING_PAGE_SIZE);
         loop {
             let Some(page) = self.pause.unless_paused(pages.next()).await else {
@@ -224,6 +228,7 @@ impl Scrubber {
                 }
             }
         }
+
         for (shard, count) in unknown {
             if leases.for_shard(shard).is_some() {
                 store.record_listing(shard, times.now, count).await?;
@@ -301,6 +306,7 @@ impl Scrubber {
         else {
             return Ok(Next::Done);
         };
+
         let times = self.times().await?;
         let schedule = &row.schedule;
         let cursor = schedule.cursor.as_deref().map(serde_json::from_str);
@@ -323,6 +329,7 @@ impl Scrubber {
             },
             Some(_) => cursor.restart(CompletedChecks::default()),
         }
+
         let cursor = serde_json::to_string(&cursor)?;
         store
             .begin_scrub(&space, times.now, Some(&cursor), u64::MAX)
@@ -381,6 +388,7 @@ impl Scrubber {
             // outdated backup.
             queues.metadata.spaces().run_now(space).await;
         }
+
         let throttle = ScrubThrottle {
             threads: 1,
             bytes_per_second: self.bytes_per_second,
@@ -399,6 +407,7 @@ impl Scrubber {
         let Some(report) = report?.filter(|report| !report.is_restore_pending) else {
             return Ok(Next::Done);
         };
+
         let Some(permit) = self.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
@@ -408,6 +417,7 @@ impl Scrubber {
             outcome.needs_rebuild = false;
             outcome.needs_restore = false;
         }
+
         if cursor.advance(&report, outcome) {
             let cursor = serde_json::to_string(&cursor)?;
             store
@@ -416,6 +426,7 @@ impl Scrubber {
             repairer.replace_rows(lease, space, outcome).await?;
             return Ok(Next::Continue);
         }
+
         if cursor.is_clean() {
             repairer
                 .repair_of(lease, &space)?
@@ -426,6 +437,7 @@ impl Scrubber {
         if !store.finish_scrub(lease, &space, started_at, &end).await? {
             return Ok(Next::Continue);
         }
+
         if end.is_damaged {
             tracing::error!(
                 "a space has damage that neither the database nor the bucket can repair; devices resend \
@@ -439,6 +451,7 @@ impl Scrubber {
         } else {
             repairer.count(CheckOutcome::Intact);
         }
+
         // A request to scrub all spaces may have arrived while this last part of the space was being
         // checked. This scrub began too early to satisfy such a request, so scrub the space again.
         let is_superseded = started_at <= self.times().await?.requested_at;

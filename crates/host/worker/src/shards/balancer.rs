@@ -195,6 +195,7 @@ impl Balancer {
                 snapshot = store.cluster_snapshot().await?;
             }
         }
+
         self.update_members(&snapshot);
         let unowned = snapshot
             .shards
@@ -202,6 +203,7 @@ impl Balancer {
             .filter(|lease| lease.is_none())
             .count();
         self.unowned_shards.set(gauge_value(unowned));
+
         let unsettled = Round {
             is_settled: false,
             next_in: FAST_POLL_INTERVAL,
@@ -210,11 +212,13 @@ impl Balancer {
             // This worker's registration has expired. The next heartbeat registers it again.
             return Ok(unsettled);
         };
+
         let should_drain = self.is_leaving || self.drain.should_drain(&snapshot, status);
         if should_drain != status.is_draining {
             store.set_draining(self.id, should_drain).await?;
             return Ok(unsettled);
         }
+
         let plan = self.plan(&snapshot);
         if !plan.release.is_empty() {
             store.hand_over_leases(&plan.release).await?;
@@ -229,10 +233,12 @@ impl Balancer {
         for lease in plan.hand_over {
             self.begin_handover(lease);
         }
+
         if unowned > 0 || plan.is_moving || !self.handovers.is_empty() {
             return Ok(unsettled);
         }
         self.log_change();
+
         // No notification is sent when a lease or a registration expires, so schedule the next round
         // for the earliest expiry.
         let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);

@@ -64,6 +64,7 @@ impl Health {
         let faults: Vec<_> = others()
             .map(|worker| (worker.info.id, snapshot.worker_fault(worker.info.id)))
             .collect();
+
         // Only front-ends report whether a worker's link works. While no front-end is running, a worker
         // that was taken out of service as unable to sync cannot be seen to recover, so it stays out of
         // service.
@@ -81,6 +82,7 @@ impl Health {
             } else {
                 Fault::Local
             });
+
             // A worker that has just started without the bucket normally leaves service at once. Make an
             // exception if every other worker has a fault too. The bucket is then probably down for all of
             // them, so the new worker serves no worse than they do.
@@ -93,6 +95,7 @@ impl Health {
                 state.end_wait();
             }
         }
+
         let worst = self
             .faults
             .iter()
@@ -102,6 +105,7 @@ impl Health {
             Some((_, cause)) => cause,
             None => "it is recovering from a fault".to_owned(),
         });
+
         match (self.cause.send_replace(cause.clone()), &cause) {
             _ if self.is_new => {}
             (None, Some(cause)) => tracing::warn!(

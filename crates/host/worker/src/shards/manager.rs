@@ -67,6 +67,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             id,
             metrics,
         );
+
         // Clear this worker's draining flag in the database. A worker that restarts within one process
         // reuses its id. If its previous run failed to deregister, the old registration is still marked as
         // draining, and the worker would be assigned no shards.
@@ -76,6 +77,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             heartbeat.deregister(STEP_TIMEOUT).await;
             return Err(error);
         }
+
         let (stop, mut stop_requests) = mpsc::channel(1);
         let manager = LeaseManager::<S> {
             stop,
@@ -84,6 +86,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             unhealthy_cause: balancer.unhealthy_cause(),
             is_drain_suspended: balancer.is_drain_suspended(),
         };
+
         tokio::spawn(async move {
             let serve = async {
                 let (steps, reply) = tokio::select! {
@@ -98,6 +101,7 @@ impl<S: ShutdownSteps> LeaseManager<S> {
                 never = heartbeat.run() => match never {},
                 stopped = serve => stopped,
             };
+
             heartbeat.deregister(STEP_TIMEOUT).await;
             // Drop the store's handles before replying, because the caller may reopen the store as
             // soon as it has the reply.
@@ -151,6 +155,7 @@ async fn hand_over_or_flush(
         if !is_settled {
             tracing::warn!("the handover did not finish; check the database and the other workers");
         }
+
         close_spaces(table, steps).await;
         steps.stop_maintenance().await;
         tokio::select! {
@@ -158,6 +163,7 @@ async fn hand_over_or_flush(
             is_flushed = steps.flush() => return is_flushed && is_settled,
             () = balancer.wait_for_successor() => {}
         }
+
         // Another worker can take the shards and flush them, so stop using the leases. The next
         // balancing round releases them in the database. If the other worker stops too, this worker
         // acquires them again.

@@ -209,6 +209,7 @@ impl Executor {
                         .verify(from, in_carry_space, versions, micros)
                         .await;
                     drop(span);
+
                     let valid: Vec<_> = outcomes.results.iter().flatten().collect();
                     let room = if is_new && !valid.is_empty() {
                         // Box the future, because it is large and would otherwise enlarge the future
@@ -280,6 +281,7 @@ impl Executor {
                 if cost == Cost::Bounded {
                     self.cost = cost_of(batch.inserts.iter().map(|row| &row.collection));
                 }
+
                 let cost = self.cost;
                 let account = Arc::clone(&self.account);
                 let span = self.trace.commit(batch.inserts.len());

@@ -77,6 +77,7 @@ impl FileEffects {
                     }
                     _ => Ok(None),
                 };
+
                 let (files, remaining_quota) = match quota {
                     Ok(quota) => (files, quota),
                     Err(error) => (Err(error), None),

@@ -165,6 +165,7 @@ impl Sockets {
                 socket.since = now;
                 Admission::Replaces(older)
             };
+
             socket.connection = connection;
             socket.id = candidate.socket;
             socket.address = address;
@@ -172,12 +173,14 @@ impl Sockets {
             self.dids.insert(connection, did);
             return admission;
         }
+
         let admission = self.find_slot(&candidate, rank_of);
         match admission {
             Admission::Full => return admission,
             Admission::Evicts(evicted, _) => self.remove(evicted),
             _ => {}
         }
+
         self.dids.insert(connection, did);
         let socket = Socket {
             connection,
@@ -199,6 +202,7 @@ impl Sockets {
         if self.by_did.len() < self.max_peers {
             return Admission::Admitted;
         }
+
         let account = match candidate.rank {
             PeerRank::Member(account) => Some(account),
             _ if candidate.origin == Origin::Handshake => None,
@@ -214,6 +218,7 @@ impl Sockets {
                 return Admission::Full;
             }
         }
+
         // Newcomers that competed for the last few slots would evict each other before their `who`s.
         let min_others = (self.max_peers / 2).clamp(1, EXTRA_SLOTS);
         let is_on_probation = candidate.rank == PeerRank::Probation;
@@ -221,6 +226,7 @@ impl Sockets {
         if has_extra_slot && (is_on_probation || others.len() < min_others) {
             return Admission::Admitted;
         }
+
         // An outdated key must not displace the readers that have the current one.
         let has_outdated_key = |slot: &Slot| slot.rank == PeerRank::Probation;
         let on_probation = others.iter().filter(|slot| has_outdated_key(slot)).count();

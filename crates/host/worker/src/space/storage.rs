@@ -161,6 +161,7 @@ impl SpaceStorage {
     ) -> Result<MeasuredSpace, Rejection> {
         let settled = self.batcher.settle_space(lease.shard, space).await;
         settled.map_err(|_| Close::CouldNotOpen)?;
+
         let (size, account) = tokio::join!(
             self.small_sizes.read(space, 1),
             SpaceAccount::open(&self.accounts, space)
@@ -173,6 +174,7 @@ impl SpaceStorage {
                 (size.ok_or(Close::NotAReader)?, false)
             }
         };
+
         if size.is_damaged {
             self.report(space, Damage::MissingRows);
             return Err(Rejection::NotOwner);
@@ -206,10 +208,12 @@ impl SpaceStorage {
             self.report(space, Damage::CorruptRows);
         }
         let mut stored = stored?.ok_or(Close::NotAReader)?;
+
         if stored.policy.is_carry_space || stored.policy.mode == IngestMode::SystemOnly {
             self.prepare_carry_space(account, stored.policy, lease)
                 .await?;
         }
+
         let judge = match self.histories.replay(account, size, &mut stored).await {
             Ok(judge) => judge,
             Err(HistoryError::Store(error)) => return Err(error.into()),
@@ -234,6 +238,7 @@ impl SpaceStorage {
         let space = account.space();
         let state = self.carry_states.read(space, 1).await?;
         let state = state.ok_or(Close::NotAReader)?;
+
         if policy.mode == IngestMode::SystemOnly {
             match state.bytes_used {
                 Some(bytes) => account.set_carry_space_size(bytes),
@@ -242,6 +247,7 @@ impl SpaceStorage {
                 }
             }
         }
+
         if policy.is_carry_space
             && state.has_changed_passes
             && let Some(passes) = &self.passes
@@ -281,6 +287,7 @@ impl SpaceStorage {
         // A batch that changes passes may be expensive, because the store may mark every pass of the
         // space as pending.
         let cost = if has_passes { Cost::Unbounded } else { cost };
+
         let space = account.space();
         let bytes = batch.bytes();
         let pack = move || SpaceBatch::new(space, batch);
@@ -292,6 +299,7 @@ impl SpaceStorage {
                 .run(account, bytes / PACKED_BYTES_PER_MICRO, pack);
             packed.await.ok_or(StoreFailure::Unavailable)?
         };
+
         let outcome = self.batcher.commit(lease, batch, cost, span).await;
         if outcome == Err(StoreFailure::Conflict) {
             // A conflict may mean that the counter that numbers the space's version rows is damaged. Every
@@ -299,6 +307,7 @@ impl SpaceStorage {
             // conflict. Have the repair job check the space.
             self.report(space, Damage::MissingRows);
         }
+
         // Apply the passes even after an error, because a commit that reported failure may have
         // succeeded.
         if has_passes && let Some(passes) = &self.passes {
@@ -320,6 +329,7 @@ impl SpaceStorage {
         let Some(meter) = meter else {
             return Ok(Vec::new());
         };
+
         let ids: Arc<[ContentId]> = ids.into();
         let read = async |max_bytes| {
             let storage = Arc::clone(&self);
@@ -329,9 +339,11 @@ impl SpaceStorage {
             let read = tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
             read.await.unwrap_or(Err(StoreFailure::Unavailable))
         };
+
         if !meter.is_slowed() {
             return read(max_bytes).await;
         }
+
         let mut versions = Some(read(SLOWED_READ_BYTES).await?);
         let bytes: usize = versions
             .iter()
@@ -344,6 +356,7 @@ impl SpaceStorage {
         } else {
             Urgency::of_size(bytes as u64)
         };
+
         // Drop a large result while waiting for the minimum rate, and read it again afterwards, to
         // save memory.
         versions.take_if(|_| bytes > 2 * SLOWED_READ_BYTES);

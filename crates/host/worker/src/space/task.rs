@@ -109,6 +109,7 @@ impl SpaceTask {
         if self.bucket_reader.needs_restore() && !self.restore_access(inputs, &mut joining).await {
             return;
         }
+
         let is_peer = |input: &Input| !matches!(input, Input::Restore { .. });
         let has_peers = joining.iter().any(is_peer) || !inputs.is_empty();
         if !self.bucket_reader.needs_restore() && !has_peers {
@@ -117,6 +118,7 @@ impl SpaceTask {
             }
             return;
         }
+
         let mut just_ticked = false;
         loop {
             self.peers.release_barriers(&self.engine);
@@ -203,6 +205,7 @@ impl SpaceTask {
                     }
                 }
             };
+
             let Some(event) = event else {
                 continue;
             };
@@ -255,6 +258,7 @@ impl SpaceTask {
         let _span = self.executor.trace().before(&event);
         let clock = self.activity.clock();
         let mut effects = Vec::new();
+
         if let (Some(users), Event::Committed { outcome, .. }) = (&mut self.users, &event) {
             let is_counted = outcome.is_ok() && !self.bucket_reader.needs_restore();
             users.on_commit_finished(is_counted);
@@ -268,10 +272,12 @@ impl SpaceTask {
             } => Some(*peer),
             _ => None,
         };
+
         self.engine.handle(clock.now(), event, &mut effects);
         let account = self.executor.account();
         account.set_load(self.engine.peer_count(), self.engine.ingesting_bytes());
         account.set_audience(!self.peers.is_public(), self.engine.is_shared());
+
         if let Some(peer) = identified {
             self.peers.on_identified(peer, &mut self.engine).await;
         }
@@ -282,6 +288,7 @@ impl SpaceTask {
                 users.on_connected();
             }
         }
+
         for effect in effects {
             if let (Some(users), Effect::Commit { batch, .. }) = (&mut self.users, &effect) {
                 users.on_commit_started(batch);
@@ -292,6 +299,7 @@ impl SpaceTask {
                 }
                 _ => None,
             };
+
             match self.executor.execute(effect, meter, clock.now()) {
                 None => {}
                 Some(Action::Send(message)) => {
@@ -320,6 +328,7 @@ impl SpaceTask {
                 }
             }
         }
+
         self.executor.poll_for_storage();
         self.executor.trace().after(self.engine.is_ingesting());
         let held = self.peers.held_memory();
@@ -383,6 +392,7 @@ impl SpaceTask {
             self.peers.send(ToFront::NotOwner { connection }).await;
             return None;
         }
+
         let now = self.activity.clock().now();
         let encoded = authenticated
             .ticket
@@ -396,6 +406,7 @@ impl SpaceTask {
             self.peers.refuse(connection, Close::ShuttingDown).await;
             return None;
         }
+
         // A peer also counts as identified once its `who` is overdue, which no event reports.
         Box::pin(self.evict_surplus()).await;
         let Some(admission) =
@@ -405,6 +416,7 @@ impl SpaceTask {
             self.peers.refuse(connection, Close::NotAReader).await;
             return None;
         };
+
         if let Some(limit) = admission.exceeded_limit() {
             self.metrics.count(Metric::Limited(limit));
         }
@@ -433,11 +445,13 @@ impl SpaceTask {
                 Some(other)
             }
         };
+
         if let Some(displaced) = displaced {
             self.peers.remove(displaced);
             let peer = to_peer_id(displaced);
             self.feed(Event::PeerLeft { peer }).await;
         }
+
         self.peers.welcome(connection).await;
         self.executor.record_connection();
         if let Some(users) = &self.users
@@ -446,6 +460,7 @@ impl SpaceTask {
             let is_public = authenticated.read_key.is_none();
             users.on_admitted(&authenticated.did, is_public);
         }
+
         Some(Event::PeerJoined {
             peer: to_peer_id(connection),
             did: authenticated.did,
@@ -482,6 +497,7 @@ impl SpaceTask {
         joining: &mut VecDeque<Input>,
     ) -> bool {
         self.handle(Event::RestoreStarted).await;
+
         let started_at = Instant::now();
         let mut can_admit = false;
         while self.bucket_reader.needs_restore()
@@ -493,6 +509,7 @@ impl SpaceTask {
                 Instant::now() + RESTORE_POLL_INTERVAL
             };
             let wake = self.next_deadline().map_or(poll_at, |at| at.min(poll_at));
+
             let event = tokio::select! {
                 biased;
                 () = self.guard.closing() => {
@@ -514,6 +531,7 @@ impl SpaceTask {
                 },
                 () = sleep_until(wake) => Event::Tick,
             };
+
             if self.handle(event).await == Flow::End {
                 can_admit = false;
                 break;
@@ -530,6 +548,7 @@ impl SpaceTask {
                 return false;
             }
         }
+
         if !can_admit {
             self.reject_waiters(inputs, joining).await;
         }
@@ -554,6 +573,7 @@ impl SpaceTask {
         while let Ok(input) = inputs.try_recv() {
             waiting.push_back(input);
         }
+
         for input in waiting {
             match input {
                 Input::Join(AuthenticatedPeer { connection, .. }) => {
@@ -578,6 +598,7 @@ impl SpaceTask {
                 | Input::Leave { .. } => {}
             }
         }
+
         if flow == Flow::End {
             for request in joining.drain(..) {
                 if let Input::Restore { done } = request {

@@ -94,6 +94,7 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
         host.host_space(&space).await;
         host.front.join(1, space.id(), key(7).did()).await;
     }
+
     let mut all = Vec::new();
     for (from, to) in [(0, 1), (1, 0), (0, 1)] {
         let version = signer.write(&Draft::first(&format!("note{}", all.len()), "one"));
@@ -103,6 +104,7 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
         hosts[from].front.next_stored(2).await;
         hosts[from].front.disconnect(2).await;
         hosts[from].control.flush().await.unwrap();
+
         sync_folder(
             &space_folder(&hosts[from], &space),
             &space_folder(&hosts[to], &space),
@@ -114,6 +116,7 @@ async fn hosts_with_synced_folders_see_each_others_versions() {
         let unflushed = || hosts[to].store.unflushed_versions(&id, 1);
         eventually!(unflushed().await.unwrap().is_empty());
     }
+
     for host in &hosts {
         host.control.flush().await.unwrap();
         assert_eq!(host.segments(), 3, "pulled versions are not flushed again");

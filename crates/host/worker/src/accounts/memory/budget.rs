@@ -193,12 +193,14 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
             );
             return Some(Action::Open(space));
         }
+
         let remaining = self.usage - self.reclaiming;
         if remaining + needed > self.limit {
             if let Some((_, space)) = self.idle.pop_first() {
                 self.reclaim(&space, |usage| usage.bytes);
                 return Some(Action::Close(space));
             }
+
             // When deciding whether an active space must drop its caches, count at most `INITIAL_BYTES` of
             // the memory that the next waiting space needs. Otherwise one large waiting space would keep
             // emptying the caches of every open space.
@@ -208,6 +210,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 self.reclaim(&space, |usage| usage.reclaimable);
                 return Some(Action::Shrink(space));
             }
+
             // Evict a space only if its payer uses over twice the memory that the waiting payer would use,
             // so that similar payers do not evict each other in turn. This condition is waived if the
             // memory that only closing spaces can free already exceeds the limit.
@@ -227,6 +230,7 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 return Some(Action::Evict(space));
             }
         }
+
         // Backpressure ends at a lower usage than it begins, so that it does not switch on and off
         // rapidly.
         let threshold = if self.is_exhausted {

@@ -172,6 +172,7 @@ impl SpaceAccount {
             Principal::Address(_) => None,
         };
         let membership = membership_of(account);
+
         let mut storage = self.storage.lock().await;
         let (grant, bytes) = loop {
             match self
@@ -186,9 +187,11 @@ impl SpaceAccount {
             }
         };
         drop(storage);
+
         if bytes == 0 {
             return grant;
         }
+
         let wait = async {
             let urgency = Urgency::of_size(bytes);
             let cause = SlowdownCause::Storage(membership);
@@ -389,6 +392,7 @@ impl SpaceAccount {
         if storage.granted == 0 {
             storage.granted_files.clear();
         }
+
         let mut files: BTreeSet<_> = versions
             .iter()
             .flat_map(|version| files_of(version))
@@ -397,6 +401,7 @@ impl SpaceAccount {
         if files.is_empty() {
             return Ok(files);
         }
+
         // Read the payers from the database instead of the cache. With a payer's outdated plan, the host
         // could acknowledge a version whose files do not fit. The host fetches files only after that
         // acknowledgement, when it is too late to refuse the version.
@@ -404,6 +409,7 @@ impl SpaceAccount {
         if payers.iter().any(|payer| payer.ceiling().is_none()) {
             return Ok(BTreeSet::new());
         }
+
         let files = self
             .accounts
             .store
@@ -457,6 +463,7 @@ impl SpaceAccount {
             let room = store.reserve_storage(request).await?;
             best = std::cmp::max_by_key(best, room, |room| room.bytes);
         }
+
         let is_carry_space = self.state.lock().carry_bytes.is_some();
         let limit = match (purpose, &self.accounts.policy) {
             (ReservationPurpose::Records | ReservationPurpose::Files, _) if is_carry_space => {
@@ -474,6 +481,7 @@ impl SpaceAccount {
             }
             _ => None,
         };
+
         let room = if membership.is_member() {
             best.bytes
         } else {
@@ -494,6 +502,7 @@ impl SpaceAccount {
             bytes,
             membership,
         } = request;
+
         let carry_bytes = self.state.lock().carry_bytes;
         if purpose == ReservationPurpose::Records
             && carry_bytes.is_some_and(|used| used + bytes > MAX_CARRY_SPACE_BYTES)
@@ -501,6 +510,7 @@ impl SpaceAccount {
         {
             return Ok(false);
         }
+
         let store = &self.accounts.store;
         let payers = self.current_payers(PAYERS_TTL).await?;
         if let Some(payer) = payers.iter().find(|payer| payer.ceiling().is_none()) {
@@ -513,10 +523,12 @@ impl SpaceAccount {
             }
             return Ok(true);
         }
+
         if bytes <= storage.slack {
             storage.slack -= bytes;
             return Ok(true);
         }
+
         let unstored = match purpose {
             ReservationPurpose::Files => self.unstored(storage),
             _ => storage.granted + self.uploading.load(Ordering::Relaxed),
@@ -529,6 +541,7 @@ impl SpaceAccount {
         let attempts: Vec<_> = at_full_speed
             .chain(payers.iter().map(|payer| (payer, true)))
             .collect();
+
         for (payer, may_slow) in attempts {
             let Some(request) = self.storage_request(payer, purpose, unstored) else {
                 continue;
@@ -542,6 +555,7 @@ impl SpaceAccount {
                 may_slow,
                 ..request
             };
+
             let room = store.reserve_storage(request).await?;
             if room.bytes >= unstored {
                 let is_slowed = room.at_full_speed < unstored;
@@ -573,6 +587,7 @@ impl SpaceAccount {
             Scope::Shared | Scope::Public if payer.carry().is_some() => SHARED_SPACE_STORAGE,
             _ => PERSONAL_SPACE_STORAGE,
         };
+
         let (headroom, ignores_pending_files_below) = match purpose {
             ReservationPurpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
             // Files that are still to be fetched count against a write of records only once the stored data
@@ -582,6 +597,7 @@ impl SpaceAccount {
             ReservationPurpose::Files => (0, 0),
             ReservationPurpose::Parts => (0, u64::MAX),
         };
+
         Some(StorageRequest {
             payer: subscription,
             space: self.space,

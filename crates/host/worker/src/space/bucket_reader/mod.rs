@@ -129,6 +129,7 @@ impl BucketReader {
                 self.task = Some(self.start_task());
                 continue;
             };
+
             tokio::select! {
                 biased;
                 Some(message) = task.messages.recv() => match message {

@@ -104,6 +104,7 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
             feed.report_access_restored().await;
         }
     }
+
     let UnreadableSegments { missing, damaged } = segments.read(RestoreScope::All).await?;
     let SegmentFeed { source, space, .. } = feed;
     let lost = missing + damaged;
@@ -114,6 +115,7 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
         );
         source.segments_lost.inc_by(lost);
     }
+
     let store = &*source.store;
     forget_missing_segments(store, &source.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &source.bucket, &feed.lease, space).await?;
@@ -128,6 +130,7 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
         let started_at = store.database_clock().await? + 1;
         store.begin_scrub(space, started_at, None, u64::MAX).await?;
     }
+
     // Marking the space as restored must be the restore's last database write. Once the space is marked,
     // the restore never runs again, so a later write would be lost for good if this task were cancelled
     // before making it.
@@ -226,6 +229,7 @@ impl<'a> Segments<'a> {
             RestoreScope::Access if are_small => MAX_CONCURRENT_READS,
             RestoreScope::Access | RestoreScope::All => 1,
         };
+
         // Pair each segment with the number of its versions that were in the store after the loop last
         // read it. A higher number after the next read means that the restore is making progress.
         let pending = std::mem::take(&mut self.pending).into_iter();
@@ -233,6 +237,7 @@ impl<'a> Segments<'a> {
             pending.map(|segment| (segment, 0)).collect();
         let mut faults = UnreadableSegments::default();
         let mut unstored = 0;
+
         loop {
             let mut made_progress = false;
             let fetches = futures::stream::iter(std::mem::take(&mut incomplete));
@@ -259,6 +264,7 @@ impl<'a> Segments<'a> {
                     }
                     Err(error) => return Err(error.into()),
                 };
+
                 let count = versions.len();
                 let skipped = self.take_removed(&mut versions);
                 let ingested = feed.ingest(versions).await?;
@@ -267,6 +273,7 @@ impl<'a> Segments<'a> {
                 // not stored. Compaction then knows that the segment has data to drop, and rewrites it
                 // without them.
                 ingested.stored.extend(skipped);
+
                 made_progress |= ingested.stored.len() > before;
                 if ingested.stored.len() < count {
                     incomplete.push((segment, ingested.stored.len()));
@@ -276,6 +283,7 @@ impl<'a> Segments<'a> {
                     self.pending.push(segment);
                 }
             }
+
             made_progress |= self.read_quarantined(scope, &mut unstored).await?;
             if (incomplete.is_empty() && unstored == 0) || !made_progress {
                 self.unrestorable = incomplete
@@ -305,6 +313,7 @@ impl<'a> Segments<'a> {
             batch.retain(|version| {
                 scope == RestoreScope::All || ACCESS_COLLECTIONS.contains(&&*version.collection)
             });
+
             let cost = estimate_micros(batch.iter().map(StoredVersion::stored_bytes).sum());
             let parse = move || {
                 let parse = |version: &StoredVersion| {
@@ -312,6 +321,7 @@ impl<'a> Segments<'a> {
                 };
                 batch.iter().filter_map(parse).collect()
             };
+
             let versions = source.pool.run(Submitter::host(*space), cost, parse).await;
             let ingested = self.feed.ingest(versions.unwrap_or_default()).await?;
             let ingested = ingested.ok_or(RestoreError::Cancelled)?;
@@ -377,6 +387,7 @@ async fn fetch_segment(
         .bucket
         .get_segment_or_fault(space, &segment.writer, &segment.name);
     let bytes = read.await?;
+
     let cost = estimate_micros(bytes.len());
     let parse = move || {
         let mut versions = parse_segment(&bytes).ok_or(BucketError::CorruptSegment)?;
@@ -390,6 +401,7 @@ async fn fetch_segment(
             is_complete,
         })
     };
+
     let parsed = source.pool.run(Submitter::host(*space), cost, parse);
     parsed.await.ok_or(BucketError::CorruptSegment)?
 }

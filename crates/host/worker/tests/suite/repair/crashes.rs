@@ -22,6 +22,7 @@ fn crash_and_recover(steps: usize, takes_effect: bool) -> bool {
             world.write_record(&file).await,
             world.write_record(&[]).await,
         ]);
+
         // One version is only in the database, and the other only in the bucket.
         flip_bit(&segments(world.root())[0]);
         world
@@ -29,6 +30,7 @@ fn crash_and_recover(steps: usize, takes_effect: bool) -> bool {
             .await;
         fs::remove_file(world.copies_of(&file)[0].with_extension("list")).unwrap();
         fs::remove_file(world.document()).unwrap();
+
         let faults = Arc::clone(&world.host.store.middleware);
         faults
             .last_takes_effect
@@ -41,6 +43,7 @@ fn crash_and_recover(steps: usize, takes_effect: bool) -> bool {
         (world.host.folder, ids, is_killed)
     });
     runtime.shutdown_timeout(Duration::from_secs(60));
+
     Runtime::new().unwrap().block_on(async {
         let mut world = World::open(folder, 0).await;
         let context = format!("step {steps}, {takes_effect}");
@@ -49,6 +52,7 @@ fn crash_and_recover(steps: usize, takes_effect: bool) -> bool {
             Default::default(),
             "{context}"
         );
+
         world.host.control.flush().await.unwrap();
         assert_eq!(
             (&world.served().await, &world.backed_up()),

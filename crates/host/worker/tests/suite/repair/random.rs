@@ -234,12 +234,14 @@ impl Model {
         if !has_row {
             world.repair().await;
         }
+
         if self.deleted.is_empty() || rng.random_ratio(1, 3) {
             self.log.push("delete and host again");
             world.host.control.flush().await.ok();
             // A repair first, so that the outdated copy has its markers.
             world.repair().await;
             self.outdated = snapshot(world.root());
+
             self.deleted
                 .extend(intact_rows(&world).await.union(&self.versions));
             world.delete_space().await;
@@ -250,10 +252,12 @@ impl Model {
             self.files.push((file, false));
             return world;
         }
+
         if rng.random() {
             self.log.push("copy outdated objects back");
             return world.restart(async |_| copy_back(&self.outdated)).await;
         }
+
         let is_backed_up = self.versions.is_subset(&world.backed_up());
         if is_backed_up && !self.is_retained && has_both_copies_of_metadata(&world).await {
             self.log.push("lose the space's row");

@@ -125,6 +125,7 @@ impl World {
             .collect();
         let mut source = FileSource::new(&files);
         let mut is_stored = false;
+
         front.admit(connection, space, key(connection).did()).await;
         let deadline = tokio::time::Instant::now() + patience;
         let is_written = loop {
@@ -161,6 +162,7 @@ impl World {
                 None => {}
             }
         };
+
         front.disconnect(connection).await;
         is_written
     }

@@ -386,6 +386,7 @@ impl Front {
         {
             return Some(buffered.remove(index));
         }
+
         let mut deadline = Instant::now() + wait;
         loop {
             let message = timeout_at(deadline, self.end.recv()).await.ok()?;
@@ -394,6 +395,7 @@ impl Front {
             if !is_ticket_or_offer(&message) {
                 deadline = Instant::now() + wait;
             }
+
             let recipient = match &message {
                 ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
                 ToFront::Credit { .. } | ToFront::Throttled { .. } | ToFront::Payer { .. } => {
@@ -418,6 +420,7 @@ impl Front {
                     connection
                 }
             };
+
             if recipient == wanted && is_wanted(&message) {
                 return Some(message);
             }

@@ -170,9 +170,11 @@ impl Middleware for Faults {
         let panics =
             |flag: &AtomicBool| assert!(!flag.swap(false, Ordering::SeqCst), "injected panic");
         let failed = || Err(StoreError::Unavailable("injected failure".to_owned()));
+
         if is_set(&self.delays_reads) && operation.kind == Some(OperationKind::Read) {
             tokio::time::sleep(READ_DELAY).await;
         }
+
         match operation.name {
             "read_policy" | "open_space" if is_set(&self.fails_lookups) => return failed(),
             "open_space" if is_set(&self.hangs_at_open) => std::future::pending().await,
@@ -220,6 +222,7 @@ impl Middleware for Faults {
             }
             _ => {}
         }
+
         if CRASH_POINTS.contains(&operation.name) {
             self.step(next).await
         } else {

@@ -58,6 +58,7 @@ impl Model {
             self.open.push((space, usage, 0));
             return Some(Action::Open(space));
         }
+
         let remaining = |model: &Model| {
             let reclaiming: usize = model.open.iter().map(|open| open.2).sum();
             model.usage() - reclaiming
@@ -80,6 +81,7 @@ impl Model {
                 return Some(Action::Shrink(space));
             }
         }
+
         let is_exhausted = if self.is_exhausted {
             remaining(self) > LIMIT / 16 * 15
         } else {

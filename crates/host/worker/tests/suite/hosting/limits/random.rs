@@ -27,12 +27,14 @@ async fn run(seed: u64) -> (usize, usize) {
         key(101 + 2 * seed),
     ];
     let shared = space(&keys.each_ref(), &[&guest.key]);
+
     fixture.attach(&founder).await;
     fixture
         .pay_for(&founder, if rng.random() { 10 } else { -100 })
         .await;
     fixture.host_space(&mut founder, &shared).await;
     fixture.attach(&guest).await;
+
     let mut kinds = CopyKind::ALL;
     kinds.shuffle(&mut rng);
     let mut devices = [0, 1, 2].map(|index| Device::with_copy(kinds[index], &keys[index], &shared));
@@ -40,6 +42,7 @@ async fn run(seed: u64) -> (usize, usize) {
     let mut guest_pass = None;
     let mut most_pending = 0;
     device.connect(&mut fixture, 10).await;
+
     for connection in (11..).step_by(2).take(STEPS) {
         let payer = if rng.random_ratio(3, 4) {
             &founder
@@ -79,6 +82,7 @@ async fn run(seed: u64) -> (usize, usize) {
             }
             _ => {}
         }
+
         // A space notices a change only after a minute, or when it is asked for room.
         skip([0, 7, 61][rng.random_range(0..3)]).await;
         let is_online = rng.random();
@@ -91,6 +95,7 @@ async fn run(seed: u64) -> (usize, usize) {
                 device.write_offline(bytes, file_bytes);
             }
         }
+
         if !is_online || rng.random_ratio(1, 3) {
             device.leave(&mut fixture).await;
             skip(7).await;
@@ -99,6 +104,7 @@ async fn run(seed: u64) -> (usize, usize) {
         device.finish_upload(&mut fixture).await;
         most_pending = most_pending.max(device.pending().len());
     }
+
     let kept: Vec<_> = devices.iter().flat_map(Device::kept).collect();
     let mut reader = Device::with_copy(kinds[0], &key(50), &shared);
     reader.connect(&mut fixture, 9).await;
