@@ -91,6 +91,7 @@ impl Ticket {
             }
         };
         object.insert("who", who);
+
         if let Holds::Only(names) = &self.interests.holds {
             if names.iter().map(|name| name.len()).sum::<usize>() > MAX_BYTES {
                 return None;
@@ -100,6 +101,7 @@ impl Ticket {
         object.insert("shallow", self.interests.depth == Depth::Shallow);
         object.insert("checksFiles", self.interests.checks_files);
         object.insert("lastRequest", self.last_request);
+
         let bytes = object.canonical();
         (bytes.len() <= MAX_BYTES).then(|| bytes.into_boxed_slice().into())
     }
@@ -121,6 +123,7 @@ impl Ticket {
             },
             _ => return None,
         };
+
         let holds = match object.get("holds") {
             None => Holds::All,
             Some(names) => {
@@ -141,6 +144,7 @@ impl Ticket {
             checks_files: flag("checksFiles")?,
         };
         let last_request = object.get("lastRequest")?.as_u64()?.try_into().ok()?;
+
         Some(Ticket {
             who,
             interests,

@@ -36,6 +36,7 @@ impl Engine {
         } else {
             connection.introduce(&mut self.out);
         }
+
         if connection.is_open() {
             let io = &mut connection.io(&self.judge, &mut self.cpu, &mut self.out, now);
             sync.send_hello(false, io, &mut self.sets, &self.ingest);
@@ -90,6 +91,7 @@ impl Engine {
         if peer.connection.is_open() && is_activity(&message) {
             self.quiet.restart(now);
         }
+
         let out = &mut self.out;
         match message {
             PeerMessage::Malformed => peer.connection.on_malformed(out),
@@ -128,6 +130,7 @@ impl Engine {
                 return out.wake(id);
             }
         }
+
         if !peer.inbox.defer_credit(bytes) {
             self.ingest.return_credit(id, None, bytes, out);
         }
@@ -160,6 +163,7 @@ impl Engine {
                     .return_credit(id, None, entry.later_credit, &mut self.out);
             }
         }
+
         let Some(peer) = self
             .peers
             .get_mut(id)
@@ -168,6 +172,7 @@ impl Engine {
             return;
         };
         self.fetcher.add_source(id, now);
+
         let is_identified = !peer.connection.presence().is_blocked();
         let io = &mut peer
             .connection
@@ -271,6 +276,7 @@ impl Engine {
         let versions = self.ingest.apply_policy(versions, out, |id, collection| {
             peer.sync.record_outcome(id, collection, false);
         });
+
         let sender = Sender {
             peer: id,
             did: peer.connection.presence().session(),

@@ -67,6 +67,7 @@ impl Engine {
         }
         ingest.load_outsider_bytes(stored.outsider_bytes);
         ingest.load_waiting(stored.waiting, &judge, &mut reads, &mut out);
+
         let mut engine = Engine {
             host,
             judge,
@@ -84,6 +85,7 @@ impl Engine {
             has_yielded: false,
             config,
         };
+
         if stored.has_pending_files {
             engine.rescan_files();
         }
@@ -182,6 +184,7 @@ impl Engine {
         self.has_yielded = false;
         self.apply_access_changes(now);
         self.resume_reconciling(now);
+
         loop {
             while let Some(peer) = self.next_to_poll() {
                 self.poll_peer(peer, now);
@@ -194,6 +197,7 @@ impl Engine {
                 break;
             }
         }
+
         let reads = &mut self.reads;
         let out = &mut self.out;
         self.ingest.report_restored(out);

@@ -97,12 +97,14 @@ impl Engine {
         if !can_park {
             return None;
         }
+
         let filter = self.ingest.filter();
         let stamp = stamp(
             self.sets.collection_sums(),
             self.access.read_key(),
             filter.policy(),
         );
+
         let mut offers = Vec::new();
         for (id, peer) in self.peers.iter_mut() {
             if !peer.connection.is_open() {
@@ -120,6 +122,7 @@ impl Engine {
             if !is_quiet || reply.len() > MAX_REPLY_BYTES {
                 return None;
             }
+
             offers.push((
                 id,
                 Box::new(ParkingOffer {

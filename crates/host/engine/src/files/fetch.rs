@@ -187,6 +187,7 @@ impl Fetch {
         if let Some((part, _)) = complete {
             return Some(Step::Upload(part));
         }
+
         match &self.list {
             ListState::InBucket => return Some(Step::ReadList),
             ListState::Reading(_) => return None,
@@ -207,6 +208,7 @@ impl Fetch {
             }
             ListState::Missing | ListState::Known(_) => {}
         }
+
         // Filling one part before starting the next minimizes memory and the data lost in a
         // restart.
         for (part, state) in parts() {
@@ -216,6 +218,7 @@ impl Fetch {
                 return Some(Step::Request(parts));
             }
         }
+
         let is_waiting = parts().any(|(_, state)| matches!(state, PartState::Reserving(..)));
         if is_waiting || self.buffered_parts() >= max_parts {
             return None;
@@ -349,6 +352,7 @@ impl Fetch {
         let Some(request) = request else {
             return Progress::Partial;
         };
+
         let list = match &self.list {
             ListState::Known(list) => Some(&**list),
             _ => None,
@@ -365,6 +369,7 @@ impl Fetch {
                 digest,
             } => (part, pieces, digest),
         };
+
         self.sources.insert(peer);
         match part {
             FilePart::List => {

@@ -161,9 +161,11 @@ impl Fetcher {
         if !batch.drop_bodies.is_empty() {
             self.rescan.on_quota_freed(now);
         }
+
         if batch.files.is_empty() && batch.released.is_empty() {
             return;
         }
+
         let mut are_senders_connected = batch.released.is_empty();
         for entry in &batch.files {
             let mut is_connected = false;
@@ -178,6 +180,7 @@ impl Fetcher {
             }
             are_senders_connected &= is_connected;
         }
+
         self.rescan.on_new_files();
         // If the senders are connected, other peers are asked only when a sender lacks its file.
         if !are_senders_connected {
@@ -473,6 +476,7 @@ impl Fetcher {
                 Some(Step::Reserve(_)) if may_start => self.sources.select(fetch, true),
                 _ => None,
             };
+
             match (step, source) {
                 (Some(Step::ReadList), _) => {
                     let job = out.next_job();

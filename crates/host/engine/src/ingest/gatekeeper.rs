@@ -49,6 +49,7 @@ fn decide_as_new(
     if view.version(&version.id()).is_some_and(is_duplicate) {
         return Decision::Duplicate;
     }
+
     let position = |id| view.version(&id).map(VersionMeta::chain_position);
     let prev = version.prev().and_then(position);
     let genesis = version.genesis().and_then(position);
@@ -64,6 +65,7 @@ fn decide_as_new(
         let missing = links.filter(|id| view.version(id).is_none()).collect();
         return Decision::Later(missing, reason);
     }
+
     let first = version.genesis().and_then(|id| view.version(&id));
     let creator = first.map_or(checked.root, |first| first.root);
     let first = first.map(|first| FirstVersion {
@@ -73,6 +75,7 @@ fn decide_as_new(
             None => round.first_body(&first.id),
         },
     });
+
     judge.judge(&JudgeInput {
         validated: &candidate.validated,
         creator: &creator,

@@ -61,9 +61,11 @@ impl Ingest {
         if let Some(round) = self.pipeline.take_round() {
             return self.judge_round(round, judge, cpu, out, on_deferred);
         }
+
         if !reads.is_ready() || !self.commits.is_ready() {
             return Progress::Blocked;
         }
+
         let group_size = self.commits.group_size(&self.config, now);
         let max_bodies = self.config.first_bodies_per_read;
         let may_need_first = |collection: &str| judge.may_want_first(collection);
@@ -73,6 +75,7 @@ impl Ingest {
         let Some((candidates, query)) = round else {
             return Progress::Blocked;
         };
+
         if query.is_empty() {
             self.pipeline
                 .set_round(Round::new(candidates, RowSet::default()));
@@ -112,11 +115,13 @@ impl Ingest {
             let decision = self
                 .outsiders
                 .review(&candidate, decision, judge, &self.waiting);
+
             let steps = judge.spent() - spent_before;
             cpu.charge(principal, self.config.costs.steps(steps));
             if candidate.is_access_change() {
                 *self.unreplayed.entry(principal).or_default() += 1;
             }
+
             match decision {
                 Decision::AwaitReplay => {
                     round.push_front(candidate);
@@ -130,6 +135,7 @@ impl Ingest {
                 }
                 _ => self.apply(decision, candidate, round.rows(), judge, out, on_deferred),
             }
+
             if judge.spent() >= step_limit && !round.is_empty() {
                 self.pipeline.set_round(round);
                 return Progress::Yield;
@@ -186,6 +192,7 @@ impl Ingest {
             Decision::Refused(reason) => return self.refuse(&candidate, reason, out),
             Decision::AwaitReplay | Decision::NeedsFirstBody => return,
         }
+
         self.pipeline.follow_up().stored.push(candidate);
     }
 
@@ -208,6 +215,7 @@ impl Ingest {
         if on_deferred(sender.peer, absent.copied().chain(resent).collect()) {
             self.waiting_senders.insert(sender.peer);
         }
+
         let root = candidate.validated.checked.root;
         let refusal =
             |id: &ContentId| Some((*id, (*self.refusals.peek(&(sender.did, *id))?).into()));
@@ -220,12 +228,14 @@ impl Ingest {
             refused: missing.iter().find_map(refusal),
             missing,
         };
+
         let is_former_member = judge.names(&root) && !judge.check_member(&root);
         let is_named = judge.names_author(&row) && (sender.is_trusted() || !is_former_member);
         let evicted = self
             .waiting
             .insert(row, sender, is_named, || version.encode());
         (0..evicted).for_each(|_| out.record_limit("waiting"));
+
         // Holding the message until the commit gives backpressure.
         self.pipeline.follow_up().deferred.extend(candidate.batch);
     }

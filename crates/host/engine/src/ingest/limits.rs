@@ -26,6 +26,7 @@ impl Ingest {
         if is_only_message || history_memory > self.history_memory {
             self.history_memory = history_memory;
         }
+
         let limit = self.config.history_bytes;
         // The host accepted these before.
         if matches!(
@@ -34,11 +35,13 @@ impl Ingest {
         ) {
             return discarded;
         }
+
         let deleted_keys: BTreeSet<_> = (outcomes.iter().flatten())
             .map(|validated| &validated.checked.version)
             .filter(|version| *room != StorageGrant::All && version.deleted())
             .map(|version| version.key())
             .collect();
+
         let mut new_collections = BTreeSet::new();
         for (index, outcome) in outcomes.iter().enumerate() {
             let Ok(validated) = outcome else { continue };
@@ -56,6 +59,7 @@ impl Ingest {
                         || (*changes && validated.is_small_change() && is_needed())
                 }
             };
+
             let name = version.collection();
             let (growth, limit) = match validated.event {
                 // Members can still be removed from a space whose history is full.
@@ -66,6 +70,7 @@ impl Ingest {
                 None if is_known(name) || new_collections.contains(name) => (0, usize::MAX),
                 None => (memory::COLLECTION + name.len(), limit),
             };
+
             if has_room && self.history_memory + growth <= limit {
                 self.history_memory += growth;
                 new_collections.extend((growth > 0).then_some(name));
@@ -73,6 +78,7 @@ impl Ingest {
                 discarded.insert(index);
             }
         }
+
         if !discarded.is_empty() || self.history_memory > limit / 2 {
             self.filter.expect_discards();
         }

@@ -102,6 +102,7 @@ impl Inbox {
         if io.is_backlogged(&self.config) {
             return None;
         }
+
         let peer = io.id();
         let capacity = ingest.capacity();
         let can_pipeline = ingest.batch_count(peer) < self.config.batches_per_peer;
@@ -126,6 +127,7 @@ impl Inbox {
         if !is_ready {
             return None;
         }
+
         let admitted = match message {
             PeerMessage::Sync(message) if is_metered(message) => io
                 .admit(is_change, awaits_budget)
@@ -137,6 +139,7 @@ impl Inbox {
             slots.release();
             return self.queue.pop_front();
         };
+
         let can_ingest = can_pipeline && capacity != Capacity::Full;
         let change = can_ingest
             .then(|| self.take_change(io))

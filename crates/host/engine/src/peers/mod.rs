@@ -272,6 +272,7 @@ impl Peers {
                 peer.last_access_change = change.batch;
             }
         }
+
         let mut by_peer: BTreeMap<PeerId, Vec<ContentId>> = BTreeMap::new();
         // One sample per message, so that a bulk upload does not outweigh everyone's live writes.
         let mut sampled = HashSet::new();
@@ -293,6 +294,7 @@ impl Peers {
                 ));
             }
         }
+
         for (peer, ids) in by_peer {
             for ids in ids.chunks(MAX_STORED_IDS) {
                 let message = encode(&self.host, |buffer| write_stored(buffer, ids));
@@ -316,6 +318,7 @@ impl Peers {
                 .or_default()
                 .insert(candidate.sender.peer);
         }
+
         let mut has_new = false;
         for row in commit
             .rows()
@@ -338,6 +341,7 @@ impl Peers {
                     out.record_limit("send_backlog");
                     continue;
                 }
+
                 let push = || {
                     encode(&self.host, |buffer| {
                         write_push_update(buffer, &row.encode())

@@ -206,6 +206,7 @@ impl PeerSync {
             depth: hello.depth,
             checks_files: hello.checks_files,
         };
+
         // The hello that this one replaces may still need its answer.
         hello.reply &= hellos.throttled.take().is_none_or(|older| older.reply);
         if io.host_initiates() || !hello.reply {
@@ -219,6 +220,7 @@ impl PeerSync {
                 comparison = self.compare_sums(&hello, has_input, io, sets, ingest);
             }
         }
+
         self.count_names();
         comparison
     }
@@ -241,6 +243,7 @@ impl PeerSync {
         } else {
             Comparison::Differs
         };
+
         if !hello.reply && (!differing.is_empty() || self.gaps.answers_level_hello(hello)) {
             // Both sides send their opening hellos at once, and the host's already starts an
             // initiating peer's sessions. An immediate reply would make the peer repeat them and
@@ -250,6 +253,7 @@ impl PeerSync {
             let earliest = greeted_at.map_or(now, |at| at + ROUND_TRIP);
             self.hellos.reply_at.get_or_insert(earliest.max(now));
         }
+
         let reply_at = self.next_reply(has_input);
         let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
         if io.host_initiates() {
@@ -273,6 +277,7 @@ impl PeerSync {
                 self.sessions.allow_downloads(hello);
             }
         }
+
         if replies_now {
             self.send_hello(true, io, sets, ingest);
         }
@@ -297,10 +302,12 @@ impl PeerSync {
             hellos.announce_at = io.now() + HELLO_INTERVAL;
             hellos.has_news = false;
         }
+
         // A new peer gets all pages. Otherwise it could count as synced before it knew every collection.
         let is_first = hellos.greeted_at.is_none();
         hellos.greeted_at.get_or_insert(io.now());
         let pages = if is_first { MAX_PAGES } else { 1 };
+
         let holds = ingest.filter().holds();
         let collections = sets.collections();
         let total = collections.len();
@@ -345,9 +352,11 @@ impl PeerSync {
         if self.next_hello_wake(has_input) > now {
             return;
         }
+
         if ingest.is_ingesting_from(io.id()) {
             self.hellos.extend_transfer(now + sets.hello_delay());
         }
+
         let is_allowed = self.hellos.rate.free_at() <= now;
         if let Some(hello) = self.hellos.throttled.take_if(|_| is_allowed) {
             self.on_hello(hello, has_input, io, sets, ingest);

@@ -143,6 +143,7 @@ impl PeerSync {
             || self.defer_want_for_restore(want.id, versions, ingest)
             || self.leave_gap_open(want, versions.len(), io, ingest)
             || self.defer_want(want.id, versions, io, ingest);
+
         let selected = self.select_versions(versions, io.now());
         if let Some(first) = versions.first() {
             // The peer requests the rest of a partial answer only if the answer names its request.
@@ -154,6 +155,7 @@ impl PeerSync {
             self.first_downloads
                 .on_sent(&first.collection, selected.len() + abandoned);
         }
+
         if is_open {
             versions_message::send_unsolicited(&selected, io);
         } else {
@@ -176,12 +178,14 @@ impl PeerSync {
         if self.interests().checks_files {
             return false;
         }
+
         let is_partial_peer = self.hellos.is_partial_peer();
         // Even the first answer could cross a write that the host then discards.
         let could_confirm = found == 0 && is_partial_peer && ingest.filter().expects_discards();
         // A stored version is a gap too if the client refuses it.
         let may_loop = found == 0 || is_partial_peer;
         let is_gap = could_confirm || (may_loop && self.gaps.is_looping(want, found));
+
         if is_gap {
             io.out().record_limit("line_gap");
             if let Some(replaced) = self.gaps.leave_open(want) {
@@ -207,6 +211,7 @@ impl PeerSync {
         let Some(collection) = versions.first().map(|version| version.collection.as_str()) else {
             return false;
         };
+
         let has_unstored_writes =
             ingest.is_ingesting_from(io.id()) || self.unconfirmed.affects(collection);
         let could_confirm = if self.hellos.is_partial_peer() {
@@ -217,6 +222,7 @@ impl PeerSync {
                     .first_downloads
                     .is_completed_by(collection, versions.len())
         };
+
         let defers = could_confirm && ingest.filter().may_discard(collection);
         if defers {
             self.unconfirmed.defer(Request::Want(request), collection);
@@ -265,6 +271,7 @@ impl PeerSync {
         if !filter.holds().includes(&collection) {
             return io.send(|buffer| write_not_held(buffer, id));
         }
+
         let message = reconcile.message.unwrap_or_default();
         let bytes = message.len();
         let round = self.first_downloads.classify(id, &collection, &message);
@@ -273,6 +280,7 @@ impl PeerSync {
             io.out().record_limit("reconcile_malformed");
             return io.send(|buffer| write_unreadable(buffer, id));
         };
+
         let needs_control = sizes.sent_oversized(&io.did()) || filter.may_discard(&collection);
         let reverses = match round {
             // The peer had no writes when it began, but may have pushed one since.
@@ -283,6 +291,7 @@ impl PeerSync {
             // An answer would make the peer upload everything that is not restored yet.
             Round::Other => needs_control || ingest.restore_wait().may_supply(&collection),
         };
+
         // The open `want`s of a peer with gaps may leave it no slot for a download.
         if reverses || self.has_gap() {
             io.charge(self.config.costs.round(bytes));
@@ -291,6 +300,7 @@ impl PeerSync {
             }
             return;
         }
+
         if round == Round::Other {
             self.first_downloads.forget(&collection);
         }

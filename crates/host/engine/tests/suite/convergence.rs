@@ -34,14 +34,17 @@ fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
     let mut last_traffic = host.now;
     let mut up_credit = 0;
     let mut down_credit = 0;
+
     // Each connection has its own id, because the host may still be working for the previous one.
     let peer = PeerId(host.now);
     host.join(peer.0, client.did());
     client.connect(host.now);
+
     while host.now < last_traffic + QUIET && traffic <= budget {
         let before = traffic;
         host.now += TICK;
         client.tick(host.now);
+
         uplink.extend(client.take_encoded());
         up_credit = if uplink.is_empty() {
             0
@@ -63,6 +66,7 @@ fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
             leave(host, client, peer);
             return traffic + sync(host, client, budget.saturating_sub(traffic));
         }
+
         loop {
             while host.step() {}
             if host.engine.next_wake().is_none_or(|at| at > host.now) {
@@ -70,6 +74,7 @@ fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
             }
             host.event(Event::Tick);
         }
+
         down_credit = if host.sent.is_empty() {
             0
         } else {
@@ -89,10 +94,12 @@ fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
                 client.receive(message, host.now);
             }
         }
+
         if traffic > before {
             last_traffic = host.now;
         }
     }
+
     leave(host, client, peer);
     traffic
 }
@@ -157,6 +164,7 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             host.fail_one_in = Some(20);
             host.persist_on_failure = seed % 2 == 0;
         }
+
         let did = did_after(host.node, host_initiates);
         for (direction, kind, initial) in [
             ("upload", CopyKind::Full, &versions[..]),
@@ -169,6 +177,7 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             for version in initial {
                 client.store(version);
             }
+
             if let Some(rng) = &mut departures {
                 // A logarithmic scale also interrupts the small messages of a reconciliation.
                 sync(&mut host, &mut client, bytes >> rng.random_range(1..10));
@@ -177,6 +186,7 @@ fn check_with(shape: Shape, config: &EngineConfig, seed: Option<u64>) {
             let traffic = sync(&mut host, &mut client, 3 * bytes);
             let ratio = traffic as f64 / bytes as f64;
             let millis = (host.now - start).saturating_sub(QUIET);
+
             let case = format!(
                 "{kind:?} {direction}, host initiates: {host_initiates}, {ratio:.2}x, {millis} ms, {shape:?}"
             );

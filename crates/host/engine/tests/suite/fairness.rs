@@ -147,6 +147,7 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
             ..EngineConfig::default()
         },
     );
+
     for peer in 10..60 {
         host.join(peer, key(peer).did());
         assert_eq!(host.engine.rank(PeerId(peer)), PeerRank::Reader);
@@ -164,6 +165,7 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
             "identified by its note"
         );
     }
+
     let mut signer = VersionSigner::new(founder, &space);
     for peer in 10..60 {
         let versions: Vec<Object> = (0..8)
@@ -171,12 +173,14 @@ fn devices_of_one_member_have_one_fair_share_across_addresses() {
             .collect();
         host.receive_versions(peer, &versions);
     }
+
     host.join(2, key(2).did());
     host.take_sent(2);
     host.receive_versions(2, &[signer.write(&Draft::first("a", "one"))]);
     while host.acknowledged(2).is_empty() {
         assert!(host.step(), "never acknowledged");
     }
+
     let stored = host.rows.versions.len();
     assert!(stored <= 30, "stored after {stored}");
 }

@@ -510,10 +510,12 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
     let founder = key(1);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("a", &[named_file(&file)]);
+
     let list = fixture.take_requests(7).remove(0);
     let bytes = part_content(&file, Part::List).expect("a list");
     fixture.send(7, &list, Part::List, &bytes);
     fixture.send_done(7, &list, Vec::new());
+
     // One whole part arrives, and some of another.
     let mut wants = fixture.take_requests(7);
     while fixture.host.files.uploaded_parts(&named_file(&file)) == 0 {
@@ -529,12 +531,14 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
         wants.extend(fixture.take_requests(7));
     }
     assert_eq!(fixture.host.files.uploaded_parts(&named_file(&file)), 1);
+
     fixture
         .host
         .restart(key(901).did(), EngineConfig::default());
     fixture.host.event(Event::RescanFiles);
     fixture.host.join(7, founder.did());
     fixture.run();
+
     let mut chunks = 0;
     loop {
         let wants = fixture.take_requests(7);
@@ -551,6 +555,7 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
             fixture.send_done(7, &want, Vec::new());
         }
     }
+
     assert_eq!(chunks, 64 - 20);
     assert!(fixture.has_file(&file));
 }

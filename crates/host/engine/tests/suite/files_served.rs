@@ -128,6 +128,7 @@ fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
         .zip(sizes)
         .map(|(at, size)| file_content(*size, at))
         .collect();
+
     hosts[0].join(99, founder.did());
     for (at, file) in files.iter().enumerate() {
         let version = write_with_files(
@@ -143,6 +144,7 @@ fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
     for file in &files {
         hosts[0].files.insert(file);
     }
+
     for host in &mut hosts {
         host.shuffle(seed);
     }
@@ -153,6 +155,7 @@ fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
             }
         }
     }
+
     for _ in 0..20 {
         sync_all(&mut hosts);
         while fire_imminent_timers(&mut hosts) {
@@ -163,6 +166,7 @@ fn check_replication(host_count: usize, seed: u64, sizes: &[usize]) {
             host.event(Event::Tick);
         }
     }
+
     for host in &hosts {
         assert_eq!(host.files.stored.len(), files.len());
         assert!(host.files.is_idle());

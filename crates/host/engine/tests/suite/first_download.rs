@@ -117,8 +117,10 @@ fn every_kind_of_copy_receives_each_version_once() {
         }
         fixture.upload(&edited);
     }
+
     let all = fixture.host.rows.versions.len();
     assert_eq!(all, 5 * FRAME + 79);
+
     let copies = [
         (CopyKind::Full, all),
         (CopyKind::Shallow, all - 20),

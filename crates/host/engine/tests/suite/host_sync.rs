@@ -189,6 +189,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
+
     let only = |names: &[&str]| {
         Some(Holds::Only(
             names.iter().map(|name| (*name).into()).collect(),
@@ -218,6 +219,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
             );
         }
     }
+
     let mut reached = |version: Object| -> Vec<u64> {
         for peer in 1..=6 {
             host.take_sent(peer);
@@ -230,6 +232,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         peers.retain(|peer| host.take_sent(*peer).iter().any(is_push));
         peers
     };
+
     let mut signer = VersionSigner::new(founder, &space);
     let record = signer.write(&Draft::first("a", "one"));
     assert_eq!(
@@ -237,6 +240,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
         [2, 3, 4],
         "including the peer that sent no hello"
     );
+
     let change = signer.assign(&key(20).did(), "guest", true, &[]);
     assert_eq!(reached(change), [2, 3, 4, 5, 6]);
 }

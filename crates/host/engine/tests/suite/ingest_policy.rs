@@ -133,6 +133,7 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
         host.restart_with_policy(policy, node, EngineConfig::default());
         host.join(1, device.did());
         host.take_sent(1);
+
         let note = sign_note(
             Object::from([
                 ("iss", account.did().to_string().into()),
@@ -149,11 +150,13 @@ fn in_a_carry_space_a_note_must_speak_for_the_account() {
         let version = VersionSigner::new(device, &space).write_with(&pass("a"), |version| {
             version.insert("proof", note);
         });
+
         host.receive_versions(1, std::slice::from_ref(&version));
         host.settle();
         assert_eq!(host.rows.versions.len(), usize::from(is_stored));
         let refused = host.metrics.contains(&Metric::Refused("not-allowed"));
         assert_eq!(refused, !is_stored);
+
         // A restore skips this check: the version was accepted before the space became a carry
         // space.
         host.event(Event::Restore {

@@ -291,10 +291,12 @@ fn level_collections_are_reported_while_others_still_sync() {
     let (mut host, mut signer) = host_and_signer(EngineConfig::default());
     host.receive_versions(1, &records(&mut signer, "r", 1));
     host.settle();
+
     host.join(2, did_after(host.node, true));
     let differing = [("app.note", DIFFERS), ("app.film", DIFFERS)];
     host.receive_sync(2, hello(&differing, false));
     while host.step() {}
+
     // The peer has a film that it is slow to send, and none of the host's notes.
     let film = Item {
         timestamp: 1,
@@ -309,6 +311,7 @@ fn level_collections_are_reported_while_others_still_sync() {
             while host.step() {}
         }
     }
+
     let mut hellos = |host: &mut Host| {
         let mut hellos = 0;
         for received in host.take_sent(2) {
@@ -325,6 +328,7 @@ fn level_collections_are_reported_while_others_still_sync() {
         }
         hellos
     };
+
     assert_eq!(hellos(&mut host), 0);
     let start = host.now;
     for seconds in [5, 10] {

@@ -77,6 +77,7 @@ fn every_case_gets_its_expected_verdict() {
     .concat();
     let cases = list(member(&vectors, "judged"), "cases");
     assert_eq!(cases.len(), 239);
+
     let mut failures = Vec::new();
     for case in cases {
         let space = match string(case, "space") {
@@ -101,6 +102,7 @@ fn every_case_gets_its_expected_verdict() {
             }
             host.rows.versions.insert(row.id, row);
         }
+
         host.engine = host
             .rows
             .engine(key(900).did(), space, EngineConfig::default());
@@ -115,6 +117,7 @@ fn every_case_gets_its_expected_verdict() {
             }),
         );
         while host.step() {}
+
         let stored = host.take_sent(1).iter().any(|message| {
             matches!(
                 message,
@@ -131,6 +134,7 @@ fn every_case_gets_its_expected_verdict() {
             Metric::Judged(verdict) => Some(*verdict),
             _ => None,
         });
+
         let expected = string(case, "answer");
         let is_right = match (expected, verdict) {
             ("stands", Some(Verdict::Stands)) | ("withdrawn", Some(Verdict::Withdrawn)) => stored,
@@ -145,5 +149,6 @@ fn every_case_gets_its_expected_verdict() {
             ));
         }
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -89,11 +89,13 @@ proptest! {
         let mut signer = VersionSigner::new(founder.clone(), &space);
         let versions = records(&mut signer, count);
         let mut rng = StdRng::seed_from_u64(seed);
+
         host.join(1, founder.did());
         host.join(2, key(2).did());
         host.shuffle(seed);
         host.fail_one_in = fail_one_in;
         host.persist_on_failure = persist_on_failure;
+
         let mut remaining = &versions[..];
         let mut is_pending = false;
         while !remaining.is_empty() {
@@ -119,10 +121,12 @@ proptest! {
             }
             is_pending &= take_answers(&mut host, 2).is_empty();
         }
+
         host.fail_one_in = None;
         host.settle();
         prop_assert_eq!(host.rows.versions.len(), versions.len());
         prop_assert!(!is_pending || take_answers(&mut host, 2).len() == 1);
+
         // Run a complete session now that writes have stopped.
         let stored = host.rows.items(COLLECTION, Depth::Full, &Span::ALL);
         let known: SortedItems = stored.iter().copied().filter(|_| rng.random_bool(0.8)).collect();
@@ -139,6 +143,7 @@ proptest! {
                 next = more;
             }
         }
+
         prop_assert_eq!(needed, stored.len() - known.as_slice().len());
         if !has_short_ttl && fail_one_in.is_none() {
             prop_assert_eq!(host.runs_read, 1, "cached runs diverged from the commits and were reloaded");

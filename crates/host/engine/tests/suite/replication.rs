@@ -43,6 +43,7 @@ fn three_hosts_in_a_ring_reach_the_same_rows() {
     let space = space(&[&founder], &[]);
     let nodes: Vec<Did> = (0..3).map(|n| key(900 + n).did()).collect();
     let mut hosts: Vec<Host> = nodes.iter().map(|node| Host::new(*node, &space)).collect();
+
     let mut signer = VersionSigner::new(founder, &space);
     let mut total = 0;
     for (n, host) in hosts.iter_mut().enumerate() {
@@ -55,6 +56,7 @@ fn three_hosts_in_a_ring_reach_the_same_rows() {
         host.event(Event::PeerLeft { peer: PeerId(70) });
         host.sent.clear();
     }
+
     for (host, to) in [(0, 1), (1, 0), (1, 2), (2, 1), (2, 0), (0, 2)] {
         hosts[host].join(to as u64, nodes[to]);
     }
@@ -66,12 +68,14 @@ fn three_hosts_in_a_ring_reach_the_same_rows() {
         }
     }
     sync_all(&mut hosts);
+
     for host in &hosts {
         assert_eq!(host.rows.versions.len(), total);
         assert_eq!(host.rows, hosts[0].rows);
         assert_eq!(host.engine.waiting_usage(), (0, 0));
         assert_eq!(host.engine.tracked_ids(), 0);
     }
+
     // Hosts that are level send only hellos.
     for host in &mut hosts {
         host.now += 300_000;
@@ -98,6 +102,7 @@ fn unrequested_versions_in_a_response_are_ignored() {
     let mut host = Host::new(lower, &space);
     host.join(1, higher);
     host.take_sent(1);
+
     let mut signer = VersionSigner::new(founder, &space);
     let first = signer.write(&Draft::first("a", "one"));
     let edit = signer.write(&Draft::after(&first, Some("two")));
@@ -111,6 +116,7 @@ fn unrequested_versions_in_a_response_are_ignored() {
             versions: versions.collect(),
         })
     };
+
     host.receive_versions(1, std::slice::from_ref(&edit));
     while host.step() {}
     let request = host
@@ -122,6 +128,7 @@ fn unrequested_versions_in_a_response_are_ignored() {
         });
     let (id, ids) = request.expect("the predecessor is requested");
     assert_eq!(ids, [version_id(&first)]);
+
     host.receive_sync(1, answer(9.into(), &[&other]));
     host.receive_sync(1, answer(id, &[&other, &first, &first]));
     host.receive_sync(1, answer(id, &[&other]));
@@ -141,6 +148,7 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
     let mut host = Host::new(key(900).did(), &space);
     host.join(1, founder.did());
     host.take_sent(1);
+
     let mut signer = VersionSigner::new(founder, &space);
     let chains: Vec<(Object, Object)> = (0..5)
         .map(|n| {
@@ -152,6 +160,7 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
     let edits: Vec<Object> = chains.iter().map(|(_, edit)| edit.clone()).collect();
     host.receive_versions(1, &edits);
     while host.step() {}
+
     let mut requested = 0;
     let mut rounds = 0;
     loop {
@@ -166,6 +175,7 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
         if wants.is_empty() {
             break;
         }
+
         rounds += 1;
         for want in wants {
             requested += want.ids.len();
@@ -185,6 +195,7 @@ fn omitted_ids_are_requested_again_until_a_response_is_empty() {
         }
         while host.step() {}
     }
+
     assert_eq!(host.rows.versions.len(), 6, "three chains are stored");
     assert_eq!(
         requested,
@@ -207,6 +218,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
         ..EngineConfig::default()
     };
     let mut a = Host::with_config(lower, &space, config);
+
     let mut signer = VersionSigner::new(founder, &space);
     a.join(7, key(1).did());
     let mut last = BTreeMap::new();
@@ -219,6 +231,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
         a.receive_versions(7, std::slice::from_ref(&first));
         firsts.push(first);
     }
+
     for n in [3usize, 17, 25] {
         let edit = signer.write(&Draft {
             second: 100 + n as u64,
@@ -230,14 +243,17 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
             version_id(&edit),
         );
     }
+
     a.settle();
     a.event(Event::PeerLeft { peer: PeerId(7) });
     a.sent.clear();
+
     let mut b = Host::new(higher, &space);
     // Each host's peer id is its index in `hosts`.
     a.join(1, higher);
     b.join(0, lower);
     let mut hosts = [a, b];
+
     let mut sent: Vec<Vec<Object>> = Vec::new();
     for _ in 0..200 {
         let [a, b] = &mut hosts;
@@ -251,6 +267,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
                 sent.push(objects.collect());
             }
         }
+
         for (from, to) in [(0, 1), (1, 0)] {
             for (peer, message) in std::mem::take(&mut hosts[from].sent) {
                 let bytes = message.len();
@@ -259,6 +276,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
             }
         }
     }
+
     assert_eq!(hosts[1].rows, hosts[0].rows);
     let mut previous = u64::MAX;
     for message in &sent {
@@ -278,6 +296,7 @@ fn missing_versions_are_sent_newest_first_and_grouped_by_record() {
         assert!(newest <= previous, "newest first");
         previous = newest;
     }
+
     assert_eq!(sent.iter().map(Vec::len).sum::<usize>(), 33);
 }
 
@@ -427,6 +446,7 @@ proptest! {
             .iter()
             .map(|node| Host::with_config(*node, &space, config.clone()))
             .collect();
+
         let mut signer = VersionSigner::new(founder.clone(), &space);
         let versions = history(&mut signer, records, "r");
         for (n, host) in hosts.iter_mut().enumerate() {
@@ -443,6 +463,7 @@ proptest! {
             host.fail_one_in = Some(fail_one_in);
             host.persist_on_failure = persist_on_failure;
         }
+
         // Maps each end of a link, as (host index, peer id), to the other end.
         let mut links: BTreeMap<(usize, u64), (usize, u64)> = BTreeMap::new();
         let mut next_peer = 0;
@@ -478,6 +499,7 @@ proptest! {
                 }
             }
         }
+
         for (host, peer) in links.keys().copied().collect::<Vec<_>>() {
             hosts[host].event(Event::PeerLeft { peer: PeerId(peer) });
         }
@@ -488,6 +510,7 @@ proptest! {
             // Finish judging the versions that were already received.
             host.settle();
         }
+
         for (a, b) in [(0, 1), (1, 2), (2, 0)] {
             next_peer += 1;
             links.insert((a, next_peer), (b, next_peer));
@@ -495,6 +518,7 @@ proptest! {
             hosts[a].join(next_peer, nodes[b]);
             hosts[b].join(next_peer, nodes[a]);
         }
+
         // Several minutes of periodic hellos, each followed by a full sync.
         for _ in 0..12 {
             for _ in 0..400 {
@@ -509,6 +533,7 @@ proptest! {
                 host.event(Event::Tick);
             }
         }
+
         let known: std::collections::BTreeSet<_> = hosts
             .iter()
             .flat_map(|host| host.rows.versions.keys().copied())

@@ -214,6 +214,7 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
     let device = account.new_device(&mut *randomness).unwrap();
     let did = device.did();
     let mut replica = Replica::new(space.clone(), device, LocalStore::in_memory(), randomness);
+
     let mut versions = Vec::new();
     let mut total = 0;
     for _ in 0..3_650 {
@@ -223,6 +224,7 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         let version = json::from_slice(&encoded, json::MAX_PARSE_DEPTH).unwrap();
         versions.push(version.as_object().unwrap().clone());
     }
+
     for initiates in [false, true] {
         let mut host = Host::new(did_after(did, initiates), space.constitution());
         // The replica's clock must not run backwards.
@@ -231,6 +233,7 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         host.join(1, did);
         let greeting = replica.on_connected(host.node);
         let mut sent = run_replica(&mut host, &mut replica, greeting, 1_000);
+
         // The bucket has lost the first ten versions.
         for segment in versions[10..].chunks(730) {
             sent += run_replica(&mut host, &mut replica, Vec::new(), 8_000);
@@ -240,6 +243,7 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         }
         host.event(Event::RestoreComplete);
         sent += run_replica(&mut host, &mut replica, Vec::new(), 2_000);
+
         assert_eq!(host.rows.versions.len(), versions.len());
         assert_eq!(replica.sync().status(&host.node), SyncStatus::Level);
         assert!(sent < total / 20, "sent {sent} of {total} bytes");

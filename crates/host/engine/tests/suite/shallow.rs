@@ -129,6 +129,7 @@ fn shallow_clients_converge_while_bodies_are_dropped() {
                 .iter()
                 .for_each(|version| client.store(version));
         }
+
         host.shuffle(seed);
         (host.fail_one_in, host.persist_on_failure) = ((seed % 2 == 1).then_some(10), true);
         for records in current.chunks_mut(3) {
@@ -138,17 +139,20 @@ fn shallow_clients_converge_while_bodies_are_dropped() {
                 host.step();
             }
         }
+
         host.fail_one_in = None;
         for _ in 0..4_000 {
             clients
                 .iter_mut()
                 .for_each(|client| client.run(&mut host, 10));
         }
+
         for client in &mut clients {
             assert!(
                 current.iter().all(|version| client.has(version)),
                 "seed {seed}"
             );
+
             // The sums match: one hello confirms it, without a session.
             let received = client.counters().messages_received;
             client.set_copy(CopyKind::Shallow, &[]);

@@ -32,11 +32,13 @@ fn cached_and_uncached_validation_agree() {
             space.id()
         })
         .collect();
+
     let cases = member(vectors.get("judged").unwrap(), "cases");
     let cases = cases.as_array().unwrap();
     let mut validator = Validator::default();
     let mut passed = 0;
     let mut refused = 0;
+
     // Run every case in both spaces, twice, so that the second pass has warm caches.
     for case in cases.iter().chain(cases) {
         for id in &spaces {
@@ -59,6 +61,7 @@ fn cached_and_uncached_validation_agree() {
             }
         }
     }
+
     assert!(passed > 100 && refused > 100, "{passed} {refused}");
 }
 
@@ -69,6 +72,7 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
     let thief = key(3);
     let constitution = space(&[&account], &[]);
     let space = constitution.id();
+
     let payload = Object::from([
         ("iss", Value::from(account.did().to_string())),
         ("aud", device.did().to_string().into()),
@@ -80,6 +84,7 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
         ("exp", u32::MAX.into()),
     ]);
     let note = sign_note(payload, &account);
+
     let write_with_note = |signer: &mut VersionSigner, note: &Value| -> Value {
         let owner = minca_record::record_key::derive_owner_part(&account.did().to_string());
         let draft = Draft::first("a", "words");
@@ -89,9 +94,11 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
         });
         version.into()
     };
+
     let mut device = VersionSigner::new(device, &constitution);
     let mut thief = VersionSigner::new(thief, &constitution);
     let mut validator = Validator::default();
+
     for _ in 0..2 {
         let validated = validator
             .validate(write_with_note(&mut device, &note), space)
@@ -101,6 +108,7 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
         let refusal = VersionError::Note(NoteError::Audience);
         assert_eq!(stolen.map(|_| ()), Err(refusal));
     }
+
     // A modified payload must not hit the cache entry of the original note.
     let mut changed = note.clone().into_object().unwrap();
     let mut payload = changed.remove("payload").unwrap().into_object().unwrap();

@@ -142,6 +142,7 @@ fn the_embargoed_scan_completes_despite_repeated_access_changes() {
         .founder
         .assign(&scenario.other.did, "guest", false, &[]);
     scenario.receive(&[&removal, &unassign]);
+
     for number in 0..150 {
         let name = number.to_string();
         let version = write_with_files(
@@ -155,6 +156,7 @@ fn the_embargoed_scan_completes_despite_repeated_access_changes() {
     scenario.fixture.host.receive_versions(7, &[stepdown]);
     scenario.fixture.run();
     assert_eq!(scenario.fixture.host.files.embargoed(None, 200).len(), 151);
+
     let is_embargoed_read =
         |effect: &Effect| matches!(effect, Effect::File(FileEffect::ReadEmbargoed { .. }));
     for number in 0..4 {
@@ -169,6 +171,7 @@ fn the_embargoed_scan_completes_despite_repeated_access_changes() {
         host.step();
         host.run_except(is_embargoed_read);
     }
+
     assert_eq!(scenario.fixture.host.files.embargoed(None, 200).len(), 150);
 }
 

@@ -166,6 +166,7 @@ impl Host {
             .iter()
             .filter(|effect| matches!(effect, Effect::Metric(Metric::Judged(_))));
         self.max_judged = self.max_judged.max(judged.count());
+
         for effect in effects {
             self.record_output(&effect);
             match effect {
@@ -310,6 +311,7 @@ impl Host {
         if let Some(event) = self.inject_read_failure(&effect) {
             return event;
         }
+
         match effect {
             Effect::Verify { job, .. } if self.failing_validations > 0 => {
                 self.failing_validations -= 1;

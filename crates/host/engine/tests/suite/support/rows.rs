@@ -51,11 +51,13 @@ impl Rows {
         for id in &batch.waiting.delete {
             self.waiting.remove(id);
         }
+
         for row in &batch.inserts {
             if self.versions.insert(row.id, row.clone()).is_some() {
                 return Err("inserts a version that is already stored".to_owned());
             }
         }
+
         for (id, body) in &batch.add_bodies {
             let row = self
                 .versions
@@ -66,6 +68,7 @@ impl Rows {
             }
             row.body = Some(body.clone());
         }
+
         for id in &batch.drop_bodies {
             let row = self
                 .versions
@@ -75,12 +78,14 @@ impl Rows {
                 return Err("drops an absent body".to_owned());
             }
         }
+
         for row in &batch.records {
             if !self.versions.contains_key(&row.current) {
                 return Err("names an absent current version".to_owned());
             }
             self.records.insert(row.key.clone(), row.clone());
         }
+
         self.read_key = batch.read_key.or(self.read_key);
         self.check(batch)
     }

@@ -423,10 +423,12 @@ impl Socket {
         if (self.connection.as_ref()).is_some_and(|connection| connection.request == request) {
             return;
         }
+
         self.end_connection(context);
         let Some(worker) = owner else {
             return;
         };
+
         let connection = context.connect(worker);
         let socket = self.id();
         let space = context.fixture.space.id();
@@ -452,6 +454,7 @@ impl Socket {
                 payer,
             },
         };
+
         context.send_to_worker(connection, message);
         self.connection = Some(Connection {
             id: connection,

@@ -243,6 +243,7 @@ impl Worker {
         if is_reattaching {
             self.wake_all(context);
         }
+
         ticket.take_if(|ticket| ticket.is_empty());
         if let Some(ticket) = &mut ticket {
             if context.checks.is_removed(device, &context.store) {
@@ -256,6 +257,7 @@ impl Worker {
                 context.checks.reach(Milestone::ReattachedAfterKeyChange);
             }
         }
+
         let ticket = ticket.map(|bytes| Ticket::decode(&bytes).expect("a readable ticket"));
         let now = context.now();
         let engine = self.open(context);
@@ -268,6 +270,7 @@ impl Worker {
             let code = Close::NotAReader.code();
             return context.send_to_front(ToFront::Refused { connection, code });
         }
+
         let is_replaced = |other: &Peer| {
             other.socket == peer.socket || (!is_reattaching && other.session == peer.session)
         };
@@ -278,6 +281,7 @@ impl Worker {
             context.send_to_front(ToFront::Close { connection, code });
             self.remove(connection, context);
         }
+
         context.send_to_front(ToFront::Admitted { connection });
         let joined = Event::PeerJoined {
             peer: PeerId(connection.0),
@@ -472,6 +476,7 @@ impl Worker {
                     }
                     outcomes.push(Ok(version));
                 }
+
                 let verified = Event::Verified {
                     job,
                     outcomes,
