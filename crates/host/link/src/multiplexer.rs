@@ -201,6 +201,7 @@ impl Multiplexer {
             to_worker: self.to_worker.clone(),
         };
         state.sessions.insert(id, session);
+
         let handle = || Session {
             state: Arc::clone(&self.state),
             id,
@@ -335,6 +336,7 @@ impl State {
             _ => *session.ids.get(&origin.id)?,
         };
         *frame.message.id_mut() = id;
+
         let Some(payload) = frame.message.payload() else {
             return Some(frame.message);
         };
@@ -353,6 +355,7 @@ impl State {
             self.enqueue(origin, refusal);
             return None;
         }
+
         self.last_id += 1;
         let id = self.last_id;
         self.sessions
@@ -420,11 +423,13 @@ impl State {
             }
             connection.origin
         };
+
         match message {
             ToFront::Payer { payer, .. } => self.assign(id, Some(Account::Payer(payer)))?,
             ToFront::Admitted { .. } => self.assign(id, None)?,
             _ => {}
         }
+
         *message.id_mut() = origin.id;
         self.enqueue(origin, message)
     }

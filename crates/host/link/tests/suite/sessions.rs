@@ -539,6 +539,7 @@ async fn a_socket_that_is_being_parked_keeps_its_place_in_a_full_worker() {
         address: socket,
         payer: 0,
     };
+
     // The worker has room for four sockets. A second connection of a socket takes none of it.
     for (number, socket) in (1..).zip([1, 1, 2, 3, 4, 2, 2]) {
         front.send(watch(number, socket)).await.unwrap();
@@ -563,12 +564,14 @@ async fn a_socket_that_is_being_parked_keeps_its_place_in_a_full_worker() {
             expect(&mut worker.end, [closed(worker_connection)]).await;
         }
     }
+
     // The front-end ends the previous connections of the first two sockets.
     for number in [1, 3] {
         front.send(closed(ConnectionId(number))).await.unwrap();
         let received = worker.end.recv().await;
         assert!(matches!(received, Some(ToWorker::Closed { .. })));
     }
+
     front.send(watch(8, 8)).await.unwrap();
     let connection = ConnectionId(8);
     let code = 1013;

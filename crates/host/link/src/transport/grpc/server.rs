@@ -47,6 +47,7 @@ pub fn serve(
         let mut handshakes = JoinSet::new();
         let mut sessions = JoinSet::new();
         let mut pending = VecDeque::<AbortHandle>::new();
+
         loop {
             tokio::select! {
                 biased;
@@ -71,6 +72,7 @@ pub fn serve(
                 }
             }
         }
+
         drop((listener, handshakes));
         let drained = async { while sessions.join_next().await.is_some() {} };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
@@ -111,6 +113,7 @@ async fn run(
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_concurrent_streams(1)
         .serve_connection(TokioIo::new(stream), service);
+
     let receive = async {
         let Ok(Some((session, mut incoming))) = timeout(CONNECT_TIMEOUT, calls.recv()).await else {
             return Ok(());
@@ -127,6 +130,7 @@ async fn run(
             }
             Ok::<_, Status>(())
         };
+
         tokio::pin!(forward);
         tokio::select! {
             result = &mut forward => return result,
@@ -134,6 +138,7 @@ async fn run(
         }
         forward.await
     };
+
     let result = tokio::select! {
         result = connection => result.map_err(|error| root_cause(&error)),
         result = receive => result.map_err(|error| root_cause(&error)),
