@@ -21,6 +21,7 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError>
     if text.trim().is_empty() {
         return Err(ConfigError::EmptyFile(path.to_owned()));
     }
+
     let file: Table = toml::from_str(&text).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         ConfigError::Syntax {
@@ -34,6 +35,7 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError>
             reason: error.message().to_owned(),
         }
     })?;
+
     let command = keys::command();
     let mut values = BTreeMap::new();
     for (key, value) in flatten(file) {

@@ -44,15 +44,18 @@ impl BucketAccess {
             .with_metrics(metrics.bucket.clone());
         let store = database.store();
         let purpose = process.purpose();
+
         let guard = ownership::guard(config, database, &bucket, process.last_run())?;
         let guard = Arc::new(guard.with_counter(metrics.outdated_bucket.clone()));
         let watermark = store.watermark().await?;
         let has_served = watermark.checkpoint > 0 && guard.has_owned_bucket().await?;
+
         let inspected = ownership::inspect(config, database, &bucket, &guard, purpose).await;
         // The probe explains a misconfigured bucket best.
         if !has_served && inspected.as_ref().err().is_none_or(is_bucket_failure) {
             bucket.objects().probe().await?;
         }
+
         let key = match inspected {
             Err(error) if has_served && !watermark.is_recovering && is_bucket_failure(&error) => {
                 tracing::error!(
@@ -72,6 +75,7 @@ impl BucketAccess {
                 ownership::claim(config, database, &bucket, &guard, purpose).await?
             }
         };
+
         let bucket = bucket.with_guard(Arc::clone(&guard));
         let bucket = process.recover(config, database, bucket).await?;
         Ok(BucketAccess { bucket, guard, key })
@@ -158,12 +162,14 @@ impl BucketMonitor {
         let Some(cluster) = self.read_cluster().await else {
             return self.update_gauge_by_reading().await;
         };
+
         let was_failing = matches!(self.health.borrow().bucket, BucketHealth::Failing(_));
         // One passed test does not show that a bucket with random errors works.
         let is_in_doubt = (self.failed_at).is_some_and(|at| at.elapsed() < 2 * self.period);
         // A process that cannot use the bucket needs to know whether this one does better.
         let is_compared = (cluster.processes.iter())
             .any(|(_, report)| matches!(report.bucket, BucketHealth::Failing(_)));
+
         let mut next = BucketHealth::Unknown;
         if was_failing
             || is_in_doubt
@@ -183,6 +189,7 @@ impl BucketMonitor {
             };
             self.failures = Some(self.metrics.failures());
         }
+
         self.gauges
             .set_bucket(!matches!(next, BucketHealth::Failing(_)));
         if let BucketHealth::Failing(error) = &next {

@@ -54,6 +54,7 @@ impl FrontRole {
             unreachable_shards,
         )
         .await;
+
         let extra_routes = services.subscriptions.clone().map(|service| {
             let routes = control_plane::hosting::routes(service, services.key.clone(), api);
             if config.hosting.is_free_for_all() {
@@ -62,6 +63,7 @@ impl FrontRole {
                 routes
             }
         });
+
         let service = services.subscriptions.as_deref();
         let provider = service.and_then(|service| service.provider());
         let pages = config.hosting().ok().flatten().map(|policy| {
@@ -75,6 +77,7 @@ impl FrontRole {
                 non_html_response: front::upgrade_required,
             })
         });
+
         let front = Front::start(
             vec![listener],
             FrontConfig {

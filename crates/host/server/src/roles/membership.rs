@@ -44,6 +44,7 @@ impl Membership {
         let monitor =
             BucketMonitor::start(Arc::clone(&store), access, metrics, ttl, health.clone());
         let monitor = Box::pin(monitor).await;
+
         let own = SharedSettings::new(config);
         let policy = own.policy_with(std::iter::empty()).map(SharedPolicy::from);
         let mut reporter = Reporter {
@@ -62,6 +63,7 @@ impl Membership {
             differing: metrics.differing_settings.clone(),
             gauges: metrics.storage.clone(),
         };
+
         store.remove_process(id).await?;
         reporter.report().await?;
         let task = tokio::spawn(async move {
@@ -138,6 +140,7 @@ impl Reporter {
     async fn report(&mut self) -> Result<(), StoreError> {
         self.read_settings().await?;
         self.apply_policy().await?;
+
         let health = self.health.borrow_and_update().clone();
         let database_fault = health.database_fault.and_then(|fault| fault());
         let database_fault = database_fault.or(self.write_fault().await);
@@ -157,11 +160,13 @@ impl Reporter {
                 .differences(self.others.iter().map(|(settings, _)| settings)),
             is_drain_suspended,
         };
+
         let store = &self.store;
         (store.report_process(self.id, &report, &self.own_text, self.ttl)).await?;
         if report != self.last.0 {
             store.notify(Topic::Cluster).await?;
         }
+
         if report.differing_settings != self.last.0.differing_settings {
             match report
                 .differing_settings
@@ -180,6 +185,7 @@ impl Reporter {
                 ),
             }
         }
+
         self.differing
             .set(gauge_value(report.differing_settings.len()));
         self.gauges.set_database(is_database_healthy);

@@ -46,6 +46,7 @@ impl Metrics {
         uses_postgres: bool,
     ) -> prometheus::Result<Metrics> {
         registry.add_process_metrics()?;
+
         let role_name = match role {
             Role::All => "all",
             Role::Front => "front",
@@ -59,6 +60,7 @@ impl Metrics {
         let labels = [env!("CARGO_PKG_VERSION"), role_name];
         build_info.with_label_values(&labels).set(1);
         process.register(registry)?;
+
         let pool = uses_postgres.then(|| PoolMetrics::register(registry));
         let front = role.has_front().then(|| FrontMetrics::register(registry));
         let public_address = role.has_front().then(|| AddressGauge::register(registry));
@@ -75,6 +77,7 @@ impl Metrics {
                 "Shards whose owner this front-end is not connected to. Aggregate with min or max.",
             )
         });
+
         let certificate_expiry = registry.gauges(
             "minca_host_tls_certificate_expiry_timestamp_seconds",
             "When a certificate expires, or 0 until one is obtained. The source is acme or files for the public \
@@ -89,6 +92,7 @@ impl Metrics {
         } else {
             None
         };
+
         Ok(Metrics {
             store: StoreMetrics::register(registry)?,
             pool: pool.transpose()?,

@@ -90,6 +90,7 @@ impl Services {
         let id = process.holder();
         let access = Box::pin(BucketAccess::open(config, process, &database, metrics)).await?;
         let membership = Membership::join(config, id, Arc::clone(store), &access, metrics).await?;
+
         let BucketAccess {
             mut bucket,
             guard,
@@ -98,6 +99,7 @@ impl Services {
         if let Some((worker, _)) = &metrics.worker {
             bucket = bucket.with_deletion_log(worker.deletions.clone());
         }
+
         let policy = membership.policy();
         let secret = host_key::read_bucket_secret(&config.host_key_file())?;
         let subscriptions = policy.clone().zip(config.hosting().ok().flatten());
@@ -117,12 +119,14 @@ impl Services {
                 service.with_mailer(smtp.map(|smtp| Mailer::new(smtp, &config.hosting.api())));
             Arc::new(service.with_metrics(metrics.billing.clone()))
         });
+
         let suspended = SuspendedAddresses::default();
         let shared = suspended.clone();
         let addresses = AddressList::load(Arc::clone(store), move |all| shared.set(all));
         let addresses = Arc::new(addresses.await?);
         let jobs = Runner::new(metrics.jobs.clone());
         addresses.spawn_reload(&jobs, store);
+
         let mut mail = None;
         if let Some(stored_bytes) = metrics.mailbox_bytes.clone() {
             let opened = DatabaseMailStore::open(Arc::clone(store), config.mailbox.storage).await?;
@@ -130,6 +134,7 @@ impl Services {
             opened.spawn_expiry(&jobs, stored_bytes);
             mail = Some(opened);
         }
+
         Ok(Services {
             mail,
             control: Control::new(Arc::clone(store)),

@@ -91,6 +91,7 @@ impl ShardDirectory {
     ) -> (Arc<ShardDirectory>, AbortOnDropHandle<()>) {
         health.send_modify(|health| health.links = Some(BTreeSet::new()));
         let mut listener = store.listen(Topic::Cluster, POLL_INTERVAL);
+
         let directory = Arc::new(ShardDirectory {
             store,
             connector,
@@ -109,6 +110,7 @@ impl ShardDirectory {
             health,
             unreachable_shards,
         });
+
         directory.refresh().await;
         let refreshed = Arc::clone(&directory);
         let task = tokio::spawn(async move {
@@ -142,6 +144,7 @@ impl ShardDirectory {
                 return;
             }
         };
+
         self.observe(&snapshot);
         let map = ShardMap::new(&snapshot, self.store.shards());
         if *self.map.read() != map {

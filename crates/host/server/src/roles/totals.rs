@@ -96,6 +96,7 @@ impl TotalsMetrics {
                 &[("state", &[])],
             )?,
         };
+
         metrics.clear();
         Ok(metrics)
     }
@@ -155,9 +156,11 @@ impl TotalsJob {
             (self.policy.as_ref()).map_or_else(|| Policy::paid().into(), SharedPolicy::get);
         let totals = self.store.totals(&policy, unix_seconds()).await?;
         let is_restoring = self.store.is_restoring().await?;
+
         let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
             gauges.with_label_values(labels).set(gauge_value(value));
         };
+
         let metrics = &self.metrics;
         if self.policy.is_some() {
             set(&metrics.subscriptions, &["active"], totals.active);
@@ -167,6 +170,7 @@ impl TotalsJob {
             set(&metrics.ledger_backlog, NO_LABELS, totals.ledger_backlog);
             set(&metrics.restoring, NO_LABELS, is_restoring.into());
         }
+
         if policy.free_tier.is_some() {
             set(&metrics.plans, &["free"], totals.free_plan);
             set(&metrics.plans, &["paid"], totals.paid_plan);
@@ -182,6 +186,7 @@ impl TotalsJob {
                 totals.stopped_shared_spaces,
             );
         }
+
         set(&metrics.bytes, &["records"], totals.record_bytes);
         set(&metrics.bytes, &["files"], totals.file_bytes);
         let refused = totals.spaces_behind_refusal;
@@ -197,6 +202,7 @@ impl TotalsJob {
             NO_LABELS,
             totals.spaces_to_restore,
         );
+
         let interval = started.elapsed() * INTERVAL_PER_QUERY_TIME;
         Ok(Next::After(interval.max(MIN_INTERVAL)))
     }

@@ -44,10 +44,12 @@ impl WorkerRole {
             .connections_limit
             .set(gauge_value(limits.connections));
         let (multiplexer, end) = Multiplexer::with_limits(limits);
+
         let link = port.map(|port| port.serve(id, credentials.clone(), multiplexer.clone()));
         if let Some(link) = &link {
             link.check_address(id, &credentials.current()).await?;
         }
+
         let config = WorkerConfig {
             name: host_name(),
             link_address: link.as_ref().map(|link| link.addresses().1.to_owned()),
@@ -61,23 +63,27 @@ impl WorkerRole {
                 secret: Arc::clone(&services.secret),
             }),
         };
+
         let did = services.key.did();
         let bucket = services.bucket.clone();
         let job_metrics = metrics.jobs.clone();
         let scrubs = metrics.scrubs.clone();
         let scrub_interval = config.scrub_interval;
         let worker = Arc::new(Worker::start(config, did, id, stores, bucket, end, metrics).await?);
+
         let reported = Arc::downgrade(&worker);
         services.membership.health().send_modify(|health| {
             health.database_fault = Some(Arc::new(move || reported.upgrade()?.database_fault()));
             health.drain_suspension = Some(worker.drain_suspension());
         });
+
         let totals = TotalsJob {
             store: Arc::clone(services.database.store()),
             policy: services.policy.clone(),
             metrics: totals,
         };
         let totals = tokio::spawn(totals.run(worker.leadership(), job_metrics.clone()));
+
         let owner = Arc::downgrade(&worker);
         let leases = move || {
             owner
@@ -94,6 +100,7 @@ impl WorkerRole {
         };
         let leader_jobs = (!services.database.store().detector().is_unverified())
             .then(|| start(Arc::clone(&subscriptions), worker.leadership(), job_metrics));
+
         Ok(WorkerRole {
             worker,
             leader_jobs,

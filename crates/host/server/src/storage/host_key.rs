@@ -207,6 +207,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         path: path.to_owned(),
         source,
     };
+
     check_access(path, Access::READ_OK)?;
     // Follows symlinks, because secrets are commonly mounted through them.
     let metadata = match std::fs::metadata(path) {
@@ -221,6 +222,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
             path: path.to_owned(),
         });
     }
+
     let mode = metadata.mode() & 0o7777;
     let is_read_only =
         statvfs(path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
@@ -237,6 +239,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
             mode,
         });
     }
+
     let mut text = String::new();
     let file = File::open(path).map_err(io_error)?;
     let read = file.take(MAX_FILE_BYTES).read_to_string(&mut text);
@@ -244,6 +247,7 @@ fn read(path: &Path) -> Result<Option<[u8; SEED_BYTES]>, HostKeyError> {
         Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(io_error(error)),
         _ => {}
     }
+
     let seed = base64url::decode_exact::<SEED_BYTES>(text.trim());
     let seed = seed.map_err(|_| HostKeyError::Malformed {
         path: path.to_owned(),

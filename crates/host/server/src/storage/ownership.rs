@@ -75,6 +75,7 @@ impl Ownership {
             if let Some(database) = database {
                 found.did = database.store().host_property(HOST_DID_PROPERTY).await?;
             }
+
             if let Some(bucket) = bucket {
                 match (bucket.get_owner().await?, database) {
                     (ReadOutcome::Valid(record), _) => found.record = Some(record),
@@ -92,6 +93,7 @@ impl Ownership {
                 found.bucket_has_data = !bucket.is_empty().await?;
                 found.needs_migration = bucket.needs_migration().await?;
             }
+
             if let Some(store) = database.map(Database::store) {
                 found.database_id = store.host_property(DATABASE_ID_PROPERTY).await?;
                 found.missing_table = store.missing_table().await?;
@@ -99,6 +101,7 @@ impl Ownership {
                 found.has_tenants = !store.kept_spaces(None, 1).await?.is_empty()
                     || !store.subscriptions(None, 1).await?.is_empty();
             }
+
             if let Some(bucket) = bucket.filter(|_| !found.has_spaces)
                 && let Some(listed) = bucket.hosted_space_ids().next().await.transpose()?
             {
@@ -123,6 +126,7 @@ impl Ownership {
         if let Some(table) = self.missing_table {
             return Err(OwnershipError::IncompleteDatabase(table));
         }
+
         let configured = config.store_kind();
         let mut needs_restore = self.lists_unknown_space;
         if let Some(record) = self.record.as_ref().filter(|_| !self.is_claimed()) {
@@ -135,6 +139,7 @@ impl Ownership {
         if needs_restore && purpose == OpenMode::Serve {
             return Err(OwnershipError::EmptyDatabase);
         }
+
         // Even without spaces, another process may be serving a shared database.
         let is_in_use = self.has_tenants || (config.uses_postgres() && self.did.is_some());
         let had_bucket = is_in_use && self.database_id.is_some();
@@ -207,6 +212,7 @@ pub fn guard(
             .map_or(0, |metadata| metadata.ino())
             .to_string(),
     };
+
     let postgres = config.postgres().map_err(DatabaseError::from)?;
     let address = match &postgres {
         Some(options) => options.address().map_err(DatabaseError::from)?,
@@ -217,6 +223,7 @@ pub fn guard(
             .display()
             .to_string(),
     };
+
     let folder = std::fs::metadata(&config.data)
         .ok()
         .filter(|_| !config.is_stateless())
@@ -235,6 +242,7 @@ pub fn guard(
                 mount: format!("{boot} {}", folder.dev()),
             }
         });
+
     let location = StorageLocation {
         bucket: name,
         address,
@@ -303,6 +311,7 @@ pub(crate) async fn ensure_same_bucket(
                 Some(_) => {}
             }
         }
+
         if is_last_attempt {
             return Err(OwnershipError::OtherBucket.into());
         }
@@ -370,6 +379,7 @@ pub(crate) fn claim<'a>(
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         check_and_record(config, database, bucket, guard, purpose).await
     })
 }
@@ -383,6 +393,7 @@ async fn check_and_record(
 ) -> Result<(SigningKey, KeyOrigin), StorageError> {
     let found = Ownership::read(Some(database), Some(bucket)).await?;
     found.check(config, purpose)?;
+
     let key_file = config.host_key_file();
     if config.is_stateless() {
         // A key created here would be lost with the container.
@@ -392,6 +403,7 @@ async fn check_and_record(
     if let Some(warning) = host_key::exposure_warning(&key_file) {
         tracing::warn!("{warning}");
     }
+
     let store = database.store();
     let did = key.did().to_string();
     if !found.is_claimed() {
@@ -411,6 +423,7 @@ async fn check_and_record(
             Box::pin(bucket.create_checkpoint_slots()).await?;
         }
     }
+
     if store.init_host_property(HOST_DID_PROPERTY, &did).await? != did {
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
     }

@@ -133,6 +133,7 @@ impl MetricsServer {
                 latest: Arc::default(),
             })
             .merge(self.extra_routes);
+
         let mut listener = front::tcp(self.listener);
         let mut connections = VecDeque::<AbortOnDropHandle<_>>::new();
         let mut stop = std::pin::pin!(stop);
@@ -141,6 +142,7 @@ impl MetricsServer {
                 accepted = listener.accept() => accepted,
                 () = &mut stop => return Ok(()),
             };
+
             connections.retain(|task| !task.is_finished());
             if connections.len() >= MAX_CONNECTIONS
                 && let Some(mut oldest) = connections.pop_front()
@@ -150,6 +152,7 @@ impl MetricsServer {
                 oldest.abort();
                 let _ = oldest.await;
             }
+
             let local = stream.local_addr().ok().map(|local| local.ip());
             let caller = Extension(Caller::new(peer.ip(), local));
             let service = TowerToHyperService::new(caller.layer(routes.clone()));
@@ -170,6 +173,7 @@ async fn metrics(State(state): State<ServerState>) -> Response {
         }
         sleep_until(latest.ended_at + ENCODING_PAUSE).await;
     }
+
     let started_at = Instant::now();
     match TextEncoder::new().encode_to_string(&state.registry.borrow().gather()) {
         Ok(text) => {

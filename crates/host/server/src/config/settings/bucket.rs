@@ -192,6 +192,7 @@ impl Config {
         if bucket.folder.is_some() {
             return Err(BucketConfigError::Both("bucket.url", "bucket.folder"));
         }
+
         let address: BucketAddress = url.parse()?;
         let endpoint = bucket.endpoint.as_deref().map(str::parse::<Endpoint>);
         let endpoint = endpoint.transpose()?;
@@ -199,6 +200,7 @@ impl Config {
         if is_plain_http && !bucket.allow_http {
             return Err(BucketConfigError::Http);
         }
+
         let provider = bucket.provider_config(address.provider)?;
         Ok(Some(RemoteBucket {
             name: address.name,
@@ -244,6 +246,7 @@ impl BucketConfig {
             ),
             ("bucket.secret-file", self.secret_file.as_deref()),
         )?;
+
         if provider != CloudProvider::S3 && region.is_some() {
             let name = if provider == CloudProvider::Google {
                 "Google"
@@ -252,6 +255,7 @@ impl BucketConfig {
             };
             return Err(BucketConfigError::Unsupported("bucket.region", name));
         }
+
         match provider {
             CloudProvider::S3 => Ok(ProviderConfig::S3 {
                 region,

@@ -226,6 +226,7 @@ impl Config {
             _ if !hosting.enabled => return Ok(None),
             _ => {}
         }
+
         check_name(&hosting.name)?;
         let accounts = hosting.accounts.iter().enumerate();
         let accounts = accounts.map(|(index, text)| {
@@ -233,6 +234,7 @@ impl Config {
         });
         let accounts = accounts.collect::<Result<BTreeSet<_>, _>>()?;
         let allowlist = Some(accounts).filter(|_| hosting.is_private());
+
         let mut policy = if hosting.free {
             Policy::free(allowlist)
         } else {
@@ -247,6 +249,7 @@ impl Config {
             }
         };
         policy.retention_days = retention_days;
+
         policy
             .check(self.is_reachable_remotely())
             .map_err(HostingConfigError::Open)?;
