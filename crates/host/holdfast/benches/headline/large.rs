@@ -134,6 +134,7 @@ fn history(tenant: &mut Tenant) -> Batch {
             proof: parts.proof.clone(),
             body: parts.body.clone(),
         };
+
         if number % 4 == 3 {
             let first = batch.inserts.last_mut().unwrap();
             first.body = None;
@@ -145,6 +146,7 @@ fn history(tenant: &mut Tenant) -> Batch {
             current: row.id,
             first: row.genesis,
         });
+
         tenant.sum.add(row.id.digest());
         // The measured edits reach a sample of the old records.
         if number % 20 == 0 {

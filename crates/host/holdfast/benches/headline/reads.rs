@@ -39,9 +39,11 @@ pub(crate) async fn live(run: Run, report: &mut Report) {
         let socket = reader.connect(host.address).await.unwrap();
         readers.push((reader.device.did(), socket));
     }
+
     let writes = scaled(1_000, run.scale);
     let pushes: Vec<_> = (0..writes).map(|_| writer.push(1)).collect();
     let ids = || pushes.iter().map(|push| &push.response.1);
+
     // Each reader acknowledges the previous version, and then waits for the next.
     let scripts = readers.iter().map(|(did, _)| {
         let mut frame = Vec::new();
@@ -57,6 +59,7 @@ pub(crate) async fn live(run: Run, report: &mut Report) {
         requests.collect::<Vec<_>>()
     });
     let scripts: Vec<_> = scripts.collect();
+
     let reading = readers.iter_mut().zip(scripts);
     let reading = join_all(reading.map(async |((_, socket), script)| {
         for request in script {
@@ -70,6 +73,7 @@ pub(crate) async fn live(run: Run, report: &mut Report) {
             push.call(&mut socket).await.unwrap();
         }
     };
+
     let meter = Meter::new(&storage, &host, writes * READERS);
     let work = async { drop(join(writing, reading).await) };
     meter.measure(report, "delivery", [None; 2], work).await;

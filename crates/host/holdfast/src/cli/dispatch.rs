@@ -37,6 +37,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
     let runtime = tokio::runtime::Runtime::new()?;
     let matches = innermost(matches);
     let config = || load_config(matches);
+
     match command {
         Command::Serve(args) => return runtime.block_on(serve::run(&args, matches)),
         Command::Doctor(_) => {

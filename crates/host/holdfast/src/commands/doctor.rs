@@ -106,6 +106,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
         out,
         has_failure: false,
     };
+
     let matches = matches.clone();
     let loaded =
         with_timeout(
@@ -116,6 +117,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             let settings = loaded.clone();
             let checked = with_timeout(async move { check_configuration(&settings) });
             report.line("configuration", checked.await)?;
+
             let config = loaded.config.clone();
             let found = with_timeout(async move { Ok(LocalHost::find(&config).await) }).await;
             let host = found.unwrap_or_else(|error| LocalHost::Absent(error.to_string()));
@@ -128,6 +130,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             if let Some(source) = loaded.config.link.certificate_source() {
                 report.line("link TLS", check_certificate(&source, None, &host))?;
             }
+
             check_storage(&mut report, Arc::new(loaded.config.clone())).await?;
             if let Ok(Some(smtp)) = loaded.config.smtp() {
                 report.line("mail", with_timeout(check_mail(smtp)).await)?;
@@ -153,6 +156,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             LoadedConfig::default()
         }
     };
+
     for (name, limit) in loaded.fit(Resources::detect()) {
         let finding = limit.map(|limit| match limit {
             LimitReport::Sufficient(text) => Finding::Ok(text),
@@ -182,6 +186,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     report.line("data folder", folder)?;
     let database = report.line_with("database", database)?;
     let bucket = report.line_with("bucket", bucket)?;
+
     let database_works = database.is_some();
     let both_work = database_works && bucket.is_some();
     let storage = Arc::new(Storage {
@@ -189,6 +194,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
         database: database.flatten(),
         bucket: bucket.flatten(),
     });
+
     let merge = with_timeout(Arc::clone(&storage).unfinished_merge()).await;
     // No worker runs without the database or during a merge, and that is not the workers' fault.
     let can_workers_run = database_works && matches!(merge, Ok(None));
@@ -202,10 +208,12 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
     } else {
         report.skip("consistency")?
     }
+
     report.line(
         "key",
         with_timeout(Arc::clone(&storage).key(both_work)).await,
     )?;
+
     if can_workers_run {
         report.line(
             "backups",
@@ -221,6 +229,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
             report.skip(name)?;
         }
     }
+
     if let Ok(Some(provider)) = storage.config.payments() {
         let checked = with_timeout(Arc::clone(&storage).payments(provider)).await;
         report.line("stripe", checked)?;
@@ -231,6 +240,7 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
             with_timeout(Arc::clone(&storage).wallet(chain)).await,
         )?;
     }
+
     if let Some(storage) = Arc::into_inner(storage) {
         let _ = tokio::time::timeout(TIMEOUT, storage.close()).await;
     }
@@ -307,6 +317,7 @@ fn check_certificate(
             "the host's log says why it cannot obtain one"
         }
     };
+
     let Some(certificate) = source.read()? else {
         ensure!(
             !matches!(host, LocalHost::Running(_)),
@@ -314,6 +325,7 @@ fn check_certificate(
         );
         return Ok(Finding::Ok("the next start obtains one".to_owned()));
     };
+
     let Range { start, end } = certificate.validity();
     let now = clock::unix_seconds();
     let date = units::format_date(end);
@@ -325,6 +337,7 @@ fn check_certificate(
         start <= now,
         "it is not valid yet: check this machine's clock"
     );
+
     let url = url.map(reqwest::Url::parse);
     if let Some(name) = url.iter().flatten().find_map(reqwest::Url::domain)
         && !certificate.is_for(name)
@@ -334,6 +347,7 @@ fn check_certificate(
              proxy presents another certificate"
         )));
     }
+
     // ACME clients renew when a third of the lifetime remains.
     Ok(
         if end - now < EXPIRY_WARNING_SECONDS.min((end - start) / 4) {
@@ -361,6 +375,7 @@ fn check_ports(config: &Config, host: &LocalHost) -> Result<Finding> {
     } else {
         "in use or available, as expected while the host runs".to_owned()
     });
+
     for address in config.listen_addresses() {
         if own_ports.contains(&address.port()) {
             continue;
@@ -395,6 +410,7 @@ async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
             "not used: this process writes no files".to_owned(),
         ));
     }
+
     data_folder::check(&config)?;
     let volume = rustix::fs::statvfs(data_folder::nearest_existing(&config.data))?;
     let free = volume.f_bavail.saturating_mul(volume.f_frsize) >> 20;
@@ -405,6 +421,7 @@ async fn check_data_folder(config: Arc<Config>) -> Result<Finding> {
     };
     let path = config.data.display();
     let text = format!("{path} {state}, {free} MiB free");
+
     match free {
         // Some file systems report no size at all.
         _ if volume.f_blocks == 0 => Ok(Finding::Ok(format!("{path} {state}"))),
@@ -425,9 +442,11 @@ async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database
             None,
         ));
     }
+
     let file_check = check_sqlite_file(&config, IntegrityCheck::Pages);
     let file_check = tokio::time::timeout(FILE_CHECK_TIMEOUT, file_check).await;
     let is_file_checked = file_check.ok().transpose()?.is_some();
+
     let database = Database::open_unlocked(&config).await?;
     database.store().hosted_spaces(None, 1).await?;
     if let Some(names) = database.store().stuck_standby().await? {
@@ -436,6 +455,7 @@ async fn check_database(config: Arc<Config>) -> Result<(Finding, Option<Database
              the standby (synchronous_standby_names = '{names}'). The host then resumes by itself"
         );
     }
+
     let text = format!(
         "{} is reachable and its schema is supported",
         config.store_kind()
@@ -490,11 +510,13 @@ async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBuc
             ));
         }
     }
+
     let opened = CommandBucket::open(&config).await?;
     if let Err(error) = opened.bucket.objects().probe().await {
         opened.close().await;
         return Err(error.into());
     }
+
     let text = "put, get, list, multipart upload and delete work";
     let lifecycle = match config.remote_bucket()? {
         Some(remote) => remote.lifecycle().await,
@@ -627,11 +649,13 @@ impl Storage {
         let Some(database) = &self.database else {
             return Ok(not_running);
         };
+
         let store = database.store();
         let mut shards = Vec::new();
         if !database.is_shared() && !store::is_folder_locked(&self.config.data)? {
             return Ok(not_running);
         }
+
         let snapshot = store.cluster_snapshot().await?;
         for (id, report) in &snapshot.processes {
             let owned: Vec<_> = snapshot.shards_of(*id).collect();
@@ -640,6 +664,7 @@ impl Storage {
             }
             shards.extend(owned);
         }
+
         let lag = store.backup_lag(&shards, 0).await?.flush;
         ensure!(
             lag <= self.config.worker().max_flush_lag(),
@@ -672,6 +697,7 @@ impl Storage {
         } else {
             "test"
         };
+
         let mut reconciled_at = None;
         if let Some(database) = &self.database {
             reconciled_at = database
@@ -679,6 +705,7 @@ impl Storage {
                 .milestone(Milestone::Reconciliation)
                 .await?;
         }
+
         let hours = reconciled_at.map(|at| clock::unix_seconds().saturating_sub(at) / 3_600);
         Ok(match hours {
             Some(..3) => Finding::Ok(format!(
@@ -702,11 +729,13 @@ impl Storage {
         chain
             .transfers(receiver, safe.number..=safe.number, 0)
             .await?;
+
         let works = format!(
             "the node serves USDC on {}, for {}",
             chain.name(),
             receiver.address
         );
+
         let is_old = |time| clock::unix_seconds().saturating_sub(time) > CHAIN_LAG_WARNING_SECONDS;
         if is_old(safe.timestamp) {
             let time = units::format_time(safe.timestamp);
@@ -714,6 +743,7 @@ impl Storage {
                 "{works}, but its safe block is from {time}: check that the node is in sync"
             )));
         }
+
         let mut status = None;
         let mut unmatched = 0;
         if let Some(database) = &self.database {
@@ -721,6 +751,7 @@ impl Storage {
             status = ScanStatus::load(store, receiver).await?;
             unmatched = store.count_unmatched_transfers(ALERT_AMOUNT).await?;
         }
+
         if let Some((read, failure)) = status.as_ref().and_then(|status| status.failures.first()) {
             let task = match read {
                 ChainRead::First => "the scan for new payments",
@@ -731,6 +762,7 @@ impl Storage {
                 "{works}, but {task} makes no progress: {cause}"
             )));
         }
+
         let read_until = status.as_ref().and_then(|status| status.read_until);
         Ok(
             if let Some(skipped) = status.and_then(|status| status.skipped) {
@@ -766,6 +798,7 @@ impl Storage {
         else {
             return Ok(Finding::Ok("no shared database to check".to_owned()));
         };
+
         let snapshot = database.store().cluster_snapshot().await?;
         let workers = &snapshot.workers;
         if workers.is_empty() {
@@ -779,6 +812,7 @@ impl Storage {
             ensure!(database.store().watermark().await?.checkpoint == 0, text);
             return Ok(Finding::Warn(text.to_owned()));
         }
+
         let mut text = format!("running workers: {}", workers.len());
         if self.config.role.has_front() {
             let credentials = link_credentials(&self.config)?;
@@ -788,12 +822,14 @@ impl Storage {
             futures::future::try_join_all(links).await?;
             text += ", all reachable from here";
         }
+
         let outages = cluster_outages(database.store()).await;
         ensure!(
             outages.is_empty(),
             "{} See `holdfast admin cluster`",
             outages.join(" ")
         );
+
         let running = SharedSettings::of_running(database.store()).await?;
         let differing: Vec<_> = SharedSettings::new(&self.config)
             .differences(&running)
@@ -806,6 +842,7 @@ impl Storage {
                 differing.join(", ")
             )));
         }
+
         if let Some((_, fault)) = workers
             .iter()
             .find_map(|worker| snapshot.worker_fault(worker.info.id))

@@ -67,11 +67,13 @@ pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
             plural(uploaded.versions, "version")
         ))?;
     }
+
     print_line(if imported.is_running {
         "The host is importing the spaces; `holdfast carry list` shows its progress."
     } else {
         "Start the host (`holdfast serve`) to finish the import."
     })?;
+
     let skipped = imported
         .spaces
         .iter()
@@ -90,6 +92,7 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = open_seekable(file).with_context(in_file)?;
     let mut archive = ArchiveReader::open(BufReader::new(opened)).with_context(in_file)?;
+
     let client = AdminClient::from_config(config);
     match client.get::<Vec<CarriedView>>("/admin/spaces").await {
         Ok(_) => {
@@ -103,10 +106,12 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
                     view => refuse_if_taken_down(&space, view?.is_suspended)?,
                 }
             }
+
             let command_bucket = CommandBucket::open(config).await?;
             let uploaded = upload(&mut archive, &command_bucket.bucket).await;
             command_bucket.close().await;
             let spaces = uploaded?;
+
             for archived in archive.spaces() {
                 let space = archived.constitution.to_object_with_id().canonical();
                 let request = CarryRequest {
@@ -116,6 +121,7 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
                 let body = serde_json::to_vec(&request)?;
                 client.send(Method::POST, "/admin/import", body).await?;
             }
+
             let is_running = true;
             Ok(Imported { spaces, is_running })
         }

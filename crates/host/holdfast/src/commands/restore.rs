@@ -44,6 +44,7 @@ async fn run_steps(args: &RestoreArgs, config: &Config, progress: &RestoreProgre
         check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
         restore(args, config, progress).await
     };
+
     // This lists every object, which is slow in a large bucket. It comes last so that the host can
     // start in the meantime, and it also follows a failure, which the names may explain.
     eprint_line("Checking the names of all objects in the bucket.");
@@ -51,6 +52,7 @@ async fn run_steps(args: &RestoreArgs, config: &Config, progress: &RestoreProgre
     for line in strays.iter().flat_map(describe_strays) {
         print_line(line)?;
     }
+
     restored?;
     let strays = strays.context("cannot check the bucket for misnamed objects")?;
     ensure!(
@@ -72,6 +74,7 @@ async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress
     if let Some(migration) = &restored.migration {
         print_migration(migration, config)?;
     }
+
     print_line(format!(
         "Found {} in the bucket; {} scheduled for restore.",
         plural(restored.listed, "space"),
@@ -98,10 +101,12 @@ async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress
         let spaces = plural(restored.deleting, "space");
         print_line(format!("The interrupted deletion of {spaces} will resume."))?;
     }
+
     print_line(
         "Start the host (`holdfast serve`). It serves immediately and restores spaces in the \
          background, requested ones first.",
     )?;
+
     if restored.unreadable > 0 {
         bail!(
             "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
@@ -124,10 +129,12 @@ async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<()> {
         plural(found.ledger_entries, "ledger entry"),
         plural(found.recipients, "recipient"),
     ))?;
+
     print_line(
         "This counts only what is in the bucket. A running host backs up its newest writes within \
          `bucket.flush-interval`, or at once with `holdfast bucket pause`.",
     )?;
+
     for (count, noun, doubt) in [
         (
             found.absent_files,
@@ -152,6 +159,7 @@ async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<()> {
             ))?;
         }
     }
+
     if found.unreadable_documents + found.unreadable_segments + found.damaged_files > 0 {
         bail!(
             "a restore could not read {}, {} and {}: run `holdfast verify` with the host's database",
@@ -174,6 +182,7 @@ fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
             plural(found.unreadable.len() as u64, "object")
         );
     }
+
     print_line(format!(
         "Converted the reference host's bucket: {}, {} and {} (${} in total).",
         plural(found.spaces, "space"),
@@ -181,6 +190,7 @@ fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
         plural(found.funds, "balance"),
         found.total_balance,
     ))?;
+
     if found.funds > 0 && config.billing.price_per_gb.is_none() {
         print_line("Balances are not charged until you set `billing.price-per-gb`.")?;
     }

@@ -54,6 +54,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
+
     let limits = loaded.fit(Resources::detect()).map(|(_, report)| report);
     let limits = limits.into_iter().collect::<Result<Vec<_>, _>>()?;
     for variable in &loaded.unknown_variables {
@@ -62,6 +63,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             "ignoring an environment variable that is not a setting"
         );
     }
+
     let status = StatusMonitor::new(&loaded.config);
     let mut notifier = Notifier::start(status.clone());
     let mut host = tokio::select! {
@@ -70,6 +72,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
         _ = terminate.recv() => return Ok(true),
         _ = interrupt.recv() => return Ok(true),
     };
+
     notifier.set_started().await;
     print(&banner(&host, &loaded.config))?;
     for report in limits {
@@ -78,6 +81,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             LimitReport::Insufficient(text) => tracing::warn!("{text}"),
         }
     }
+
     loop {
         let failure = tokio::select! {
             _ = terminate.recv() => break,
@@ -85,6 +89,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             _ = hangup.recv() => None,
             failure = host.failure(&loaded.config) => Some(failure),
         };
+
         let restart = match failure {
             None if reload(&host, &loaded.config) => host.restart_for_secrets(&loaded.config),
             None => continue,
@@ -94,6 +99,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
                 break;
             }
         };
+
         host = tokio::select! {
             restarted = restart => restarted?,
             // The next start resumes the recovery.
@@ -101,6 +107,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             _ = interrupt.recv() => return Ok(false),
         };
     }
+
     tracing::info!("stopping");
     notifier.set_stopping().await;
     if host.fatal_error().is_none() {
@@ -113,6 +120,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
             _ = host.failure(&loaded.config) => {}
         }
     }
+
     let has_failed = host.fatal_error().is_some();
     if !host.stop().await {
         tracing::error!(
@@ -152,6 +160,7 @@ fn banner(host: &Host, config: &Config) -> String {
                 "The app then shows a code. Admit its account with `holdfast admin allow CODE`.\n";
         }
     }
+
     if host.is_new() {
         let file = config.host_key_file();
         text += &format!(
@@ -159,6 +168,7 @@ fn banner(host: &Host, config: &Config) -> String {
             file.display()
         );
     }
+
     if host.has_front() {
         let scheme = if config.tls.is_enabled() { "wss" } else { "ws" };
         text += &format!(
@@ -173,10 +183,12 @@ fn banner(host: &Host, config: &Config) -> String {
             host.id()
         );
     }
+
     text += &format!("Admin API on http://{}\n", host.admin_address());
     let console = local_address(host.admin_address());
     text += &format!("Console on http://{console}/console\n");
     text += &format!("Metrics on http://{}/metrics\n", host.metrics_address());
+
     let to_json = |line| {
         format!(
             "{}\n",

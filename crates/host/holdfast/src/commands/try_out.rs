@@ -96,6 +96,7 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
     let did = host_key::read_did(&config.host_key_file())?;
     let url = NodeUrl::parse(&format!("ws://{address}/peer#{did}"))
         .with_context(|| format!("cannot build a peer URL from the listen address {address}"))?;
+
     let client = AdminClient::from_config(config);
     let hosted = RefCell::new(None);
     let hosted_ref = &hosted;
@@ -115,6 +116,7 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
         *hosted_ref.borrow_mut() = Some((space.id(), trial));
         Ok(())
     };
+
     let list_bucket = async || {
         client
             .send(Method::POST, "/admin/flush", Vec::new())
@@ -125,6 +127,7 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
             None => Ok(Vec::new()),
         }
     };
+
     let options = DemoOptions {
         records: records.into(),
         step_timeout: STEP_TIMEOUT + Duration::from_millis(u64::from(records) * 10),
@@ -137,6 +140,7 @@ async fn with_host(config: &Config, address: SocketAddr, records: u16) -> Result
         &mut std::io::stdout(),
     )
     .await;
+
     // Stop hosting the test space.
     match hosted.into_inner() {
         None => {}

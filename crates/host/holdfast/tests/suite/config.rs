@@ -356,12 +356,14 @@ fn an_empty_or_unexpanded_value_never_selects_a_default() {
             assert!(load_file(&format!("{key} = '{blank}'")).is_err(), "{key}");
         }
     }
+
     let error = load_all(&[], &[("HOLDFAST_STORE_URL", "")]).unwrap_err();
     assert!(
         error
             .to_string()
             .contains("HOLDFAST_STORE_URL): the value is empty")
     );
+
     for file in [
         "\n",
         "hosting.accounts = []",

@@ -166,6 +166,7 @@ async fn missing_input_gives_a_specific_error() {
         let error = fixture.explain(arguments).await.unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");
     }
+
     let missing_path = fixture
         .folder
         .path()
@@ -188,6 +189,7 @@ async fn missing_input_gives_a_specific_error() {
         let error = explain(arguments).await.unwrap_err();
         assert!(format!("{error:#}").contains(expected), "{error:#}");
     }
+
     assert!(
         !Path::new(&missing_path).exists(),
         "explain must not create files"

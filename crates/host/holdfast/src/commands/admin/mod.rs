@@ -177,6 +177,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
     };
     let subscription = |id| format!("subscriptions/{}", url_encode(id));
     let suspension = |target| format!("suspensions/{}", url_encode(target));
+
     match &args.command {
         AdminCommand::Support(command) => Box::pin(support::run(&runner, command)).await,
         AdminCommand::Transfers(command) => Box::pin(transfers::run(&runner, command)).await,

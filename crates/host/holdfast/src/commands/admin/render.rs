@@ -72,6 +72,7 @@ impl Render for SubscriptionDetails {
         if subscription.has_custom_quota {
             out += " (custom)";
         }
+
         let _ = write!(
             out,
             "\nCreated:      {}",
@@ -86,6 +87,7 @@ impl Render for SubscriptionDetails {
         for address in self.reminder_addresses.iter().flatten() {
             let _ = write!(out, "\nReminders to: {address}");
         }
+
         let diagnosis = self.diagnosis.clone().unwrap_or_default();
         for finding in &diagnosis.findings {
             let label = match finding.severity {
@@ -98,6 +100,7 @@ impl Render for SubscriptionDetails {
         for notice in &subscription.notices {
             let _ = write!(out, "\nNotice:       {}", notice.text);
         }
+
         match &self.usage {
             Some(usage) => {
                 out += &usage_lines(usage, is_space_subscription(&subscription.id));
@@ -110,6 +113,7 @@ impl Render for SubscriptionDetails {
             }
             None => out += "\nNo carry space is attached.",
         }
+
         if let Some(limits) = &self.limits {
             let rate = describe_size(limits.minimum_rate);
             let _ = write!(out, "\nLimits:       slowed traffic shares {rate}/s");
@@ -150,6 +154,7 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
             describe_size(usage.carry_space_bytes)
         );
     }
+
     if usage.is_suspension_pending {
         let _ = write!(out, "\nThe suspension is {PENDING}.");
     } else if usage.is_suspended {
@@ -204,6 +209,7 @@ impl Render for SpaceView {
         for warning in &self.warnings {
             let _ = write!(out, "\n  {warning}");
         }
+
         if let Some(data) = &self.data {
             let time = |at: Option<u64>| at.map_or("none recorded".to_owned(), format_time);
             let _ = write!(
@@ -221,6 +227,7 @@ impl Render for SpaceView {
         if self.added_by_operator {
             out += "\n  Added by the operator.";
         }
+
         for reference in &self.references {
             let relation = match reference.is_carry_space {
                 true => "Carry space of subscription",
@@ -245,6 +252,7 @@ impl Render for SpaceView {
                 "\n  `holdfast admin search` lists {more} more subscribers."
             );
         }
+
         if let Some(limit) = &self.shared_space_limit {
             let writers = limit.writers;
             let readers = limit.readers;
@@ -263,6 +271,7 @@ impl Render for SpaceView {
                 );
             }
         }
+
         if let Some(at) = self.delete_at {
             let _ = write!(
                 out,

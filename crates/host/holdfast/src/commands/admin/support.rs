@@ -134,6 +134,7 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
             .get::<SearchView>(&format!("/admin/search?q={}", url_encode(text)))
             .await
     };
+
     match command {
         SupportCommand::Search { text, .. } => {
             let found = search(text).await?;

@@ -62,6 +62,7 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
     Box::pin(async move {
         let id = args.id.as_deref().map(ContentId::parse).transpose();
         let id = id.context("--id")?;
+
         let (database, policy);
         let (source, warning) = match (&args.space, &args.constitution) {
             (_, Some(constitution)) => open_bundle(constitution, &args.segments)?,
@@ -83,6 +84,7 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             }
             (None, None) => bail!("specify --space ID or --constitution FILE"),
         };
+
         let (constitution, access) = source.access_versions().await?;
         let mut explainer = Explainer::new(constitution, access);
         let Some(id) = id else {
@@ -97,6 +99,7 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             };
             return Ok(ExplainOutput { text, warning });
         };
+
         let mut copies = Vec::new();
         let mut predecessors = Vec::new();
         if !explainer.has_access_version(&id) {
@@ -107,12 +110,14 @@ pub fn run<'a>(args: &'a ExplainArgs, config: &'a Config) -> BoxFuture<'a, Resul
             predecessor_ids.dedup();
             predecessors = source.versions(&predecessor_ids).await?;
         }
+
         let Some(explanation) = explainer.explain(&id, copies, predecessors) else {
             if let Some(reason) = source.stall().await?.describe(&id) {
                 bail!("the version is not stored: {reason}");
             }
             bail!("the space has no version with this id here");
         };
+
         let text = if args.json {
             pretty(&explanation.to_json())
         } else {

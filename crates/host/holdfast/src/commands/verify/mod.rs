@@ -89,6 +89,7 @@ async fn compare(
     {
         return Ok(report);
     }
+
     // Opening the store would create it, and a new store has nothing to verify.
     if !config.uses_postgres() && !config.data.try_exists()? {
         bail!(
@@ -96,6 +97,7 @@ async fn compare(
             config.data.display()
         );
     }
+
     let opened = if config.uses_postgres() {
         Database::open_unlocked(config).await
     } else {
@@ -115,6 +117,7 @@ async fn compare(
         }
         opened => opened?,
     };
+
     let verified = match CommandBucket::open(config).await {
         Ok(opened) => {
             let verifier = Verifier {
@@ -151,6 +154,7 @@ impl<'a> Verifier<'a> {
         if ownership.needs_migration() {
             return self.report_migration().await;
         }
+
         if self.should_repair {
             let config = self.config;
             let database = self.database;
@@ -163,11 +167,13 @@ impl<'a> Verifier<'a> {
             );
             return Box::pin(repair).await;
         }
+
         self.report.rolled_back = self
             .bucket
             .checkpoint_status(self.store())
             .await?
             .needs_recovery();
+
         if !requested.is_empty() {
             let spaces = self.into_space_verifier();
             if let Some(space) = spaces.verify_all(&requested).await?.first() {
@@ -175,10 +181,12 @@ impl<'a> Verifier<'a> {
             }
             return Ok(spaces.into_report());
         }
+
         self.count_unknown_spaces().await?;
         // Subscriptions are verified before the slow scan of spaces, so that a missing host key is
         // reported early.
         self.report.records = records::verify(self.config, self.database, &self.bucket).await?;
+
         let store = self.database.store();
         let spaces = self.into_space_verifier();
         let mut after = None;

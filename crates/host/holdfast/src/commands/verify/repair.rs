@@ -59,6 +59,7 @@ pub(super) async fn through_host(
         }
         requested => requested?,
     };
+
     let path = format!("{path}&requested_at={}", requested.requested_at);
     let status = async || {
         Ok(Progress {
@@ -82,6 +83,7 @@ pub(super) async fn through_database(
     let mut own = None::<RepairWorker>;
     let mut requested_at = None;
     let mut recovered = false;
+
     let status = async || {
         let mut others = Vec::new();
         if database.is_shared() {
@@ -95,6 +97,7 @@ pub(super) async fn through_database(
             let worker = Box::pin(RepairWorker::start(config, database, bucket.clone())).await?;
             recovered |= own.insert(worker).has_recovered();
         }
+
         let at = match requested_at {
             Some(at) => at,
             None => *requested_at.insert(control.request_scrub(spaces).await?),
@@ -106,11 +109,13 @@ pub(super) async fn through_database(
             status,
         })
     };
+
     let finished = wait(status, out).await;
     let stopped = match own {
         Some(worker) => worker.stop().await,
         None => Ok(()),
     };
+
     let report = Report::of_repair(finished?)?;
     stopped?;
     Ok(Report {
@@ -128,9 +133,11 @@ async fn wait(
     let mut delay = Duration::from_millis(50);
     let mut changed_at = Instant::now();
     let mut printed_at = Instant::now();
+
     while !last.is_finished() {
         sleep(delay).await;
         delay = delay.mul_f32(1.1).min(MAX_POLL_INTERVAL);
+
         let current = status().await?;
         let timeout = if current.is_blocked {
             BLOCKED_TIMEOUT
@@ -153,6 +160,7 @@ async fn wait(
                 current.failures.join("; ")
             );
         }
+
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
             let done = last.spaces - last.pending_spaces;

@@ -161,10 +161,12 @@ impl Report {
         if as_json {
             return Ok(serde_json::to_string_pretty(self)? + "\n");
         }
+
         let mut text = String::new();
         for space in &self.inconsistent_spaces {
             space.write_text(&mut text)?;
         }
+
         let counts = match self.repair {
             Some(_) => String::new(),
             None => format!(
@@ -190,6 +192,7 @@ impl Report {
                 spaces => format!("Found differences in {}.", plural(spaces, "space")),
             }
         )?;
+
         if self.needs_migration {
             writeln!(
                 text,
@@ -205,6 +208,7 @@ impl Report {
         for problem in self.records.problems() {
             writeln!(text, "{problem}")?;
         }
+
         if let Some(repair) = self.repair {
             if repair.repaired_records > 0 {
                 writeln!(
@@ -221,6 +225,7 @@ impl Report {
                 )?;
             }
         }
+
         if self.rolled_back {
             writeln!(
                 text,
@@ -241,6 +246,7 @@ impl Report {
                  the log reports `all spaces are restored`."
             )?;
         }
+
         if self.unknown_spaces > 0 {
             let spaces = plural(self.unknown_spaces, "space");
             let remedy = match self.repair {
@@ -252,6 +258,7 @@ impl Report {
                 "The bucket lists {spaces} missing from the database. {remedy}"
             )?;
         }
+
         if self.orphaned_segments > 0 {
             let segments = plural(self.orphaned_segments, "orphaned segment");
             writeln!(
