@@ -86,6 +86,7 @@ async fn unsafe_keys_are_rejected_by_every_operation() {
         .put(&key("ok"), PutPayload::from_static(b"x"))
         .await
         .unwrap();
+
     for (text, expected) in [
         ("a\\b", KeyError::Unsafe),
         ("..\\b", KeyError::Unsafe),
@@ -131,6 +132,7 @@ async fn unsafe_keys_are_rejected_by_every_operation() {
             expected,
             "{text}"
         );
+
         if !text.is_empty() {
             let listed = store.list(Some(&path)).try_collect::<Vec<_>>().await;
             assert_eq!(key_error(listed.unwrap_err()), expected, "{text}");
@@ -138,6 +140,7 @@ async fn unsafe_keys_are_rejected_by_every_operation() {
             assert_eq!(key_error(listed.unwrap_err()), expected, "{text}");
         }
     }
+
     assert_eq!(keys(&store).await, ["ok"]);
 }
 

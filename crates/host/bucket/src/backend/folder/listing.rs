@@ -77,6 +77,7 @@ impl Walk {
                 self.levels.pop();
                 continue;
             };
+
             // Entries deleted since the directory was read are skipped.
             let obstacle = match child.kind {
                 EntryKind::File | EntryKind::Other => child.obstacle,
@@ -99,6 +100,7 @@ impl Walk {
                     Err(error) => return Err(error),
                 },
             };
+
             match (obstacle, self.naming) {
                 (None, _) => {
                     if let Some(stat) = level.directory.file_stat(&child.name)? {
@@ -158,6 +160,7 @@ pub(super) fn list_one_level(
             }
         }
     }
+
     // Unlike objects, prefixes sort without their trailing `/`.
     common_prefixes.sort();
     Ok(ListResult {
@@ -223,6 +226,7 @@ impl Children {
                 [part.as_bytes(), sort_suffix(*kind)].concat()
             });
         }
+
         Ok(Children {
             entries: entries.into_iter(),
             key: key.clone(),

@@ -63,9 +63,11 @@ impl MultipartStore for FolderStore {
             if length > PART_BYTES {
                 return Err(io::Error::other("the part exceeds the maximum part size"));
             }
+
             let uploads = open_uploads_dir(&folder.root)?;
             let file = uploads.open_file_writable(&upload_file_name(&id)?)?;
             let file = file.ok_or(io::ErrorKind::NotFound)?;
+
             let start = index as u64 * PART_BYTES;
             let mut offset = start;
             let mut pieces: Vec<&Bytes> = Vec::new();
@@ -84,6 +86,7 @@ impl MultipartStore for FolderStore {
                 write_all_at(&file, &pieces, offset)?;
                 durable_fs::sync_contents(&file)?;
             }
+
             evict_page_cache(&file, start, length);
             let content_id = length.to_string();
             Ok(PartId { content_id })
@@ -105,12 +108,14 @@ impl MultipartStore for FolderStore {
             let uploads = open_uploads_dir(&folder.root)?;
             let file = uploads.open_file_writable(&name)?;
             let file = file.ok_or(io::ErrorKind::NotFound)?;
+
             let size = total_size(&parts)?;
             if file.metadata()?.len() < size {
                 return Err(io::Error::other(
                     "a part of the upload has not been written",
                 ));
             }
+
             // A re-uploaded last part may be shorter than the original.
             file.set_len(size)?;
             durable_fs::sync_file(&file)?;

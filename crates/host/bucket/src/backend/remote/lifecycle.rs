@@ -274,6 +274,7 @@ mod tests {
         let transition = |class| {
             format!("<Transition><Days>9</Days><StorageClass>{class}</StorageClass></Transition>")
         };
+
         for (filter, action, is_harmful) in [
             ("<Filter/>", EXPIRY, true),
             (

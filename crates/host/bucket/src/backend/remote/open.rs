@@ -50,6 +50,7 @@ impl RemoteBucket {
         if let Some(region) = region {
             builder = builder.with_region(region);
         }
+
         if let Some(endpoint) = &self.endpoint {
             let server = match addressing {
                 Addressing::Path => endpoint.as_str().to_owned(),
@@ -58,6 +59,7 @@ impl RemoteBucket {
             // `S3Endpoint` takes precedence over `Endpoint`, so the environment cannot override it.
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, server);
         }
+
         if let Some((key_id, secret)) = key {
             // Use a credential provider, because the builder's own key settings would add an
             // unrelated session token from the environment.
@@ -94,6 +96,7 @@ impl RemoteBucket {
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_base_url(endpoint.as_str());
         }
+
         // `object_store` exposes a token provider only through a store, so each reload builds a
         // store.
         let template = builder.clone();
@@ -125,6 +128,7 @@ impl RemoteBucket {
                 ))
             })?
         };
+
         let builder = builder.with_credentials(Arc::new(credentials));
         Ok(Arc::new(builder.build().map_err(config_error)?))
     }
@@ -145,6 +149,7 @@ impl RemoteBucket {
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_endpoint(endpoint.as_str().to_owned());
         }
+
         if let Some(key) = key {
             let credentials = Reloader::new([key], |values| {
                 let key = AzureAccessKey::try_new(&values[0]).map_err(|_| OpenError::AccessKey)?;
