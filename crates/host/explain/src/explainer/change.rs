@@ -94,6 +94,7 @@ impl Explainer {
                 Some(requirement_facts(event, judged.requirement)),
             ),
         };
+
         ChangeFacts {
             kind: event.kind.name(),
             subject: subject_json(&event.kind),

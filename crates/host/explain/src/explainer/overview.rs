@@ -23,6 +23,7 @@ impl Explainer {
             if details.verdict == Verdict::Applied {
                 continue;
             }
+
             let waits_for = match (details.verdict, self.event(&id).cloned()) {
                 (Verdict::Waiting, Some(event)) => self.missing_dependencies(&event),
                 _ => Vec::new(),
@@ -38,6 +39,7 @@ impl Explainer {
                 waits_for: self.change_refs(&waits_for),
             });
         }
+
         Overview {
             space: self.constitution.id(),
             is_private: self.constitution.is_private(),

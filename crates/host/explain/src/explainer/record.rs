@@ -35,6 +35,7 @@ impl Explainer {
             position(&prev).as_ref(),
             position(&genesis).as_ref(),
         );
+
         let mut facts = RecordFacts {
             command: required_command(version),
             by_creator: match version.seq() {
@@ -50,6 +51,7 @@ impl Explainer {
             definition: None,
             unchecked: Vec::new(),
         };
+
         let details = match chain {
             Ok(ChainStatus::Complete) => self.judge(&checked, genesis.as_ref(), &mut facts),
             other => {
@@ -59,6 +61,7 @@ impl Explainer {
                 chain_verdict(&other)
             }
         };
+
         let version = self.version_facts(version, Some(&checked));
         Explanation {
             id: checked.version.id(),
@@ -89,6 +92,7 @@ impl Explainer {
         let by_creator = facts.by_creator.unwrap_or(false);
         let is_private = self.constitution.is_private();
         let judged = self.history.judge_version(checked, by_creator, is_private);
+
         if let Ok((as_seen, among_valid)) =
             self.history.member_status_at(&checked.root, version.seen())
         {
@@ -99,6 +103,7 @@ impl Explainer {
         }
         facts.missing = self.change_refs(&judged.missing);
         facts.withdrawn_by = judged.withdrawn_by.map(|by| self.change_ref(&by));
+
         let first = first.map_or_else(FirstVersion::default, |first| (&first.version).into());
         let violation = if judged.missing.is_empty() {
             self.check_definition(checked, first, judged.verdict, facts)

@@ -33,6 +33,7 @@ impl Explainer {
         let status = DefinitionStatus::resolve(ids.iter().map(|id| self.definition(id)));
         let definition = status.definition();
         let in_force = ids.iter().find(|id| self.definition(id) == status);
+
         facts.definition = Some(match (&status, in_force) {
             (DefinitionStatus::Contested, _) => DefinitionFacts::Contested(self.change_refs(&ids)),
             _ if !has_rules(version.collection()) => DefinitionFacts::NotApplicable,
@@ -45,11 +46,13 @@ impl Explainer {
         if let Some(definition) = definition {
             facts.unchecked = unchecked_rules(definition, &self.body_access, version, first);
         }
+
         let checked =
             history::check_definition(checked, verdict, &status, &self.body_access, Some(first));
         let Err(history::DefinitionError::Rule(violation)) = checked else {
             return None;
         };
+
         let (part, number) = violation.step();
         let step = SpecStep {
             part,
@@ -96,6 +99,7 @@ fn unchecked_rules(
     if version.deleted() {
         return Vec::new();
     }
+
     let rules = &definition.rules;
     let has_keys = matches!(body_access, BodyAccess::Public(_));
     let is_body_readable = body_access.body(version.body()).is_some();
@@ -104,6 +108,7 @@ fn unchecked_rules(
     let can_derive_key =
         can_derive || (has_keys && version.body().is_some_and(|body| body.is_null()));
     let is_compared_to_first = version.seq() > 0 && first.retain;
+
     let candidates = [
         (!definition.topics.is_empty() && !can_derive, TAGS),
         (

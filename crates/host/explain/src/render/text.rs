@@ -41,6 +41,7 @@ impl Overview {
         let mut out = Lines::default();
         let visibility = if self.is_private { "private" } else { "public" };
         out.line(0, &format!("{}  {visibility}", self.space));
+
         let counts = self.counts.iter();
         let counts = counts.map(|(verdict, count)| format!("{count} {}", verdict.as_str()));
         let counts: Vec<String> = counts.collect();
@@ -55,28 +56,33 @@ impl Overview {
             Some(false) => out.line(0, "Key rotation is not due"),
             None => {}
         }
+
         out.heading("Heads", self.heads.is_empty());
         for head in &self.heads {
             out.line(1, &head.to_string());
         }
+
         out.heading("Members", self.members.is_empty());
         for member in &self.members {
             let roles = format_membership(&member.status);
             let account = sanitize_text(&member.account);
             out.line(1, &format!("{account}  {roles}"));
         }
+
         if !self.not_applied.is_empty() {
             out.heading("Not applied", false);
         }
         for unapplied in &self.not_applied {
             unapplied_lines(unapplied, &mut out);
         }
+
         if let count @ 1.. = self.stall.versions() {
             out.line(0, &format!("Versions stalled on a dependency: {count}"));
         }
         for blocker in self.stall.blockers() {
             out.line(1, &format!("{}  {}", blocker.id, blocker.describe()));
         }
+
         if let Some(files) = &self.files {
             file_lines(files, &mut out);
         }
@@ -100,6 +106,7 @@ fn file_lines(files: &FileFacts, out: &mut Lines) {
     if files.is_pending_truncated {
         out.line(1, "and more");
     }
+
     if !files.embargoed.is_empty() {
         out.heading(
             "Versions whose files are not fetched because they do not stand",
@@ -223,6 +230,7 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
             version.seq
         ),
     );
+
     let account = version.account.as_deref();
     out.line(
         1,
@@ -239,6 +247,7 @@ fn version_lines(version: &VersionFacts, out: &mut Lines) {
             version.line_position
         ),
     );
+
     if version.seen.is_empty() {
         out.line(1, "the writer had seen only the constitution")
     } else {
@@ -262,6 +271,7 @@ fn change_lines(change: &ChangeFacts, out: &mut Lines) {
              change (02 §9.4 A 4)",
         );
     }
+
     out.author(change.author.as_ref(), change.author_among_valid.as_ref());
     match &change.requirement {
         None => {}
@@ -281,6 +291,7 @@ fn change_lines(change: &ChangeFacts, out: &mut Lines) {
             }
         }
     }
+
     out.change_refs("Waiting for", &change.waits_for);
     out.strikes("Struck by", &change.struck_by);
     out.change_refs("Seen but struck", &change.seen_but_struck);
@@ -302,6 +313,7 @@ fn record_lines(record: &RecordFacts, out: &mut Lines) {
         Some(true) => out.line(1, "the account created the record"),
         Some(false) => out.line(1, "the account did not create the record"),
     }
+
     out.line(
         1,
         match record.body {
@@ -311,6 +323,7 @@ fn record_lines(record: &RecordFacts, out: &mut Lines) {
             BodyFacts::Missing => "the body is missing: the version is a stub",
         },
     );
+
     out.author(
         record.author_as_seen.as_ref(),
         record.author_among_valid.as_ref(),
@@ -320,6 +333,7 @@ fn record_lines(record: &RecordFacts, out: &mut Lines) {
     }
     out.change_refs("Missing", &record.missing);
     out.change_refs("Seen but struck", &record.seen_but_struck);
+
     if let Some(definition) = &record.definition {
         definition_lines(definition, out);
     }

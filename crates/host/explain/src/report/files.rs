@@ -96,6 +96,7 @@ impl FileFacts {
         let is_pending_truncated = files.files.len() > max_listed;
         let is_embargoed_truncated = embargoed.len() > max_listed;
         embargoed.truncate(max_listed);
+
         let pending = files.files.into_iter().take(max_listed).map(|file| {
             let parts = file.stored_parts.len() as u64;
             let total = file.file_ref.size.div_ceil(FILE_PART_BYTES);
@@ -121,6 +122,7 @@ impl FileFacts {
                 reason,
             }
         });
+
         FileFacts {
             bytes,
             pending: pending.collect(),

@@ -241,6 +241,7 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
     let refused = scenario.assign(CAROL, &[bob], CAROL, "mod");
     let dan = scenario.assign(ALICE, &[removal], DAN, "editor");
     let waiting = scenario.assign(ALICE, &[missing], DAN, "mod");
+
     let overview = scenario.explainer().overview();
     assert_eq!(overview.space, scenario.id());
     assert_eq!(overview.heads, [dan]);
@@ -259,6 +260,7 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
             ("waiting", 1)
         ]
     );
+
     let mut members: Vec<(String, bool, usize)> = overview
         .members
         .iter()
@@ -278,6 +280,7 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
     ];
     expected.sort();
     assert_eq!(members, expected);
+
     let mut not_applied: Vec<ContentId> = overview
         .not_applied
         .iter()
@@ -295,6 +298,7 @@ fn the_overview_has_heads_members_counts_and_everything_not_applied() {
             other => panic!("unexpected verdict {other:?}"),
         }
     }
+
     let text = overview.to_text();
     let json = String::from_utf8(overview.to_json().canonical()).unwrap();
     for output in [&text, &json] {
@@ -359,6 +363,7 @@ fn every_kind_of_change_is_described_with_its_subject() {
     let mut randomness = SeededRandomness::new(1);
     let role = access::define_role(scenario.id(), &alice, &role, &mut randomness);
     let definition = value(r#"{"name":"app.note","version":1,"schema":{}}"#);
+
     let changes = [
         (
             role.unwrap(),
@@ -405,6 +410,7 @@ fn every_kind_of_change_is_described_with_its_subject() {
             format!("This change ends the founder status of {alice}\n"),
         ),
     ];
+
     let mut seen = Vec::new();
     for (write, description) in changes {
         let id = scenario.write(ALICE, &seen, write);

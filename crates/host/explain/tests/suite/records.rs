@@ -184,6 +184,7 @@ fn an_update_in_a_final_collection_is_refused_even_if_withdrawn() {
     let first = scenario.draft((BOB, 0), &[bob], note());
     let first = scenario.sign_and_store((BOB, 0), first);
     assert_verdict(&scenario.explain(first), "stands", "03 §5.1.6", None);
+
     let key = scenario
         .versions
         .last()
@@ -207,6 +208,7 @@ fn an_update_in_a_final_collection_is_refused_even_if_withdrawn() {
     };
     assert_eq!(event.id, defined);
     assert_eq!(rules.as_deref(), Some(&["final"][..]));
+
     scenario.remove(ALICE, &[bob], BOB);
     assert_verdict(
         &scenario.explain(second),
@@ -260,6 +262,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
         "03 §5.2.11",
         Some("not-retained"),
     );
+
     let retained = Write {
         retain: true,
         ..note()
@@ -271,6 +274,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
         "03 §5.2.11",
         Some("one-per"),
     );
+
     let parts = [KeyPart::Author, KeyPart::Field("kind".into())];
     let body = note().body.unwrap();
     let root = scenario.account(ALICE);
@@ -291,6 +295,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
         "02 §4.1",
         Some("one-per-key"),
     );
+
     let derived = scenario.write(ALICE, &[defined], write);
     assert_verdict(&scenario.explain(derived), "stands", "03 §5.1.6", None);
 }
@@ -423,6 +428,7 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
         object.insert(name, value);
         Value::from(object)
     };
+
     for (copy, step, reason) in [
         (changed("seq", "0".into()), "02 §9 step 1", "bad-seq"),
         (changed("space", "b".into()), "02 §9 step 2", "wrong-space"),
@@ -440,6 +446,7 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
         scenario.versions = vec![copy];
         assert_verdict(&scenario.explain(id), "refused", step, Some(reason));
     }
+
     let draft = scenario.draft((ALICE, 1), &[], note());
     let id = scenario.sign_and_store((ALICE, 1), draft.set("proof", Object::new()));
     assert_verdict(
@@ -448,6 +455,7 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
         "02 §9 step 5",
         Some("note-shape"),
     );
+
     let key = owned_key(&scenario.account(BOB), "theirs");
     let id = scenario.write(
         ALICE,
