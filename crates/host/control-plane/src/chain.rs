@@ -266,6 +266,7 @@ impl Chain {
         if head.timestamp < time {
             return Ok((head, true));
         }
+
         // The search goes backwards in growing steps first, because a node may have discarded its oldest blocks.
         let mut newer = head;
         let mut older: Option<(u64, Option<Block>)> = None;
@@ -301,6 +302,7 @@ impl Chain {
         let method = "eth_getLogs";
         let own_topic = receiver.address.to_topic();
         let logs = self.logs(receiver, &blocks).await?;
+
         let mut transfers = Vec::new();
         let mut previous: Option<Block> = None;
         let mut small = 0;
@@ -309,6 +311,7 @@ impl Chain {
             if !log.is_transfer_to(receiver) || !blocks.contains(&log.block_number) {
                 return Err(ChainError::Invalid(method));
             }
+
             let amount = Money::from_micros(saturating_integer(&log.data.0));
             if log.removed || from == own_topic || amount < MIN_AMOUNT {
                 continue;
@@ -319,6 +322,7 @@ impl Chain {
                     continue;
                 }
             }
+
             let block = match previous {
                 Some(block) if block.number == log.block_number => block,
                 _ => self.block(log.block_number).await?,
@@ -327,6 +331,7 @@ impl Chain {
             if block.hash != log.block_hash {
                 return Err(ChainError::Invalid(method));
             }
+
             transfers.push(TokenTransfer {
                 receiver,
                 transaction: log.transaction_hash,
@@ -336,6 +341,7 @@ impl Chain {
                 amount,
             });
         }
+
         Ok(Listing {
             items: transfers,
             is_complete: logs.is_complete,
@@ -390,11 +396,13 @@ impl Chain {
             Err(ChainError::Failed(..)) => CROWD_LOGS,
             _ => return Ok(listing(answer?, true)),
         };
+
         if blocks.start() != blocks.end() {
             answer?;
             let cause = "the list of logs may be incomplete".to_owned();
             return Err(ChainError::Failed(method, cause));
         }
+
         match self.receipt_logs(receiver, *blocks.start()).await {
             Ok(logs) if logs.len() >= known => return Ok(listing(logs, true)),
             // Without the crowd the receipts prove nothing, because the node may have discarded them.
@@ -468,6 +476,7 @@ impl Chain {
                 ChainError::Unavailable(cause)
             }
         };
+
         let sent = self.client.post(self.url.clone()).json(request).send();
         let mut response = sent.await.map_err(transport_error)?;
         let status = response.status();
@@ -485,6 +494,7 @@ impl Chain {
             }
             _ => {}
         }
+
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
         let Some(body) = body.map_err(transport_error)? else {
             return Err(ChainError::Failed(
@@ -492,6 +502,7 @@ impl Chain {
                 "the response is too large".to_owned(),
             ));
         };
+
         let mut answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         if !answer["error"].is_null() {
             let message = self.redact(answer["error"].to_string());
@@ -504,6 +515,7 @@ impl Chain {
         if !status.is_success() {
             return Err(ChainError::Failed(method, format!("HTTP {status}")));
         }
+
         let result = answer.get_mut("result").map(Value::take);
         result.ok_or_else(|| {
             ChainError::Failed(

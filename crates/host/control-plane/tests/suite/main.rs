@@ -182,9 +182,11 @@ impl Host {
             SubscriptionService::new(Arc::clone(&store), bucket, attach::secret(), policy, clock)
                 .with_payments(provider, key("host").did()),
         );
+
         let job_metrics = JobMetrics::register(&instrumentation::Registry::new()).unwrap();
         let (leadership, lease) = watch::channel(None);
         let jobs = LeaderJobs::start(Arc::clone(&service), lease, job_metrics.clone());
+
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let config = FrontConfig {
@@ -195,6 +197,7 @@ impl Host {
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
         let identity = HostIdentity::new(key("host"));
         let listeners = vec![listener];
+
         Host {
             address,
             jobs,
@@ -381,6 +384,7 @@ async fn unsigned_stale_or_altered_requests_are_rejected() {
     let host = Host::start(&settings()).await;
     let subscriber = key("subscription");
     let other = key("other");
+
     for signed_at in [NOW - 300, NOW + 300] {
         assert_eq!(
             host.status(&subscriber, &subscriber, signed_at)
@@ -392,9 +396,11 @@ async fn unsigned_stale_or_altered_requests_are_rejected() {
     for signed_at in [NOW - 301, NOW + 301] {
         assert_error(&host.status(&subscriber, &subscriber, signed_at).await, 401);
     }
+
     assert_error(&host.status(&subscriber, &other, NOW).await, 401);
     let target = format!("/host/subscriptions/{}", subscriber.did());
     assert_error(&host.request("GET", &target, None, b"").await, 401);
+
     let request = Request {
         method: "GET",
         target: &target,
@@ -412,6 +418,7 @@ async fn unsigned_stale_or_altered_requests_are_rejected() {
     let percent_encoded = target.replace(':', "%3A");
     assert_error(&request(&percent_encoded, b"{}").await, 401);
     assert_error(&request(&format!("{target}?"), b"{}").await, 401);
+
     assert_error(
         &request("/host/subscriptions/did:key:zDn", b"{}").await,
         404,

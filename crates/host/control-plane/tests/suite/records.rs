@@ -249,6 +249,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
     let rows = fixture.rows().await;
     let paths = fixture.contents().await;
     assert_eq!(paths.len(), 5);
+
     let rehearsal = fixture
         .bucket
         .rehearse_restore(&fixture.secret, &backup::RestoreProgress::default())
@@ -262,6 +263,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
         ),
         (1, 2, 1)
     );
+
     for path in paths.keys() {
         for is_lost in [true, false] {
             fixture.memory.delete(path).await.unwrap();
@@ -269,6 +271,7 @@ async fn each_lost_or_damaged_object_is_found_and_written_again() {
             if !is_lost {
                 fixture.put(path, damage.clone()).await;
             }
+
             assert_eq!(fixture.verify().await, 1, "{path}");
             assert_eq!(fixture.repair().await, (1, 0), "{path}");
             assert_eq!(fixture.verify().await, 0, "{path}");
@@ -435,6 +438,7 @@ async fn a_crash_at_any_request_of_a_backup_a_repair_or_a_deletion_is_completed_
                 }
             }
             let new = fixture.rows().await;
+
             fixture.objects.hang_after(requests, true);
             let work = async {
                 if step == "repair" {
@@ -447,12 +451,14 @@ async fn a_crash_at_any_request_of_a_backup_a_repair_or_a_deletion_is_completed_
                 () = Box::pin(work) => break,
                 () = fixture.objects.until_hung() => {}
             }
+
             if step == "backup" {
                 assert!(
                     [&old, &new].contains(&&fixture.restorable().await),
                     "{requests}"
                 );
             }
+
             let objects = FlakyBucket::without_faults(Arc::clone(&fixture.memory));
             let bucket = HostBucket::new(Arc::new(objects), "").unwrap();
             let fixture = Fixture { bucket, ..fixture };

@@ -172,6 +172,7 @@ async fn a_lapsed_space_is_retained_but_not_hosted() {
     let host = Host::start_with(&settings(), Policy::paid(), clock).await;
     let club = space("public");
     host.pay(&club, now - 30 * DAY + 60).await;
+
     let payload = status(&host.submit_pass(&club, &pass(&club, None)).await);
     assert_eq!(
         (&payload["state"], &payload["carrying"]),
@@ -186,6 +187,7 @@ async fn a_lapsed_space_is_retained_but_not_hosted() {
         0
     );
     assert!(host.is_hosted(&club).await);
+
     host.pay(&club, now - 30 * DAY - 1).await;
     let lapsed = host.space_status(&club).await;
     assert_eq!(
@@ -200,6 +202,7 @@ async fn a_lapsed_space_is_retained_but_not_hosted() {
             .deleted_subscriptions,
         0
     );
+
     host.jobs.stop().await;
     host.service.billing_round().await.unwrap();
     assert!(!host.is_hosted(&club).await);
@@ -244,6 +247,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
     let host = Host::start_with(&settings(), Policy::free(None), clock).await;
     // Only this test's sweeps run.
     host.jobs.stop().await;
+
     let club = space("private");
     let current = space_key("later_key").read_key().did();
     let backed_up = BackedUpSpace {
@@ -269,6 +273,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         .mark_restored(&lease, &club.id(), &[])
         .await
         .unwrap();
+
     let subscription = Subscription {
         pass: JsonText::parse(r#"{"v":3}"#),
         ..Subscription::new(SubscriptionId::Space(club.id()), NOW)
@@ -288,6 +293,7 @@ async fn a_restored_space_survives_an_unreadable_document_or_pass() {
         assert!(Sweep::new(&host.service).run().await.unwrap().ran);
         assert!(host.is_hosted(&club).await);
     }
+
     assert_eq!(
         host.space_status(&club).await["readKey"],
         current.to_string()

@@ -37,10 +37,12 @@ impl Handler {
         let Some(request) = self.check_replay(Call::Attach, signed).await? else {
             return Ok(());
         };
+
         let id = SubscriptionId::Account(signed.subscription);
         let subscriber = signed.subscription;
         let admitted = self.check_admission(body, client).await?;
         let now = self.service.time().subscription_time().await?;
+
         for attempt in 0..MAX_ATTEMPTS {
             let current = self.service.store.subscription(&id).await?;
             if attempt == 0 && current.is_some() {
@@ -54,6 +56,7 @@ impl Handler {
                 None => self.with_remaining_balance(id, now).await?,
                 current => current,
             };
+
             let body = body.clone();
             let before = current.clone();
             let attached = self.run_blocking(move |handler| {
@@ -70,6 +73,7 @@ impl Handler {
                 };
                 attach(&body, context)
             });
+
             let Attachment {
                 mut subscription,
                 carry_space,
@@ -81,6 +85,7 @@ impl Handler {
                 }
                 (attached, _) => attached?,
             };
+
             subscription.lifecycle.is_admitted = admitted.is_some();
             let account = SuspensionTarget::Account(carry_space.reader.account());
             if subscription.lifecycle.has_own_suspension {
@@ -92,6 +97,7 @@ impl Handler {
             if self.service.store.is_suspended(&account).await? {
                 return Err(AttachError::NotAllowed.into());
             }
+
             let payer = before.as_ref().unwrap_or(&subscription);
             if !self
                 .pay_offline_time(payer, &carry_space.constitution.id(), now)
@@ -99,6 +105,7 @@ impl Handler {
             {
                 continue;
             }
+
             // An existing subscription may still be a new sign-up, because requesting a checkout page
             // creates a subscription without counting against the sign-up limits. A subscription is
             // therefore treated as a free sign-up if it had no carry space and is not paid.
@@ -113,6 +120,7 @@ impl Handler {
             if is_unpaid {
                 self.limits.charge_free_sign_up().await?;
             }
+
             // Check whether the subscription's service has already ended with a notice. If so, the notice
             // already sets a deletion date for the data, and the store keeps the data until that date.
             let is_dated = before.as_ref().is_some_and(|before| {
@@ -126,12 +134,14 @@ impl Handler {
                 // those spaces have time to arrive.
                 delete_at = now + REPLACEMENT_SECONDS;
             }
+
             let previous = before.as_ref().and_then(|before| before.carry.as_ref());
             if let Some(replaced) = previous.filter(|_| replaces.is_some()) {
                 let usage = self.service.store.usage(&replaced.space).await?;
                 let lifecycle = &mut subscription.lifecycle;
                 lifecycle.remember_spaces(&replaced.account, &usage, now);
             }
+
             let change = SubscriptionChange {
                 request: Some(&request),
                 space: Some(&NewSpace::from(&carry_space.constitution)),
@@ -144,6 +154,7 @@ impl Handler {
                 return Ok(self.service.store.apply_decisions(&[subscription]).await?);
             }
         }
+
         Err(ApiError::unavailable())
     }
 
@@ -222,6 +233,7 @@ impl Handler {
         if service.configured_policy.allowlist.is_none() {
             return Ok(None);
         }
+
         let now = (service.clock)();
         let Some(account) = self
             .run_blocking(move |_| proven_account(&body, now))
@@ -229,6 +241,7 @@ impl Handler {
         else {
             return Ok(None);
         };
+
         if store.is_decided(&DecisionKey::admission(&account)).await? {
             return Ok(Some(account));
         }
@@ -239,12 +252,14 @@ impl Handler {
         {
             return Ok(None);
         }
+
         let source = service
             .secret
             .keyed_hash(&format!("pending {}", client.site().address()));
         store
             .add_pending_account(&account, &base64url::encode(&source[..9]), now)
             .await?;
+
         let did = account.to_string();
         let code = approval_code(&did);
         let contact = match &*self.settings.contact {
@@ -264,10 +279,12 @@ impl Handler {
         let Some(request) = self.check_replay(Call::Detach, signed).await? else {
             return Ok(());
         };
+
         let id = SubscriptionId::Account(signed.subscription);
         let store = &self.service.store;
         let policy = &self.service.policy();
         let now = self.service.time().subscription_time().await?;
+
         for attempt in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             if current.is_none() {
@@ -275,6 +292,7 @@ impl Handler {
             } else if attempt == 0 {
                 self.limits.charge_change(&id).await?;
             }
+
             let expected_revision = current.as_ref().map(|current| current.revision);
             let attached = current.and_then(|mut subscription| {
                 subscription.leave(policy, now).then_some(subscription)
@@ -284,6 +302,7 @@ impl Handler {
                 // undo a later attach.
                 return Ok(store.accept_request(&request).await?);
             };
+
             let change = SubscriptionChange {
                 request: Some(&request),
                 ..SubscriptionChange::new(&subscription, expected_revision)
@@ -292,6 +311,7 @@ impl Handler {
                 return Ok(());
             }
         }
+
         Err(ApiError::unavailable())
     }
 

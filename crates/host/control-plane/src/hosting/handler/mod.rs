@@ -81,6 +81,7 @@ impl Handler {
             }),
             limits: service.configured_policy.free_tier,
         };
+
         Handler {
             description: description.to_json(),
             limits: RateLimits::new(Arc::clone(&service), settings),
@@ -137,17 +138,20 @@ impl Handler {
         if !is_read {
             self.ensure_verified()?;
         }
+
         let allowed = self.limits.check_failures(&client);
         let blocked = match allowed {
             Err(error) if !is_read => return Err(error),
             allowed => allowed.err(),
         };
+
         let is_unsigned = is_space_request(&request);
         let result = if is_unsigned {
             self.handle_space(client, request).await
         } else {
             self.handle_account(client, request).await
         };
+
         // HTTP 401 means that the request's signature was not accepted. It does not count against the limit
         // on failed requests, because bad signatures have their own limit.
         let is_failure = |error: &ApiError| {
@@ -167,10 +171,12 @@ impl Handler {
         let (parts, body) = request.into_parts();
         let (subscription, call) = Call::parse(parts.method.as_str(), parts.uri.path())?;
         let body = read_body(body, MAX_BODY_BYTES).await?;
+
         let authorization = parts.headers.get(header::AUTHORIZATION);
         let authorization = authorization.and_then(|value| value.to_str().ok());
         let authorization = authorization.map(str::to_owned);
         let target = parts.uri.path_and_query().map(ToString::to_string);
+
         let now = (self.service.clock)();
         let signed_body = body.clone();
         let verified = self.run_blocking(move |handler| {
@@ -190,8 +196,10 @@ impl Handler {
             }
         });
         let signed = verified.await??;
+
         let id = SubscriptionId::Account(subscription);
         self.service.reviewer().record_activity(&id).await?;
+
         match call {
             Call::Attach => self.attach(&signed, &body, client).await?,
             Call::Detach => self.detach(&signed).await?,
@@ -199,6 +207,7 @@ impl Handler {
             Call::Remind => return self.remind(id, client, &body).await,
             Call::Status => return self.status(id).await,
         }
+
         // Review the subscription before building its status. The review sets the deletion dates that
         // result from this request, so the response states the same dates as later statuses.
         self.service.reviewer().review_now(&id).await?;

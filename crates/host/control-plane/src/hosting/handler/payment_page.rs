@@ -120,22 +120,26 @@ impl Handler {
         request: Request,
     ) -> Result<Response, ApiError> {
         self.limits.charge_request(client)?;
+
         let service = &*self.service;
         let policy = service.policy();
         let pricing = policy.pricing.filter(|_| service.takes_payments());
         let pricing = pricing.ok_or(PayError::NotOffered)?;
         let now = service.time().subscription_time().await?;
+
         let Query(payee) = Query::<Payee>::try_from_uri(request.uri()).unwrap_or_default();
         let is_for_space = payee.space.is_some();
         let subscription = self.find_payee(&payee, now).await?;
         let prices =
             PriceList::for_subscription(&policy, &subscription.id).ok_or(PayError::NotOffered)?;
+
         let backups = service.backups();
         let is_stated = backups.commit_to_dates(&subscription).await.is_ok();
         let delete_at = subscription.lifecycle.retention.delete_at();
         let is_unaffected = |notice: retention::Notice| {
             !notice.cause.affects_all_spaces() && !notice.cause.is_undone_by_payment()
         };
+
         let mut shown = PaymentPage {
             host_name: &self.settings.name,
             contact: &self.settings.contact,
@@ -157,6 +161,7 @@ impl Handler {
             chain_name: service.chain().map(|chain| chain.name()),
             next_step: None,
         };
+
         let mut status = StatusCode::OK;
         let mut chosen = None;
         if request.method() == Method::POST {
@@ -174,6 +179,7 @@ impl Handler {
                 }
             }
         }
+
         // A suspended subscription can neither pay nor be charged, so it has no estimates.
         if !subscription.lifecycle.is_on_hold()
             && self.may_see_details(&payee, &subscription.id, now).await?
@@ -185,6 +191,7 @@ impl Handler {
             let details = self.details(&subscription, &shown.quote, &amounts, now);
             shown.details = Some(Box::pin(details).await?);
         }
+
         if (shown.details.as_ref()).is_none_or(|details| details.estimates.is_empty()) {
             shown.examples = prices.examples(chosen.unwrap_or(shown.minimum));
         }
@@ -224,6 +231,7 @@ impl Handler {
         let forecasts = Box::pin(offline.forecast(subscription, quote, amounts, now)).await?;
         let terms = forecasts.iter().find_map(|forecast| *forecast);
         let terms = terms.map(|forecast| forecast.terms);
+
         let mut estimates = Vec::new();
         if terms.is_none_or(|terms| terms.monthly_rate > Money::ZERO) {
             let mut previous_date = None;
@@ -237,12 +245,14 @@ impl Handler {
                 estimates.push(describe_estimate(*amount, forecast, now));
             }
         }
+
         let mut shareable_url = None;
         if matches!(subscription.id, SubscriptionId::Account(_)) {
             let query = shareable_query(&subscription.id, &service.secret)
                 .map_err(|_| ApiError::unavailable())?;
             shareable_url = Some(format!("{}{PAY_PATH}?{query}", self.settings.url));
         }
+
         let balance = subscription.ledger.balance().amount(now);
         Ok(Details {
             balance: balance.micros().dollars(2),
@@ -287,6 +297,7 @@ impl Handler {
                 .stopped
                 .is_some_and(|stop| stop.cause == Cause::Lapsed)
         };
+
         let space = (payee.space.as_deref()).and_then(|space| ContentId::parse(space).ok());
         let from_token = (payee.t.as_deref()).and_then(|token| open_payee(token, &service.secret));
         let named = from_token.or(space.map(SubscriptionId::Space));
@@ -295,6 +306,7 @@ impl Handler {
             (Some(id), None) => service.store.subscription(&id).await?,
             (None, None) => None,
         };
+
         let can_resume = |found: &Subscription| {
             let lifecycle = &found.lifecycle;
             is_lapsed(found) || (lifecycle.left_at.is_some() && lifecycle.stopped.is_none())
@@ -305,6 +317,7 @@ impl Handler {
             (None, Some(id)) => service.store.deleted_at(&id, now).await?,
             (None, None) => None,
         };
+
         let message = match deleted_at {
             Some(at) => format!(
                 "the host's copy of the data was deleted on {}. A device that has the data can \

@@ -139,6 +139,7 @@ impl Handler {
         if service.takes_payments() && !service.payment_methods().contains(&request.method) {
             return Err(PayError::Method.into());
         }
+
         let started = Box::pin(async {
             let payment = self.accept_payment(id, request).await?;
             match request.method {
@@ -152,6 +153,7 @@ impl Handler {
                     .map(NextStep::Transfer),
             }
         });
+
         let (result, recorded) = match started.await {
             // Anyone can open an invoice, and it does not help a subscriber who could not pay by card.
             Ok(step @ NextStep::Transfer(_)) if service.provider().is_some() => return Ok(step),
@@ -165,6 +167,7 @@ impl Handler {
                 (Err(error), recorded)
             }
         };
+
         if let Err(error) = recorded {
             // Anyone can repeat the request, and the background jobs already report a database outage.
             tracing::debug!(%error, "could not record the outcome of a checkout");
@@ -196,6 +199,7 @@ impl Handler {
             let message = "this host takes no payments for this subscription, because its operator has suspended it";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
+
         // Refuse a payment for an account that the host no longer admits. Such an account has the status
         // `lapsed`, so apps suggest paying, but a payment would not restore its service.
         if carry.is_some()
@@ -206,6 +210,7 @@ impl Handler {
             let message = "this host no longer admits the account, and a payment would not change that: contact its operator";
             return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
+
         let now = self.service.time().subscription_time().await?;
         let payer = Subscription {
             ledger: store.ledger_state(&id).await?,
@@ -215,6 +220,7 @@ impl Handler {
         };
         let offline = self.service.offline();
         let mut quote = Box::pin(offline.quote(&payer, None, now)).await?;
+
         // A payment for an account must be large enough to settle the account's debt. A payment for a
         // self-funded space need not be, because several members may each pay part of the space's debt.
         if let SubscriptionId::Account(_) = id {
@@ -227,6 +233,7 @@ impl Handler {
                 return Err(PayError::BelowDebt(needed).into());
             }
         }
+
         let is_enough = |(amount, _): &(_, _)| !request.is_monthly && request.amount >= *amount;
         quote.offer = quote.offer.filter(is_enough);
         Ok(AcceptedPayment {
@@ -262,6 +269,7 @@ impl Handler {
         let id = payment.payer.id;
         let amount = payment.request.amount;
         self.limits.charge_checkout(client)?;
+
         let Some(chain) = self.service.chain() else {
             return Err(StartError::Host(self.not_offered(&id)));
         };
@@ -274,6 +282,7 @@ impl Handler {
             let message = "this host's wallet settings are wrong, so a transfer could be lost: contact its operator";
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message).into());
         }
+
         let payee = Payee {
             subscription: id,
             offer: payment.quote.offer.as_ref().map(|(amount, _)| *amount),
@@ -286,15 +295,18 @@ impl Handler {
             request.expires = request.expires.min(deletion_at.unwrap_or(u64::MAX));
             request
         };
+
         if let Some(invoice) = invoices.find(payee, amount).await? {
             return Ok(instructions(invoice));
         }
+
         let pool = match payment.payer.referrer_id() {
             Some(_) => AmountPool::Subscribers,
             None => AmountPool::Public,
         };
         self.limits.charge_invoice(client, pool).await?;
         self.ensure_subscription(&payment, client).await?;
+
         let (opened, backed_up) =
             tokio::join!(invoices.open(payee, amount, pool), self.back_up(&id));
         backed_up?;
@@ -342,6 +354,7 @@ impl Handler {
             ..
         } = payment;
         let id = payer.id;
+
         let note = match &quote.offer {
             Some((amount, spaces)) => Some(format!(
                 "Up to ${amount} of this payment brings back {} that you did not host \
@@ -351,10 +364,12 @@ impl Handler {
             None if request.is_monthly => second_renewal_note(payer, request)?,
             None => None,
         };
+
         // The subscriber may pass the checkout page on to another payer, so that page gives only the
         // general prices.
         let prices = PriceList::for_subscription(&self.service.policy(), &id)
             .map(|prices| prices.paragraph(request.amount));
+
         let is_owing = payer.ledger.balance().amount(now) < Money::ZERO
             || (payer.referrer_id().is_some() && quote.amount_due.is_some());
         let settlement = is_owing
@@ -365,6 +380,7 @@ impl Handler {
             .into_iter()
             .flatten()
             .collect();
+
         let budget = match payer.carry {
             Some(_) => CheckoutBudget::Attached,
             None => CheckoutBudget::Unattached,
@@ -374,10 +390,12 @@ impl Handler {
         self.limits
             .charge_checkout_budget(budget)
             .map_err(StartError::Host)?;
+
         let Some(provider) = self.service.provider() else {
             return Err(StartError::Host(self.not_offered(&id)));
         };
         self.ensure_subscription(&payment, client).await?;
+
         let product = match id {
             SubscriptionId::Space(_) => "Space hosting",
             SubscriptionId::Account(_) => "Hosting",
@@ -392,6 +410,7 @@ impl Handler {
             success_url: format!("{}/host/paid", settings.url),
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
+
         // Create the checkout page and back up the subscription concurrently. Each operation has its own
         // timeout, and in sequence they could take longer than the client waits for a response.
         let (created, backed_up) =
@@ -403,6 +422,7 @@ impl Handler {
                 Err(ProviderError::Unavailable(_)) => "unavailable",
             });
         }
+
         let url = created.map_err(provider_failure)?;
         backed_up?;
         Ok(url)

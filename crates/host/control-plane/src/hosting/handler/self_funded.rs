@@ -67,6 +67,7 @@ impl Handler {
         for _ in 0..MAX_ATTEMPTS {
             let current = store.subscription(&id).await?;
             let expected_revision = current.as_ref().map(|current| current.revision);
+
             let body = body.clone();
             let before = current.clone();
             let validated = self.run_blocking(move |handler| {
@@ -78,6 +79,7 @@ impl Handler {
                 };
                 accept_pass(&body, &context)
             });
+
             let validated = validated.await?;
             if let Err(SubmitPassError::NotPaid) = validated {
                 let payer = before.unwrap_or_else(|| Subscription::new(id, now));
@@ -88,6 +90,7 @@ impl Handler {
                 // because this request may be the retry of one whose backup timed out.
                 return self.back_up(&id).await;
             };
+
             if store.is_suspended(&SuspensionTarget::Space(space)).await? {
                 let message = "this host does not carry the space";
                 return Err(ApiError::new(StatusCode::FORBIDDEN, message));
@@ -98,6 +101,7 @@ impl Handler {
             if expected_revision.is_none() {
                 self.limits.charge_creation(client).await?;
             }
+
             let change = SubscriptionChange {
                 space: Some(&NewSpace::from(pass.space())),
                 delete_at: self.service.time().delete_at().await?,
@@ -110,6 +114,7 @@ impl Handler {
                 return self.propagate(&id).await;
             }
         }
+
         Err(ApiError::unavailable())
     }
 }

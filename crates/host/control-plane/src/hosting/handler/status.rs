@@ -24,6 +24,7 @@ impl Handler {
             None => None,
         }
         .unzip();
+
         let host = self.key.did();
         let bytes = report.as_ref().map_or(0, |report| report.bytes);
         let mut status = Status::new(id, found.as_ref(), report.as_ref(), policy, host, now);
@@ -31,6 +32,7 @@ impl Handler {
             self.ensure_verified()?;
         }
         status.at = (service.clock)();
+
         status.taken_down = match id {
             SubscriptionId::Space(space) => {
                 let is_suspended = store.is_suspended(&SuspensionTarget::Space(space)).await?;
@@ -47,6 +49,7 @@ impl Handler {
                     .collect()
             }
         };
+
         if status.plan.is_some() {
             // The host remembers a paying account's notice about exceeding the free quota, in case the
             // account stops paying. The status shows that notice only while a quota applies to the
@@ -62,6 +65,7 @@ impl Handler {
                 until: since.saturating_add(policy.grace_seconds),
             });
         }
+
         service
             .report_shared_space_limits(&mut status, found.as_ref())
             .await?;
@@ -72,6 +76,7 @@ impl Handler {
         {
             status.set_limits(limits);
         }
+
         if found.is_none() && policy.pricing.is_some() {
             // Report the balance although the subscription does not exist. A deleted subscription's debt
             // remains in its ledger, and the next payment settles that debt first.
@@ -83,6 +88,7 @@ impl Handler {
                 .micros();
             status.fund = (balance != 0).then_some(Fund { balance, daily: 0 });
         }
+
         // A client permanently closes its carry space if a paid host's status says that no carry space is
         // attached and that the subscription is missing or lapsed (06 §4). Before sending such a status,
         // check against the bucket that the database is not out of date.
@@ -104,6 +110,7 @@ impl Handler {
             }
             _ => {}
         }
+
         if revision.is_some() || status.fund.is_some() {
             store.confirm_durable().await?;
         }

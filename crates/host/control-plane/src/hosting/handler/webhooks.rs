@@ -34,12 +34,14 @@ impl Handler {
         if parts.method != Method::POST {
             return Err(RouteError::MethodNotAllowed.into());
         }
+
         let webhook = Webhook {
             host: self.key.did(),
             headers: &parts.headers,
             body: &read_body(body, MAX_WEBHOOK_BYTES).await?,
             now: (self.service.clock)(),
         };
+
         let (outcome, result) = match provider.read_webhook(&webhook).await {
             Ok(None) => ("ignored", Ok(())),
             Ok(Some(transfer)) => match self.apply_transfer(&transfer).await {
@@ -61,6 +63,7 @@ impl Handler {
             }
             Err(WebhookError::Provider(error)) => ("failed", Err(provider_failure(error))),
         };
+
         if let Some(metrics) = &self.service.metrics {
             metrics.record_webhook(outcome);
         }
@@ -84,6 +87,7 @@ impl Handler {
                     .iter()
                     .any(|entry| !matches!(entry.event, Event::Usage(_)));
             }
+
             if is_new {
                 if let Some(change) = &transfer.renewal {
                     service
@@ -95,11 +99,13 @@ impl Handler {
                 // the charging for that service.
                 service.reviewer().review_now(id).await?;
             }
+
             // Wait for durability even if the transfer is a duplicate. Another process may have just
             // committed the transfer, and the database's standby may not have it yet.
             service.store.confirm_durable().await?;
             Ok::<_, StoreError>(is_new)
         };
+
         let is_new = (record.await)
             .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
         // Back up a duplicate too, because the webhook's first delivery may have failed at this step.

@@ -88,9 +88,11 @@ impl SubscriptionService {
                 }
                 None => self.store.due_reviews(now, BATCH_SIZE).await?,
             };
+
             if due.is_empty() {
                 return deferred.into_result().map(|()| true);
             }
+
             let clocks = self.time().read_clocks().await?;
             let reviews = stream::iter(due).map(|due| {
                 let lease = leases
@@ -102,6 +104,7 @@ impl SubscriptionService {
             });
             let results: Vec<_> = reviews.buffer_unordered(CONCURRENT_REVIEWS).collect().await;
             self.control.notify().await;
+
             let mut has_moved = false;
             for result in results {
                 match result {
@@ -115,6 +118,7 @@ impl SubscriptionService {
                 return deferred.into_result().map(|()| true);
             }
         }
+
         deferred.into_result().map(|()| false)
     }
 

@@ -34,6 +34,7 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
             })
         },
     );
+
     runner.spawn_periodic(
         Job::new("record_scrub_request").backoff(REQUEST_POLL_INTERVAL, POLL_INTERVAL),
         REQUEST_POLL_INTERVAL,
@@ -60,11 +61,13 @@ impl SubscriptionService {
         let Some(permit) = self.control.maintenance_permit().await? else {
             return Ok(false);
         };
+
         // Move the scrub's progress out of its in-memory slot. If this page of records then fails or is
         // cancelled, the next call resumes from the progress that is saved in the database.
         let Some(mut state) = self.resume_scrub(slot.take()).await? else {
             return Ok(false);
         };
+
         let results = |pass: &RecordPass| {
             (
                 pass.total(|counts| counts.repaired),
@@ -81,9 +84,11 @@ impl SubscriptionService {
         {
             return Err(error.into());
         }
+
         let (repaired, damaged) = results(&state.pass);
         self.report_scrub(repaired - before.0, damaged - before.1)
             .await;
+
         if has_more {
             let saved = serde_json::to_string(&state)?;
             store
@@ -92,6 +97,7 @@ impl SubscriptionService {
             *slot = Some(state);
             return Ok(true);
         }
+
         // Release the maintenance permit. The search for misnamed objects below changes nothing in the
         // bucket, so an operator's `bucket pause` need not wait for that search.
         drop(permit);
@@ -102,6 +108,7 @@ impl SubscriptionService {
             .misnamed
             .count;
         self.report_scrub(0, misnamed).await;
+
         let started_at = state.started_at;
         store
             .set_milestone(Milestone::RecordScrub, started_at)

@@ -89,6 +89,7 @@ impl Sweep<'_> {
     /// If the database or the payment provider fails. Completed deletions are not rolled back.
     pub async fn run(&self) -> Result<SweepReport, Error> {
         Box::pin(self.prepare_sweep()).await?;
+
         let store = self.store;
         let clocks = self.time.read_clocks().await?;
         let skew = (self.clock)().abs_diff(store.database_clock().await?);
@@ -106,6 +107,7 @@ impl Sweep<'_> {
         if !report.ran {
             return Ok(report);
         }
+
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
             // Some restored spaces have no reference yet, and this sweep would schedule their deletion.
@@ -125,6 +127,7 @@ impl Sweep<'_> {
             self.prune_usage().await?;
             return Ok(report);
         }
+
         if has_unclaimed && !self.has_all_subscriptions().await? {
             has_unclaimed = false;
             report.held_back = true;
@@ -135,6 +138,7 @@ impl Sweep<'_> {
             report.released_spaces += released;
             has_unclaimed = released == PAGE_SIZE as u64;
         }
+
         let result = self.sweep_due(clocks.passed(), &mut report).await;
         if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
         {
@@ -147,6 +151,7 @@ impl Sweep<'_> {
                 "swept subscriptions"
             );
         }
+
         self.prune_usage().await?;
         result.map(|()| report)
     }
@@ -209,6 +214,7 @@ impl Sweep<'_> {
         if page.is_empty() {
             return Ok(());
         }
+
         let pending = Box::pin(self.search.run(now)).await?;
         // One subscription's failure must not keep the others from being swept.
         let mut result = Ok(());
@@ -240,10 +246,12 @@ impl Sweep<'_> {
             report.held_back = true;
             return Ok(());
         }
+
         let clocks = self.time.read_clocks().await?;
         let Some(mut reviewed) = self.reviewer.review(id, clocks).await? else {
             return Ok(());
         };
+
         let before = reviewed.subscription.clone();
         let usage = &reviewed.usage;
         let attempt = |notice: &Notice| {
@@ -256,6 +264,7 @@ impl Sweep<'_> {
             self.ledgers.save_subscription(subscription).await?;
             return Ok(());
         }
+
         let unread_since = |notice: &Notice| pending.unread_since(id, usage, notice);
         if subscription
             .lifecycle
@@ -264,6 +273,7 @@ impl Sweep<'_> {
         {
             return Ok(());
         }
+
         let notices = subscription.lifecycle.retention.notices();
         let due: Vec<_> = notices
             .filter(|notice| notice.due_at() <= clocks.passed())
@@ -271,6 +281,7 @@ impl Sweep<'_> {
         let is_releasing = usage
             .retained()
             .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
+
         // A due notice alone does not justify deleting the subscription's data, because the notice may
         // only have predicted the end of the service. The service must really have ended, unless the
         // notice is for an idle account.
@@ -281,6 +292,7 @@ impl Sweep<'_> {
         let is_idle = due.iter().any(|notice| notice.cause == Cause::Idle);
         let is_lapsed = subscription.state(&self.policy.get(), clocks.passed()) == State::Lapsed;
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
+
         if is_expired || is_idle || (has_ended && is_lapsed) {
             report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);
         } else if has_ended {
@@ -293,6 +305,7 @@ impl Sweep<'_> {
                 let lifecycle = &mut subscription.lifecycle;
                 lifecycle.remember_spaces(&carry.account, usage, clocks.now);
             }
+
             subscription.detach();
             subscription.lifecycle.renewals.clear();
             subscription.lifecycle.deleted_at = clocks.passed();
@@ -311,6 +324,7 @@ impl Sweep<'_> {
             }
             report.released_spaces += self.release_passes(&reviewed, &due, clocks).await?;
         }
+
         Ok(())
     }
 
@@ -342,10 +356,12 @@ impl Sweep<'_> {
         let changes: Vec<_> = covered
             .map(|(space, _)| (space, PassChange::Release))
             .collect();
+
         let subscription = &reviewed.subscription;
         let Some(referrer) = subscription.referrer_id().filter(|_| !changes.is_empty()) else {
             return Ok(0);
         };
+
         // Another subscription that has the same carry space may have promised a later deletion date. Keep
         // the spaces until the latest of these dates.
         let mut others = self.store.subscriptions_for(&referrer).await?;
@@ -354,6 +370,7 @@ impl Sweep<'_> {
             .iter()
             .map(|other| other.lifecycle.retention.kept_until());
         let delete_at = dates.fold(clocks.passed(), u64::max);
+
         self.store
             .change_passes(&referrer, &changes, delete_at)
             .await?;

@@ -141,6 +141,7 @@ impl Reminders<'_> {
         let limited = self
             .limited_payers(now.saturating_sub(LIMIT_HIT_SECONDS))
             .await?;
+
         loop {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
             for ListedRecipient { row, subscription } in &page {
@@ -155,6 +156,7 @@ impl Reminders<'_> {
                     });
                 pending.extend(is_due.then_some(row.id));
             }
+
             if page.len() < PAGE_SIZE {
                 return Ok(pending);
             }
@@ -214,6 +216,7 @@ impl Reminders<'_> {
         };
         let recipient = Recipient::open(&id, &sealed, self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
+
         // Review the subscription first, so that the mail states current deletion dates. The review also
         // postpones a deletion if this mail would otherwise warn of it too late.
         let clocks = self.time.read_clocks().await?;
@@ -222,6 +225,7 @@ impl Reminders<'_> {
             .review(&recipient.subscription, clocks)
             .await?;
         let subscription = reviewed.map(|reviewed| reviewed.subscription);
+
         let seal = |progress| {
             let next = Recipient {
                 revision: recipient.revision + 1,
@@ -230,12 +234,14 @@ impl Reminders<'_> {
             };
             next.seal(&id, self.secret)
         };
+
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
         // Read the time again. The review may have recorded that the service ended slightly after
         // `clocks.now`, and that end must not appear to be in the future.
         let now = self.time.billing_time().await?;
         let progress = &recipient.progress;
         let step = progress.next_step(subscription.as_ref(), hits, &self.policy.get(), now);
+
         match (step, subscription) {
             (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
@@ -252,6 +258,7 @@ impl Reminders<'_> {
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.backups.commit_to_dates(&subscription).await?;
                 let content = Box::pin(self.content(&id, reminder, &subscription, now)).await?;
+
                 let delivery = Delivery {
                     id,
                     revision: recipient.revision,
@@ -260,6 +267,7 @@ impl Reminders<'_> {
                     sealed: seal(progress)?,
                     bounced: seal(recipient.progress.after_bounce(now))?,
                 };
+
                 // Deliver in a separate task, so that the end of the leader's term cannot cancel the
                 // delivery between sending and recording. The task stops retrying when its claim on the
                 // recipient expires.
@@ -286,6 +294,7 @@ impl Reminders<'_> {
                 .iter()
                 .filter(move |stated| stated.notice.cause == cause)
         };
+
         let quote = self.offline.quote(subscription, None, now).await?;
         let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
         let mut space_amounts = HashMap::new();
@@ -298,6 +307,7 @@ impl Reminders<'_> {
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
             }
         }
+
         let mut over_quota = None;
         if let (Some(carry), Some(tier)) = (&subscription.carry, policy.free_tier)
             && with_cause(Cause::Quota).next().is_some()
@@ -305,6 +315,7 @@ impl Reminders<'_> {
             let usage = self.store.usage(&carry.space).await?;
             over_quota = Some((usage, subscription.quota.unwrap_or(tier.account_bytes)));
         }
+
         let limits = self.reached_limits(&reminder, subscription, now).await?;
         let needs_payment = reminder.balance.is_some()
             || !limits.is_empty()
@@ -313,6 +324,7 @@ impl Reminders<'_> {
             || notices
                 .iter()
                 .any(|stated| stated.notice.cause.is_undone_by_payment());
+
         let mut price_lists = Vec::new();
         if needs_payment {
             price_lists.extend(PriceList::for_subscription(&policy, &subscription.id));
@@ -324,6 +336,7 @@ impl Reminders<'_> {
         if let Some(pricing) = policy.pricing {
             prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
         }
+
         let query = || mail_query(&subscription.id, recipient, now, self.secret);
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider;
@@ -379,11 +392,13 @@ async fn deliver(
         sealed,
         bounced,
     } = delivery;
+
     let start = Instant::now();
     let claim = store.claim_recipient(&id, revision, CLAIM_DURATION.as_secs());
     let Some(claim) = claim.await? else {
         return Ok(false);
     };
+
     let mut session = None;
     let send = async {
         session
@@ -396,6 +411,7 @@ async fn deliver(
     if let Some(metrics) = metrics {
         metrics.record_mail(kind, &result);
     }
+
     let record = || async {
         match &result {
             Ok(()) => claim.record(&sealed).await,
@@ -409,6 +425,7 @@ async fn deliver(
         }
         sleep(RECORD_RETRY_DELAY).await;
     }
+
     if let Some(session) = session {
         session.close().await;
     }

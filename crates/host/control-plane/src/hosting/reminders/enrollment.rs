@@ -257,6 +257,7 @@ pub(in crate::hosting) async fn serve_page(
         }
         _ => Ok(Page::Invalid),
     };
+
     let shown = shown.unwrap_or_else(|error| {
         tracing::warn!(%error, "could not change a reminder address");
         Page::Unavailable
@@ -354,6 +355,7 @@ impl Page {
                 Some("Try again"),
             ),
         };
+
         page(
             status,
             &Notice {

@@ -159,6 +159,7 @@ impl Mailer {
         let reminder = &content.reminder;
         let is_urgent = matches!(reminder.notice, Some((_, Urgency::Ended | Urgency::Final)));
         let outcome = reminder.outcome.filter(|_| !is_urgent);
+
         let subject = match (reminder.notice, reminder.balance) {
             _ if outcome == Some(Outcome::Resumed) => format!("Your hosting at {host} has resumed"),
             _ if outcome == Some(Outcome::Deleted) => {
@@ -202,6 +203,7 @@ impl Mailer {
             }
             (None, _) => format!("Your paid time at {host} has run out"),
         };
+
         let name = format!("{id} {} {subject}", recipient.revision);
         let pay_url = |query| format!("{}{PAY_PATH}?{query}", self.host_url);
         let body = ReminderBody {
@@ -250,9 +252,11 @@ impl ReminderContent<'_> {
             "" => String::new(),
             list => format!(" This concerns spaces whose IDs start with {list}."),
         };
+
         let has_ended = notice.ends_at <= self.now;
         let end = notice.ends_at.long_date();
         let deletion = notice.delete_at.long_date();
+
         let amount = match notice.cause {
             Cause::SharedSpaceLimit => (stated
                 .spaces
@@ -268,6 +272,7 @@ impl ReminderContent<'_> {
             ),
             None => format!("payment by {deletion} brings the data back online."),
         };
+
         let charge = match (self.has_prices, has_ended) {
             (false, _) => "",
             (true, false) => " After that day, a payment must also cover the time offline.",
@@ -275,6 +280,7 @@ impl ReminderContent<'_> {
                 " Unless the data fits into a free quota, its time offline is then charged."
             }
         };
+
         let remedy = match notice.cause {
             Cause::Lapsed | Cause::Quota if has_ended => format!("A {payment}"),
             Cause::Lapsed => format!("To keep everything online, pay before {end}.{charge}"),
@@ -308,6 +314,7 @@ impl ReminderContent<'_> {
                 format!("If you did not mean to leave the space, join it again.{charge}")
             }
         };
+
         let description = if notice.cause == Cause::Lapsed && has_ended && self.is_disputed {
             let retention = notice.describe_retention(u64::long_date);
             format!(

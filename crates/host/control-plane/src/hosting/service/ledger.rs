@@ -52,6 +52,7 @@ impl Ledgers<'_> {
         purpose: Option<PaymentPurpose>,
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.time.billing_time().await?;
+
         // Record the deposit in the subscription's `lifecycle` before appending it to the ledger. If the
         // ledger came first and the process crashed in between, the retry would find a duplicate posting
         // and would never update `lifecycle`.
@@ -65,6 +66,7 @@ impl Ledgers<'_> {
             })
             .await?;
         }
+
         let found = self.store.subscription(id).await?;
         let subscription = found.unwrap_or_else(|| Subscription::new(*id, now));
         let measured = self.measure(&subscription, now).await?;
@@ -73,6 +75,7 @@ impl Ledgers<'_> {
             .store
             .append_to_ledger(id, terms, postings, now)
             .await?;
+
         if let Some(metrics) = self.metrics {
             entries.iter().for_each(|entry| metrics.record_entry(entry));
         }
@@ -125,6 +128,7 @@ impl Ledgers<'_> {
         if subscription.ledger.balance().state(now) == State::Lapsed {
             return Ok(None);
         }
+
         let siblings = self.siblings(subscription).await?;
         let terms = self.terms(subscription, measured, &siblings).await?;
         let poll_at = (!siblings.is_empty()).then_some(now + SIBLING_POLL_SECONDS);
@@ -132,9 +136,11 @@ impl Ledgers<'_> {
         if due != Some(now) {
             return Ok(due.into_iter().chain(poll_at).min());
         }
+
         if self.may_be_undercounted(subscription, terms).await? {
             return Ok(Some(now + RESTORE_RETRY_SECONDS));
         }
+
         self.store.append_to_ledger(&id, terms, &[], now).await?;
         subscription.ledger = self.store.ledger_state(&id).await?;
         for sibling in siblings {
@@ -189,6 +195,7 @@ impl Ledgers<'_> {
                 each.id,
             )
         };
+
         let mut paid_elsewhere = BTreeSet::new();
         for sibling in siblings {
             if let Some(carry) = &sibling.carry
@@ -200,6 +207,7 @@ impl Ledgers<'_> {
                 paid_elsewhere.extend(report.hosted.into_iter().chain([carry.space]));
             }
         }
+
         let mut usage = usage.clone();
         usage
             .passed
@@ -207,6 +215,7 @@ impl Ledgers<'_> {
         if (subscription.referrer_id()).is_some_and(|space| paid_elsewhere.contains(&space)) {
             usage.carry_space_bytes = 0;
         }
+
         let mut terms = self
             .policy
             .get()

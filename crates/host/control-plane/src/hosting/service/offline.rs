@@ -58,6 +58,7 @@ impl OfflineCharges<'_> {
         let Some(root) = root.filter(|_| self.policy.get().pricing.is_some()) else {
             return Ok(Vec::new());
         };
+
         let mut spaces = self.store.offline_spaces(&root, now).await?;
         if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
             && spaces.iter().any(|offline| offline.is_new)
@@ -109,6 +110,7 @@ impl OfflineCharges<'_> {
         if spaces.is_empty() {
             return Ok(Settlement::Settled);
         }
+
         let measured = self.ledgers.measure(subscription, now).await?;
         let policy = self.policy.get();
         let tariff = OfflineTariff::new(subscription, &policy, &measured.usage, &measured.limits);
@@ -117,6 +119,7 @@ impl OfflineCharges<'_> {
             .partition(|offline| tariff.is_optional(offline));
         let carry_space = subscription.carry.as_ref().map(|carry| carry.space);
         let is_covered = tariff.is_covered(&spaces, Money::ZERO);
+
         if !is_covered
             && !optional.is_empty()
             && tariff.is_covered(&required, Money::ZERO)
@@ -139,6 +142,7 @@ impl OfflineCharges<'_> {
             self.store.change_passes(&carry_space, &changes, 0).await?;
             return Ok(Settlement::Changed);
         }
+
         if let Some(new) =
             attaching.filter(|new| is_covered && carry_space.is_some_and(|old| old != **new))
         {
@@ -150,6 +154,7 @@ impl OfflineCharges<'_> {
                 return Ok(Settlement::Settled);
             }
         }
+
         self.settle(subscription, &measured, &spaces).await
     }
 
@@ -167,6 +172,7 @@ impl OfflineCharges<'_> {
         if unpaid.is_empty() {
             return Ok(Settlement::Settled);
         }
+
         let mut spaces = self
             .offline_spaces_of(Some(subscription), limits.now)
             .await?;
@@ -175,11 +181,13 @@ impl OfflineCharges<'_> {
         if spaces.iter().any(|offline| offline.is_new) {
             ledger = self.store.ledger_entries(&subscription.id).await?;
         }
+
         let spaces = OfflineTariff::new(subscription, &self.policy.get(), usage, limits)
             .select(spaces, &ledger);
         if spaces.is_empty() {
             return Ok(Settlement::InsufficientBalance);
         }
+
         let settlement = self.settle(subscription, measured, &spaces).await?;
         if spaces.iter().any(|offline| offline.is_new) {
             self.ledgers

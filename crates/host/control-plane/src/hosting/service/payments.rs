@@ -83,6 +83,7 @@ impl Payments<'_> {
         let now = self.time.system_time().await?;
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
+
         // Find the subscriptions that have a monthly payment in the database before listing the provider's
         // records. A monthly payment that the provider's list lacks is removed, so the other order would
         // wrongly remove one that started during the listing.
@@ -97,6 +98,7 @@ impl Payments<'_> {
                 .subscriptions_with_renewal(Some(&last), PAGE_SIZE)
                 .await?;
         }
+
         let since = previous.min(now).saturating_sub(LOOK_BACK_SECONDS);
         let records = provider.records(*host, since, now).await?;
         let mut report = ReconcileReport {
@@ -104,6 +106,7 @@ impl Payments<'_> {
             invalid: records.invalid,
             ..ReconcileReport::default()
         };
+
         for transfer in &records.transfers {
             let id = &transfer.subscription;
             let postings = &transfer.postings;
@@ -115,6 +118,7 @@ impl Payments<'_> {
                 report.added_entries += added.count() as u64;
             }
         }
+
         renewals.extend(records.renewals);
         for (id, current) in &renewals {
             self.ledgers
@@ -125,6 +129,7 @@ impl Payments<'_> {
                 report.charged_without_hosting.push(id.to_string());
             }
         }
+
         if report.added_entries + report.invalid > 0 {
             tracing::warn!(
                 added_entries = report.added_entries,
@@ -132,6 +137,7 @@ impl Payments<'_> {
                 "the ledgers differed from the payment provider's records; check its webhook deliveries"
             );
         }
+
         store.set_milestone(Milestone::Reconciliation, now).await?;
         Ok((report, records.attempts))
     }
@@ -146,6 +152,7 @@ impl Payments<'_> {
         let Some((provider, _)) = self.provider else {
             return Ok(());
         };
+
         let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
             // For an account, a newer monthly payment replaces an older one. For a self-funded space it
@@ -153,6 +160,7 @@ impl Payments<'_> {
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
             let is_paused = subscription.must_pause(renewal);
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
+
             if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
@@ -165,6 +173,7 @@ impl Payments<'_> {
                     };
                     self.ledgers.update_lifecycle(id, add).await?;
                 }
+
                 provider.pause_renewal(&renewal.id, is_paused).await?;
                 self.ledgers
                     .update_lifecycle(id, |lifecycle| {
@@ -223,6 +232,7 @@ impl Payments<'_> {
         let now = self.time.subscription_time().await?;
         let stored = self.store.subscription(id).await?;
         let payer = stored.unwrap_or_else(|| Subscription::new(*id, now));
+
         let mut spaces = BTreeSet::new();
         let mut holders = BTreeMap::new();
         for offline in self.offline.offline_spaces_of(Some(&payer), now).await? {
@@ -238,6 +248,7 @@ impl Payments<'_> {
                 holders.insert(own_id, self_funded);
             }
         }
+
         for (holder_id, holder) in &holders {
             let usage = self.notices.usage_of(holder).await?;
             let is_affected = |notice: &Notice| {

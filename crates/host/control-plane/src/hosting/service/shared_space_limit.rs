@@ -37,6 +37,7 @@ impl SubscriptionService {
         let Some(tier) = &self.policy().free_tier else {
             return Ok(());
         };
+
         if let SubscriptionId::Space(space) = status.subscription
             && let Some(SharedSpaceStatus {
                 activity, limit, ..
@@ -52,6 +53,7 @@ impl SubscriptionService {
                 window_days: tier.window_days,
             });
         }
+
         let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref()) else {
             return Ok(());
         };

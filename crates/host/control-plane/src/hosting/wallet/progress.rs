@@ -231,6 +231,7 @@ impl ScanProgress<'_> {
                 *earliest = read_until.min(*earliest);
             }
         }
+
         // A transfer is first unread, then unmatched or assigned, and then credited. Reading in the same
         // order misses none that advances meanwhile.
         let mut after = None;
@@ -253,6 +254,7 @@ impl ScanProgress<'_> {
             }
             after = page.pop();
         }
+
         for record in self
             .store
             .wallet_records(WalletCategory::Assigned, None, usize::MAX)
@@ -278,6 +280,7 @@ impl ScanProgress<'_> {
         {
             return self.records.back_up(key).await;
         }
+
         let now = self.time.system_time().await?;
         // Invoices without a checkpoint mean that the bucket has lost the checkpoint.
         let first_use = self
@@ -333,6 +336,7 @@ impl ScanProgress<'_> {
         // Neither clock alone may free an amount or let a deletion proceed.
         cursor.read_until = safe.timestamp.min(now);
         cursor.skipped = (cursor.skipped).filter(|blocks| position.awaits_second_read(blocks));
+
         let reached = Position {
             first: Some(cursor),
             ..*position
@@ -348,6 +352,7 @@ impl ScanProgress<'_> {
                 cursor.checkpoint_revision = stored.revision;
             }
         }
+
         self.save(receiver, ChainRead::First, &cursor).await?;
         Ok(())
     }

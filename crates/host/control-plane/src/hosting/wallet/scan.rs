@@ -110,11 +110,13 @@ impl ChainScan<'_> {
         if until < position.read_until(read) + SECOND_READ_STEP_SECONDS {
             return Ok(());
         }
+
         let safe = self.chain.safe_block().await?;
         if safe.timestamp < first_until {
             // This node is behind the one that answered before.
             return Ok(());
         }
+
         let (last, _) = self.chain.last_block_before(until, safe).await?;
         // An operator may be looking for a recent payment. The cursor then returns, so the delay still holds.
         let end = if position.is_rescanning() { safe } else { last };
@@ -146,6 +148,7 @@ impl ChainScan<'_> {
         if !is_complete {
             return Ok(Some(period));
         }
+
         let mut blocks = 1;
         while reached.timestamp <= period.until && reached.number < safe.number {
             let last = self
@@ -178,12 +181,14 @@ impl ChainScan<'_> {
     ) -> Result<Option<ScanCursor>, WalletError> {
         let receiver = position.receiver();
         self.check_settings(receiver).await?;
+
         // A lower block with a later time shows that the cursor is from another chain, such as a test fork.
         let is_ahead =
             |cursor: ScanCursor| cursor.block > safe.number && cursor.read_until >= safe.timestamp;
         if position.cursor(read).is_some_and(is_ahead) {
             return Ok(None);
         }
+
         let mut cursor = self.start(position, read, safe).await?;
         let mut max_blocks = MAX_BLOCKS_PER_REQUEST;
         let mut consecutive_discarded = 0;
@@ -191,6 +196,7 @@ impl ChainScan<'_> {
             let first = cursor.block + 1;
             let remaining = end.number - cursor.block;
             let blocks = max_blocks.min(remaining);
+
             // Read the hash before the logs, so that the next scan detects a reorganisation in between.
             let mut last = self.chain.block(cursor.block + blocks).await?;
             let range = first..=last.number;
@@ -213,12 +219,14 @@ impl ChainScan<'_> {
                 }
                 cursor.skip(since, last.timestamp);
             }
+
             cursor.block = last.number;
             cursor.hash = last.hash;
             if !self.progress.save(receiver, read, &cursor).await? {
                 return Ok(None);
             }
         }
+
         Ok(Some(cursor))
     }
 
@@ -294,6 +302,7 @@ impl ChainScan<'_> {
                 None => {}
             }
         }
+
         let since = position.restart_time(read);
         let (block, is_complete) = self.chain.last_block_before(since, safe).await?;
         let discarded = (!is_complete).then_some(SkippedBlocks {

@@ -166,6 +166,7 @@ impl Stripe {
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
         let body = body.map_err(unavailable)?.unwrap_or_default();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+
         let status = response.status();
         if status.is_success() {
             return Ok(body);
@@ -173,12 +174,14 @@ impl Stripe {
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(ProviderError::Unavailable(format!("HTTP {status}")));
         }
+
         // Report only the error code, because Stripe's message may quote a parameter or part of the
         // key.
         let code = body["error"]["code"].as_str().unwrap_or("no error code");
         if code == "amount_too_large" {
             return Err(ProviderError::AmountTooLarge);
         }
+
         let remedy = match status {
             StatusCode::UNAUTHORIZED => "check the secret key",
             StatusCode::FORBIDDEN => {
@@ -202,6 +205,7 @@ impl PaymentProvider for Stripe {
         let id = checkout.subscription.to_string();
         let host = checkout.host.to_string();
         let cents = checkout.request.amount.cents().to_string();
+
         // For a monthly payment, put the metadata on Stripe's subscription object. The monthly invoices
         // inherit their metadata from that object, and not from the Checkout session.
         let (mode, metadata) = if checkout.request.is_monthly {
@@ -211,6 +215,7 @@ impl PaymentProvider for Stripe {
         };
         let [fund_key, host_key, offer_key] =
             [FUND_KEY, HOST_KEY, OFFER_KEY].map(|key| format!("{metadata}[{key}]"));
+
         let mut form: Vec<(&str, &str)> = vec![
             ("mode", mode),
             ("client_reference_id", &id),
@@ -229,6 +234,7 @@ impl PaymentProvider for Stripe {
             (&fund_key, &id),
             (&host_key, &host),
         ];
+
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
         } else {
@@ -236,9 +242,11 @@ impl PaymentProvider for Stripe {
             // host ignores it and credits the payment only once, through the Checkout session.
             form.push(("invoice_creation[enabled]", "true"));
         }
+
         let offer = checkout.offer.map(|amount| amount.to_string());
         form.extend(offer.as_deref().map(|amount| (&*offer_key, amount)));
         form.extend((checkout.note.as_deref()).map(|note| ("custom_text[submit][message]", note)));
+
         let request = self.client.post(self.url("checkout/sessions")).form(&form);
         let session = self.send(request).await?;
         let url = session["url"].as_str().ok_or_else(unexpected_response)?;
@@ -249,6 +257,7 @@ impl PaymentProvider for Stripe {
         signature::verify(webhook, &self.settings.webhook_secret)?;
         let event: Value = serde_json::from_slice(webhook.body)
             .map_err(|_| WebhookError::Invalid("it is not JSON"))?;
+
         if !self.has_own_mode(&event) {
             tracing::warn!(
                 "ignored a webhook from Stripe's other mode, live or test: check that the API key \
@@ -256,6 +265,7 @@ impl PaymentProvider for Stripe {
             );
             return Ok(None);
         }
+
         let object = &event["data"]["object"];
         let host = webhook.host;
         let renewal = match Change::of(&event) {
@@ -273,6 +283,7 @@ impl PaymentProvider for Stripe {
             }
             Some(Change::Renewal) => self.read_renewal(object, host).await?,
         };
+
         Ok(renewal.map(|(subscription, change)| Transfer {
             subscription,
             postings: Vec::new(),

@@ -44,6 +44,7 @@ impl Stripe {
         now: u64,
     ) -> Result<Records, ProviderError> {
         let mut records = Records::default();
+
         // List the unpaid Checkout sessions before the paid ones, so that a payment that settles in
         // between appears in at least one list. If a subscription has both an open session and a completed
         // but unpaid one, the completed session is recorded, because it is listed second.
@@ -60,9 +61,11 @@ impl Stripe {
                 records.attempts.insert(id, attempt);
             }
         }
+
         let refunds = self.list("refunds", since, None, Some).await?;
         let disputes_since = since.saturating_sub(DISPUTE_LOOK_BACK_SECONDS);
         let disputes = self.list("disputes", disputes_since, None, Some).await?;
+
         for (path, status) in [("checkout/sessions", "complete"), ("invoices", "paid")] {
             let credit = |paid: Value| {
                 events::is_settled(&paid).then(|| events::payment(&paid, host).transpose())?
@@ -71,6 +74,7 @@ impl Stripe {
                 records.add(transfer);
             }
         }
+
         let refunds = refunds
             .iter()
             .map(|refund| (refund, Some(Reversal::of_refund(refund))));
@@ -93,6 +97,7 @@ impl Stripe {
                 Err(_) => records.invalid += 1,
             }
         }
+
         let read = |object: Value| events::renewal(&object, host).transpose();
         for renewal in self.list("subscriptions", 0, None, read).await? {
             match renewal {
@@ -103,6 +108,7 @@ impl Stripe {
                 Err(_) => records.invalid += 1,
             }
         }
+
         Ok(records)
     }
 
@@ -123,11 +129,13 @@ impl Stripe {
             let mut query = vec![("limit", PAGE_SIZE), ("created[gte]", &since)];
             query.extend(status.map(|status| ("status", status)));
             query.extend(after.as_deref().map(|id| ("starting_after", id)));
+
             let request = self.client.get(self.url(path)).query(&query);
             let mut page = self.send(request.timeout(PAGE_TIMEOUT)).await?;
             let Value::Array(objects) = page["data"].take() else {
                 return Err(unexpected_response());
             };
+
             let last = objects
                 .last()
                 .and_then(|last| last["id"].as_str().map(str::to_owned));
@@ -135,6 +143,7 @@ impl Stripe {
                 .into_iter()
                 .filter(|object| self.has_own_mode(object));
             results.extend(objects.filter_map(&read));
+
             if page["has_more"] != true {
                 results.reverse();
                 return Ok(results);

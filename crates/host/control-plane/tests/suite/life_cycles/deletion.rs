@@ -38,6 +38,7 @@ pub(super) async fn lapsed_customer() -> (World, User) {
 async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 5).await;
+
     world.run_until(29).await;
     assert_eq!(user.deletion_day(&world).await, None);
     for until in [30, 59, 60, 90] {
@@ -49,6 +50,7 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
         );
         assert_eq!(world.is_hosted(user.space).await, until < 60);
     }
+
     let status = user.status(&world).await;
     assert_eq!(
         (&status["state"], &status["carrying"]),
@@ -58,6 +60,7 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
         world.space_status(user.space).await["offline"],
         status["notices"][0]
     );
+
     world.run_until(92).await;
     assert_eq!(world.deleted_on(user.space), Some(92));
     let mails = user.mails(&world);
@@ -72,6 +75,7 @@ async fn a_lapse_has_one_date_in_the_status_the_console_and_every_mail() {
     ];
     assert_eq!(schedule(&mails), expected);
     assert!(mails[0].text.contains("No deletion date is set"));
+
     let status = user.status(&world).await;
     assert_eq!(
         (&status["state"], &status["balance"]),

@@ -115,6 +115,7 @@ impl Simulation {
             checked: BTreeSet::new(),
             history: Vec::new(),
         };
+
         if self.world.policy.free_tier.is_none() || self.rng.random_bool(0.5) {
             self.pay(&mut life, false).await;
             self.world.deliver(&life.webhooks).await;
@@ -123,6 +124,7 @@ impl Simulation {
         if life.has_address {
             life.user.confirm_address(&self.world).await;
         }
+
         for (space, storage) in life.spaces.into_iter().zip(&mut life.storage) {
             self.world
                 .set_pass(life.user.carry_space, space, true)
@@ -131,6 +133,7 @@ impl Simulation {
             self.world.resize(space, bytes).await;
             storage.bytes = bytes;
         }
+
         life
     }
 
@@ -459,6 +462,7 @@ impl Simulation {
             if !self.world.deleted.contains_key(&space) || !life.checked.insert(space) {
                 continue;
             }
+
             self.count("deletion");
             let context = format!(
                 "seed {}, space {}, day {}, after {:?}",
@@ -467,6 +471,7 @@ impl Simulation {
                 day(now()),
                 life.history
             );
+
             let stated = life.stated.get(&space).copied().unwrap_or(0);
             assert!(
                 now() >= stated,
@@ -480,12 +485,14 @@ impl Simulation {
                 is_warned || !life.has_address,
                 "deleted without a warning: {context}"
             );
+
             let paid = life.user.paid_cents(&self.world).await;
             assert_eq!(paid, life.cents, "deleted without asking Stripe: {context}");
             assert!(
                 life.dispute.is_none(),
                 "deleted during a dispute: {context}"
             );
+
             if life.has_left || life.unwanted.contains(&space) {
                 continue;
             }
@@ -497,6 +504,7 @@ impl Simulation {
                 life.debit.is_none() || has_waited,
                 "deleted while paying: {context}"
             );
+
             let costs = life
                 .storage
                 .iter()
@@ -506,6 +514,7 @@ impl Simulation {
                 balance as f64 <= costs.sum(),
                 "deleted while paid for: {context}"
             );
+
             let subscription = self
                 .world
                 .store()
@@ -574,6 +583,7 @@ impl Simulation {
             lives.push(self.sign_up(number).await);
         }
         self.world.run_jobs().await;
+
         while now() < START + TOTAL_DAYS * DAY {
             self.world
                 .advance(self.rng.random_range(HOUR..4 * DAY))
@@ -581,6 +591,7 @@ impl Simulation {
             let is_down = now() < self.mail_outage.0;
             self.world.inbox.set_down(is_down && !self.is_bouncing);
             let is_active = now() < START + ACTIVE_DAYS * DAY;
+
             for life in &mut lives {
                 (self.world.inbox).set_bouncing(&life.user.address, is_down && self.is_bouncing);
                 self.run_stripe(life).await;
@@ -604,8 +615,10 @@ impl Simulation {
                     self.count(action);
                 }
             }
+
             self.world.run_jobs().await;
             self.check(&mut lives).await;
+
             if let Some(fault) = self.disturb().await {
                 self.count(fault);
                 let is_harmless = ["reconciliation", "bounces", "mail outage"].contains(&fault);
@@ -618,6 +631,7 @@ impl Simulation {
                 self.check(&mut lives).await;
             }
         }
+
         self.world.reconcile().await;
         for life in &lives {
             let paid = life.user.paid_cents(&self.world).await;

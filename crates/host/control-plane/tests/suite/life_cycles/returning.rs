@@ -590,6 +590,7 @@ async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline(
     user.space = constitution.id();
     user.pay(&world, 100).await;
     user.start(&mut world, 6 * MB).await;
+
     let writers = [1, 2].map(|number| UserEvent {
         space: user.space,
         hash: [number; 16],
@@ -604,6 +605,7 @@ async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline(
         world.service.review_shared_spaces().await.unwrap();
         world.run_until(until).await;
     }
+
     let call = async |method, resource, body: String| {
         let path = format!("/host/spaces/{}/{resource}", user.space);
         world.request((method, &path), &[], body).await
@@ -623,10 +625,12 @@ async fn a_shared_space_that_starts_paying_for_itself_pays_for_its_time_offline(
         )))
         .as_str()
     );
+
     let quoted = user.last_mail(&world).amount().unwrap();
     pay(5).await;
     let (status, text) = call("PUT", "pass", pass.clone()).await;
     assert_eq!((status, quoted_dollars(&text)), (402, Some(quoted - 5)));
+
     pay(quoted - 5).await;
     assert_eq!(call("PUT", "pass", pass).await.0, 200);
     assert!(world.is_hosted(user.space).await);

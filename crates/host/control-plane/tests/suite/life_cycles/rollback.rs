@@ -129,6 +129,7 @@ impl History {
             self.accounts.insert(number, account);
             return "sign-up";
         };
+
         let space = account.user.space;
         let is_hosted = world.is_hosted(space).await;
         match rng.random_range(0..16) {

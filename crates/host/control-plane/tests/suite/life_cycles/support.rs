@@ -27,6 +27,7 @@ async fn any_identifier_finds_its_subscription() {
     let user = User::sign_up(&mut world, 1, 5, MB / 10).await;
     User::sign_up(&mut world, 2, 5, MB / 10).await;
     user.pay(&world, 7).await;
+
     let id = user.id().to_string();
     let ledger = world
         .admin("GET", &format!("subscriptions/{id}/ledger"), Value::Null)
@@ -39,6 +40,7 @@ async fn any_identifier_finds_its_subscription() {
     let intent = payment.events[0]["data"]["object"]["payment_intent"]
         .as_str()
         .unwrap();
+
     let whole = [
         id.clone(),
         user.account.did().to_string(),
@@ -46,6 +48,7 @@ async fn any_identifier_finds_its_subscription() {
         session.to_owned(),
         intent.to_owned(),
     ];
+
     for text in whole
         .iter()
         .chain([&user.space.to_string(), &id[..24].to_owned()])
@@ -61,6 +64,7 @@ async fn any_identifier_finds_its_subscription() {
             .collect();
         assert_eq!(found, [&id], "{text}");
     }
+
     for text in &whole {
         let details = world
             .admin("GET", &format!("subscriptions/{text}"), Value::Null)

@@ -96,6 +96,7 @@ async fn every_route_of_the_console_needs_its_role() {
     let subscription = format!("/subscriptions/{}", port.subscribe(1, NOW).await);
     let [erasure, export, ledger] =
         ["erasure", "export", "ledger"].map(|name| format!("{subscription}/{name}"));
+
     for (rank, role) in ROLES.into_iter().enumerate() {
         let session = port.log_in_with(&port.add_operator(role, role).await).await;
         let pages = [
@@ -123,8 +124,10 @@ async fn every_route_of_the_console_needs_its_role() {
                 "{role} got {status} from {path}"
             );
         }
+
         let page = session.get(&format!("/console{subscription}")).await;
         assert_eq!(page.text.contains("Erase subscription"), rank > 0);
+
         let forms = [
             &subscription,
             &erasure,

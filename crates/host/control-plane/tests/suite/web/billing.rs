@@ -102,6 +102,7 @@ async fn the_statement_adds_up_to_the_current_balance() {
     let space = new_space("club").space;
     let ledger = format!("subscriptions/{space}/ledger");
     assert_eq!(port.api(&ledger).await.status, 404);
+
     let subscription = Subscription {
         pass: JsonText::parse("{}"),
         ..Subscription::new(SubscriptionId::Space(space), NOW)
@@ -112,15 +113,18 @@ async fn the_statement_adds_up_to_the_current_balance() {
         ..SubscriptionChange::new(&subscription, None)
     };
     port.host.store.write_subscription(&change).await.unwrap();
+
     for (amount, key) in [("5", "one"), ("-1", "two")] {
         port.credit(space, amount, key).await.json();
         CLOCK.fetch_add(MONTH_SECONDS, Ordering::Relaxed);
     }
+
     let statement = port.api(&ledger).await.json();
     assert_eq!(
         (&statement["balance"], &statement["accrued"]),
         (&json!(3_800_000), &json!(100_000))
     );
+
     let entries = statement["entries"].as_array().unwrap();
     let lines = entries.iter().map(|line| {
         json!([
@@ -136,6 +140,7 @@ async fn the_statement_adds_up_to_the_current_balance() {
         json!(["usage", 0, 0, 0]),
     ];
     assert_eq!(lines.collect::<Vec<_>>(), expected);
+
     let older = port.api(&format!("{ledger}?before=3")).await.json();
     assert_eq!(older["entries"], json!(entries[1..]));
     let view = &port.api("subscriptions").await.json()[0];

@@ -95,6 +95,7 @@ async fn seed(port: &AdminPort) {
         };
         record(port, &id, days_ago, (gigabytes * 1e9) as u64, &postings).await;
     }
+
     for number in 2..50 {
         let id = port.subscribe(number, NOW - u64::from(number) * DAY).await;
         match number % 4 {
@@ -111,11 +112,13 @@ async fn seed(port: &AdminPort) {
             _ => record(port, &id, 2, u64::from(number) * 4_300_000, &[]).await,
         }
     }
+
     // At $5 a month: active, in grace and lapsed.
     for days_ago in [10, 40, 70] {
         let id = SubscriptionId::Space(new_space(&format!("club {days_ago}")).space);
         record(port, &id, days_ago, 50_000_000_000, &[payment("one", 5)]).await;
     }
+
     let worker = WorkerInfo {
         id: Holder([8; 16]),
         name: "holdfast-worker-6d9f7c5b8-x2k4q".to_owned(),
@@ -164,6 +167,7 @@ async fn the_pages_work_in_chromium() {
     let port = AdminPort::start(policy, || NOW).await;
     seed(&port).await;
     seed_support_cases(&port).await;
+
     let site = Site {
         settings: Settings {
             name: NAME.to_owned(),
@@ -176,6 +180,7 @@ async fn the_pages_work_in_chromium() {
         has_tls: false,
         non_html_response: front::upgrade_required,
     };
+
     let script = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../../tests/browser/pages.js"
@@ -187,6 +192,7 @@ async fn the_pages_work_in_chromium() {
         .args([TOKEN, &did(254).to_string(), &did(100).to_string()])
         .status();
     assert!(status.await.unwrap().success());
+
     let audit = port.api("audit").await.json();
     let operations = audit
         .as_array()

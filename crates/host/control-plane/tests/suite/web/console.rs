@@ -213,6 +213,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
             ("note", HOSTILE),
         ]
     };
+
     let invalid = session.submit(&path, &credit("five")).await;
     invalid.assert_page(422, &["invalid amount", "value=\"five\""]);
     for _ in 0..2 {
@@ -221,6 +222,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
         page.assert_page(200, &["The credit is in the ledger", "<dd>$5.00</dd>"]);
         assert_ne!(page.after("name=\"key\" value=\"")[0], key);
     }
+
     for (action, button) in [
         ("suspend", "Lift suspension"),
         ("resume", "Suspend subscription"),
@@ -228,6 +230,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
         session.submit(&path, &[("action", action)]).await;
         session.get(&path).await.assert_page(200, &[button]);
     }
+
     let audit = port.api("audit").await.json();
     let operations = audit
         .as_array()
@@ -243,6 +246,7 @@ async fn forms_are_idempotent_audited_and_escaped() {
         .get("/console/audit")
         .await
         .assert_page(200, &[&detail]);
+
     let search = session
         .get("/console/subscriptions?q=%22%3E%3Cscript%3E")
         .await;
