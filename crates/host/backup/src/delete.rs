@@ -47,6 +47,7 @@ pub async fn delete_space(
         Ok(None) | Err(StoreError::NotHosted) => return Ok(false),
         Err(error) => return Err(error.into()),
     }
+
     // Stop if the database was rolled back and the metadata backup is unreadable. That backup may be the
     // only evidence that the space is hosted again. If there was no rollback, an unreadable backup is
     // deleted like any other object.
@@ -55,19 +56,23 @@ pub async fn delete_space(
     {
         return Err(error.into());
     }
+
     let writers = Writers::read(store, bucket, space).await?;
     // After a database rollback, an erasure is applied again to the old rows. If the space was hosted
     // again after the erasure, the bucket has its new data, which must be restored instead of deleted.
     if writers.is_hosted_again && store.restore_after_erasure(lease, space).await? {
         return Ok(false);
     }
+
     let own = &(&writers.own | &writers.deleted) | &writers.undecided;
     bucket.put_purge_marker(space, own.iter(), now).await?;
+
     // The metadata backup is normally deleted when the host stops hosting the space. Delete it here too,
     // because the responsible process may have exited before it did so.
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     bucket.delete_quarantined_metadata(space).await?;
+
     // Start with the segments that the database records, which need no listing. After a restore, the
     // database can also record segments of store writers that are not the host's own. Those segments must
     // not be deleted, so filter them out.
@@ -86,6 +91,7 @@ pub async fn delete_space(
         }
     }
     delete_segments(store, bucket, lease, space, &to_delete).await?;
+
     while delete_dropped_files(store, bucket, lease, space, u64::MAX).await? {}
     for _ in 0..MAX_LISTINGS {
         let listed = bucket.list_files(space).await?;
@@ -103,6 +109,7 @@ pub async fn delete_space(
             bucket.delete_files(batch).await?;
         }
     }
+
     store.begin_deleting(lease, space).await?;
     bucket.delete_writer_markers(space, own.iter()).await?;
     while !store.delete_rows(lease, space).await? {}

@@ -56,6 +56,7 @@ where
         Some(_) => Vec::new(),
         None => store.access_ids(&space).await?,
     };
+
     let mut judge = Box::new(Judge::new(constitution));
     let mut remaining = &ids[..];
     let mut page = preloaded.unwrap_or_default();
@@ -72,6 +73,7 @@ where
             // are only deleted together with their space, so the space must have been deleted.
             remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
         }
+
         let page = std::mem::take(&mut page);
         let is_complete = remaining.is_empty();
         let step = run(Box::new(move || {
@@ -86,6 +88,7 @@ where
         let finished = step.await.ok_or(HistoryError::Interrupted)?;
         judge = finished.ok_or(HistoryError::Corrupt)?;
     }
+
     Ok(*judge)
 }
 

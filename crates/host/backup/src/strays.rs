@@ -373,6 +373,7 @@ mod tests {
         let segment = SegmentName::new(1, b"bytes");
         let file = "cd".repeat(32);
         let probe = keys::probe_space();
+
         let expected = [
             format!("files/{probe}/{writer}/8841dd09661d5411"),
             format!("{probe}/{writer}/000001-8841dd09661d5411.seg"),
@@ -392,6 +393,7 @@ mod tests {
             "writer.tmp/3.tmp".to_owned(),
             format!("_uploads.tmp/{writer}.tmp"),
         ];
+
         let misnamed = [
             format!("host/revisions/space:{id}/5.json"),
             format!("host/revisions/space%3a{id}/5.json"),
@@ -417,6 +419,7 @@ mod tests {
             format!("Copy of files/{id}/{writer}/{file}"),
             format!("files/files/{id}/{writer}/{file}.list"),
         ];
+
         let unrelated = [
             format!("host/revisions/space%3A{id}/._5.json"),
             format!("host/revisions/space%3A{id}/@eaDir/5.json"),
@@ -433,6 +436,7 @@ mod tests {
             "README".to_owned(),
             "notes.tmp".to_owned(),
         ];
+
         for (names, class) in [
             (&expected[..], Class::Expected),
             (&misnamed[..], Class::Misnamed),
@@ -442,6 +446,7 @@ mod tests {
                 assert_eq!(classify(name, 1, None), class, "{name}");
             }
         }
+
         let directory = format!("host/ledger/space%3A{id}_$folder$");
         assert_eq!(classify(&directory, 0, None), Class::Expected);
     }

@@ -112,6 +112,7 @@ mod tests {
         let writer = "ab".repeat(16);
         let name = SegmentName::new(1, b"bytes");
         let segment = format!("{space}/{writer}/{name}");
+
         assert_eq!(EntryPath::parse(b"export.json"), Some(EntryPath::Manifest));
         let constitution_path = format!("./{space}/space.json");
         assert_eq!(
@@ -124,6 +125,7 @@ mod tests {
             EntryPath::parse(b"host/carried/some.json"),
             Some(EntryPath::HostDocument)
         );
+
         let id = "cd".repeat(32);
         let file = format!("files/{space}/{writer}/{id}");
         let file_id = FileId::parse(&id).unwrap();
@@ -134,6 +136,7 @@ mod tests {
             EntryPath::parse(format!("{file}.list").as_bytes()),
             expected
         );
+
         for invalid in [
             "",
             "/",

@@ -82,6 +82,7 @@ impl<R: Read + Seek> ArchiveReader<R> {
         let mut constitutions = BTreeMap::new();
         let mut counts: BTreeMap<ContentId, EntryCounts> = BTreeMap::new();
         let mut manifest = None;
+
         file.rewind()?;
         let mut tar = tar::Archive::new(&mut file);
         // Raw mode disables tar extensions, which allow names of unbounded length.
@@ -112,6 +113,7 @@ impl<R: Read + Seek> ArchiveReader<R> {
                 Some(EntryPath::HostDocument) | None => {}
             }
         }
+
         let manifest = manifest.ok_or(ArchiveError::Incomplete(
             "`export.json` is missing, so it is probably truncated",
         ))?;
@@ -125,6 +127,7 @@ impl<R: Read + Seek> ArchiveReader<R> {
                 "its contents do not match `export.json`",
             ));
         }
+
         let spaces = constitutions.into_iter().map(|(space, constitution)| {
             let counts = manifest.get(&space).copied().unwrap_or_default();
             let archived = ArchivedSpace {
@@ -158,9 +161,11 @@ impl<R: Read + Seek> ArchiveReader<R> {
             bucket.put_writer_marker(space, &writer, now, None).await?;
             stats.insert(*space, ImportStats::default());
         }
+
         let mut counter = 0;
         let mut list = Vec::new();
         let mut validator = Validator::default();
+
         self.file.rewind()?;
         let mut tar = tar::Archive::new(&mut self.file);
         for (entry, index) in tar.entries()?.raw(true).zip(1..) {
@@ -195,6 +200,7 @@ impl<R: Read + Seek> ArchiveReader<R> {
                 _ => {}
             }
         }
+
         Ok(stats)
     }
 }
@@ -288,6 +294,7 @@ fn parse_manifest(
         });
         spaces.collect()
     };
+
     let expected = "a list of the archive's spaces in format 1";
     parse().ok_or(ArchiveError::InvalidEntry { index, expected })
 }

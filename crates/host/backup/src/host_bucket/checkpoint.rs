@@ -107,6 +107,7 @@ impl Checkpointer {
             }
             compared = Some(next);
         }
+
         let checkpoint = self.store.advance_checkpoint().await?;
         let slot = checkpoint % SLOTS;
         // If another process advanced the counter after the comparison, this checkpoint goes to a slot
@@ -121,6 +122,7 @@ impl Checkpointer {
             }
             return Ok(self.store.check_counters().await?);
         }
+
         // A late arrival can replace a newer checkpoint only after a whole rotation of the slots.
         bucket
             .put_hedged(&keys::checkpoint(slot), encode(checkpoint))

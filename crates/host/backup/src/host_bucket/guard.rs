@@ -382,9 +382,11 @@ impl BucketGuard {
             self.status.lock().refused_since.get_or_insert(started_at);
         }
         admitted?;
+
         if self.lacks_writes(&snapshot).await? {
             self.report_outdated().await?;
         }
+
         let phase = if self.status.lock().confirmed.is_none() {
             ProcessPhase::Starting
         } else {
@@ -404,6 +406,7 @@ impl BucketGuard {
                 },
             )
             .await?;
+
         *self.last_run.0.lock() = Some(snapshot.own.run);
         *self.status.lock() = CheckStatus {
             confirmed: Some((started_at, record)),
@@ -423,6 +426,7 @@ impl BucketGuard {
         else {
             return Ok(());
         };
+
         let last_run = self.last_run.0.lock().clone();
         // A database counts as a failover of the owner's if its Postgres timeline number is higher than the
         // one in the owner record. But two standbys of one primary can be promoted to the same number, and
@@ -434,10 +438,12 @@ impl BucketGuard {
         {
             installation.timeline = installation.timeline.min(saved.installation.timeline);
         }
+
         let admits = |database| installation.admits(&snapshot.own, last_run.as_deref(), database);
         if admits(DatabaseState::Behind) {
             return Ok(());
         }
+
         let mut is_behind = snapshot.database_revision() < installation.revision;
         if !is_behind {
             match self.bucket.checkpoint_status(&self.store).await {
@@ -451,6 +457,7 @@ impl BucketGuard {
         if !is_behind && admits(DatabaseState::Current) {
             return Ok(());
         }
+
         let mut differences = installation.differences(&snapshot.own, store);
         if is_behind {
             differences.push("the database is older than the bucket, as after a reverted snapshot or a restored backup");

@@ -97,9 +97,11 @@ impl Writers {
         let mut in_use: BTreeSet<_> = store.store_writers(space).await?.into_iter().collect();
         writers.unmarked = &in_use - &writers.own;
         writers.own.extend(&in_use);
+
         let Some(tombstone) = store.tombstones(&[*space]).await?.remove(space) else {
             return Ok(writers);
         };
+
         in_use.extend(
             store
                 .segment_keys(space)
@@ -107,6 +109,7 @@ impl Writers {
                 .iter()
                 .map(|segment| segment.writer),
         );
+
         for writer in &writers.own - &in_use {
             let key = keys::writer_marker(space, &writer);
             let parse = |bytes: bytes::Bytes| {
@@ -131,6 +134,7 @@ impl Writers {
                 }
             }
         }
+
         writers.own.retain(|writer| {
             !writers.deleted.contains(writer) && !writers.undecided.contains(writer)
         });

@@ -213,6 +213,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
         let backup = &self.snapshot.backup;
         let store = records.store;
         let id = &history.id;
+
         match &self.action {
             Action::None | Action::Keep => {}
             Action::Write(row) => {
@@ -233,6 +234,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
                     }
                     _ => history.write(row, ExistingObject::Overwrite).await?,
                 }
+
                 store
                     .mark_backed_up(&self.key, revision, store::BackupKind::Revision)
                     .await?;
@@ -276,6 +278,7 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
         let Some(pending) = &found.state.pending else {
             return Ok(is_merged);
         };
+
         found.apply(RecordMode::Repair).await?;
         match &found.action {
             Action::Keep if matches!(found.snapshot.backup, Backup::Unreadable(_)) => {

@@ -136,6 +136,7 @@ impl HostBucket {
                 .await?;
             Ok::<_, BucketError>((key, outcome))
         };
+
         let names = stream::iter(self.document_names(folder).await?);
         let mut reads = names.map(read).buffer_unordered(CONCURRENT_REQUESTS);
         let mut documents = Vec::new();
@@ -205,12 +206,14 @@ impl Migration {
             detached_subscriptions: 0,
             unreadable: Vec::new(),
         };
+
         let mut keys = bucket.objects().list_keys();
         while let Some(key) = keys.try_next().await? {
             if let Some((space, writer)) = parse_writer(&key) {
                 migration.writers.entry(space).or_default().insert(writer);
             }
         }
+
         for name in bucket.document_names(SUBSCRIPTIONS_PREFIX).await? {
             let backup = match parse_document_id(&name) {
                 Some(id) => bucket.subscription_backup(&id, secret).await?,
@@ -266,6 +269,7 @@ impl Migration {
                 self.unreadable.push(key);
                 continue;
             };
+
             for value in versions {
                 if let Ok(version) = version::check(value, space)
                     && let Ok(CarryEntry::Pass(pass)) = reader.read(&version)
@@ -324,6 +328,7 @@ impl Migration {
                 "some of the reference host's objects are unreadable",
             ));
         }
+
         for (id, fund) in &self.billing.funds {
             if fund.amount() > Money::ZERO {
                 let new = Subscription::new(*id, now);
@@ -335,6 +340,7 @@ impl Migration {
                 subscription.paid_until = 0;
             }
         }
+
         bucket.put(keys::MIGRATION, "{}").await?;
         // Mark the store writers of the reference implementation as this host's own, so that their objects
         // can be adopted, compacted and deleted.
@@ -347,6 +353,7 @@ impl Migration {
             Ok(())
         })
         .await?;
+
         for_each(self.spaces, |(space, constitution)| async move {
             let metadata = SpaceMetadata {
                 space,
@@ -358,16 +365,19 @@ impl Migration {
             bucket.put_metadata(&metadata).await.map(drop)
         })
         .await?;
+
         for_each(self.subscriptions, |(_, mut subscription)| async move {
             subscription.revision = FIRST_REVISION;
             bucket.put_subscription(&subscription, secret).await
         })
         .await?;
+
         let entries = self.billing.entries(policy, now);
         for_each(entries, |(id, entry)| async move {
             bucket.put_ledger_entry(&id, &entry, secret).await
         })
         .await?;
+
         // Record the current time as a heartbeat (the last time at which the host was running). A long
         // delay until the host's first start then counts as an outage.
         bucket.put_heartbeat(now, secret, random()?).await?;

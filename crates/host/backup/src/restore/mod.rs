@@ -170,10 +170,12 @@ impl Restore<'_> {
                     store.detector().arm(watermark);
                     return Ok(restored);
                 }
+
                 if !watermark.is_recovering {
                     status.begin_recovery(store).await?;
                     continue;
                 }
+
                 // Only one process may run the recovery: the one that acquires the lease of shard 0.
                 let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
                 let AcquireOutcome::Acquired(first) = first.await? else {
@@ -185,6 +187,7 @@ impl Restore<'_> {
                     store.release_lease(&first).await?;
                     continue;
                 }
+
                 tracing::info!("merging the bucket's spaces and subscriptions into the database");
                 let merge = Merge::lock(self, first).await?;
                 let steps = async {

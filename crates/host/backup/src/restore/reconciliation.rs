@@ -38,6 +38,7 @@ pub async fn forget_missing_segments(
     if missing.is_empty() {
         return Ok(());
     }
+
     let mut backed_up = HashSet::new();
     let mut lost = HashSet::new();
     for row in store.segments(space).await? {
@@ -49,6 +50,7 @@ pub async fn forget_missing_segments(
     }
     let lost: Vec<ContentId> = lost.difference(&backed_up).copied().collect();
     store.requeue_for_flush(lease, space, &lost).await?;
+
     let replacement = SegmentReplacement {
         old: missing.into_iter().collect(),
         ..SegmentReplacement::default()

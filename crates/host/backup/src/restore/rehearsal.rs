@@ -123,6 +123,7 @@ impl HostBucket {
             Err(BucketError::InvalidDocument(_)) => found.unreadable_documents = 1,
             Err(error) => return Err(error),
         }
+
         let mut referenced = HashSet::new();
         let mut reserved = None;
         for _ in 0..MAX_LISTINGS {
@@ -134,6 +135,7 @@ impl HostBucket {
                 let bytes = segments.iter().map(|segment| segment.bytes).sum();
                 reserved = budget.reserve(bytes).await;
             }
+
             for segment in segments {
                 let entries = match self
                     .get_segment(space, &segment.writer, &segment.name)
@@ -155,10 +157,12 @@ impl HostBucket {
                     }
                 }
             }
+
             if missing == 0 {
                 break;
             }
         }
+
         // Skip a file that lacks its chunk list or its content, because its upload may still be in
         // progress.
         let listed = self.list_files(space).await?;
@@ -171,6 +175,7 @@ impl HostBucket {
                 found.damaged_files += 1;
             }
         }
+
         found.absent_files = referenced.len() as u64;
         found.empty_spaces = u64::from(versions.is_empty());
         found.versions = versions.len() as u64;

@@ -48,6 +48,7 @@ pub async fn resolve_unknown_space(
         Err(BucketError::NotFound) => None,
         document => Some(document?),
     };
+
     let tombstone = store.tombstones(&[space]).await?.remove(&space);
     if tombstone.is_some_and(|at| {
         document
@@ -60,6 +61,7 @@ pub async fn resolve_unknown_space(
         if !writers.is_hosted_again && !writers.undecided.is_empty() {
             return Ok(UnknownSpaceOutcome::Unreadable);
         }
+
         // If the space has no metadata backup, delete it only if the marker of every store writer is older
         // than the tombstone. A marker without a revision does not count as older, and so prevents the
         // deletion, because it may belong to an archive import that is in progress.
@@ -74,6 +76,7 @@ pub async fn resolve_unknown_space(
             });
         }
     }
+
     let Some(document) = document else {
         return Ok(UnknownSpaceOutcome::Unchanged);
     };

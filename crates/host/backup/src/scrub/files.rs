@@ -83,6 +83,7 @@ impl Scrubber<'_> {
         let KeptFile { file, is_lost } = kept;
         self.report.files += 1;
         self.report.file_bytes += file.file_ref.size;
+
         let (kind, source) = match fault {
             None if !is_lost => return Ok(true),
             Some(fault @ (FileFault::Missing | FileFault::Corrupt)) => (
@@ -98,6 +99,7 @@ impl Scrubber<'_> {
                 RepairSource::Bucket,
             ),
         };
+
         // Report the inconsistency only if the file's row is unchanged, because the file may have been
         // deleted or replaced during the check.
         if self.kept_file(file.file_ref.id).await? == Some(kept) {
@@ -119,6 +121,7 @@ impl Scrubber<'_> {
         if row.file_refs > MAX_LISTED_FILES {
             return Ok(());
         }
+
         // List the bucket before reading the database's file rows. In the opposite order, a file that was
         // stored between the two reads would be reported as unrecorded.
         let mut listed = bucket.list_files(space).await?;
@@ -127,6 +130,7 @@ impl Scrubber<'_> {
         if listed.is_empty() {
             return Ok(());
         }
+
         let mut writers = Writers::read(store, bucket, space).await?;
         let stored = self.stored_locations().await?;
         for file in &listed {
@@ -144,6 +148,7 @@ impl Scrubber<'_> {
                 );
             }
         }
+
         listed.retain(|file| {
             !stored.contains(&file.location) && writers.own.contains(&file.location.writer)
         });
@@ -158,6 +163,7 @@ impl Scrubber<'_> {
                 copies.push(file);
             }
         }
+
         let mut remaining = &copies[..];
         while !remaining.is_empty() {
             for (file, fault) in self.verify_batch(&mut remaining).await? {
@@ -169,6 +175,7 @@ impl Scrubber<'_> {
                 }
             }
         }
+
         // Report the files that the database does not know. Skip a file without a chunk list, because its
         // upload may still be in progress.
         for file in listed.iter().filter(|file| file.has_list && only.is_none()) {
@@ -232,10 +239,12 @@ impl Scrubber<'_> {
         let location = FileLocation::from_stored(self.space, file);
         let size = file.file_ref.size;
         let _permit = self.resources.admit_file(size).await;
+
         let list = read_object(bucket, || bucket.chunk_list(&location, size))
             .await?
             .flatten();
         self.pace(0).await;
+
         let mut all_digests: Vec<u8> = Vec::new();
         for start in (0..size).step_by(SCAN_RANGE_BYTES as usize) {
             let range = start..size.min(start + SCAN_RANGE_BYTES);
@@ -255,9 +264,11 @@ impl Scrubber<'_> {
                     break;
                 }
             }
+
             all_digests.extend(digests);
             self.pace(range.end - range.start).await;
         }
+
         Ok(
             match ChunkList::parse(&file.file_ref.id, size, &all_digests) {
                 Err(_) => Some(FileFault::Corrupt),

@@ -123,12 +123,14 @@ fn message(difference: &Inconsistency, subject: Option<&str>, reason: Option<&st
             "the file is in the bucket but not recorded in the database"
         }
     };
+
     let remedy = match difference.repair_source {
         RepairSource::Store => "repairable from the database",
         RepairSource::Bucket => "repairable from the bucket",
         RepairSource::Devices => "recoverable only from a device that has a copy",
         RepairSource::Unrepairable => "not repairable",
     };
+
     // Collection names come from devices and may contain terminal control characters.
     let subject = subject.map_or(String::new(), |subject| {
         format!("{}: ", subject.escape_debug())
@@ -162,6 +164,7 @@ impl From<&Inconsistency> for Difference {
             }
             kind => (kind.version().map(|version| version.to_string()), None),
         };
+
         Difference {
             kind: kind.as_str().to_owned(),
             message: message(difference, subject.as_deref(), reason),

@@ -61,6 +61,7 @@ impl Repair<'_> {
         let mut outcome = RepairOutcome::default();
         let mut unbacked = Vec::new();
         let mut faulty = Vec::new();
+
         for found in &report.inconsistencies {
             match (&found.kind, found.repair_source) {
                 (kind, _) if kind.is_row_damage() => outcome.needs_rebuild = true,
@@ -85,10 +86,12 @@ impl Repair<'_> {
                 }
             }
         }
+
         if !unbacked.is_empty() || !faulty.is_empty() {
             outcome.is_attempted = true;
             log_unless_fatal(Box::pin(self.rewrite(unbacked, &faulty)).await)?;
         }
+
         if report.redundant_segments > 0 {
             self.store
                 .request_compaction(self.lease, self.space)
@@ -124,6 +127,7 @@ impl Repair<'_> {
             now,
             ..
         } = *self;
+
         match *kind {
             InconsistencyKind::Constitution => self.repair_space_row().await?,
             InconsistencyKind::MissingMetadata => self.repair_metadata_backup().await?,
@@ -180,6 +184,7 @@ impl Repair<'_> {
         let Ok(read_key) = row.read_key.as_deref().map(Did::parse).transpose() else {
             return Ok(());
         };
+
         let metadata = SpaceMetadata {
             space: *space,
             constitution: row.constitution,
@@ -187,6 +192,7 @@ impl Repair<'_> {
             revision: row.revision,
             by_operator: row.by_operator,
         };
+
         bucket.write_metadata(&metadata, row.is_referenced).await?;
         // Also queue the space for the background job that backs up metadata. The write above could race
         // with a change of the shard's owner, and only that job handles such a race.
@@ -246,6 +252,7 @@ impl Repair<'_> {
             space,
             ..
         } = *self;
+
         let earlier: HashSet<SegmentKey> = store.segment_keys(space).await?.into_iter().collect();
         let mut scrubber = Scrubber::new(store, bucket, space, ScrubThrottle::unlimited());
         let mut replaceable = Vec::new();
@@ -258,10 +265,12 @@ impl Repair<'_> {
                 }
             }
         }
+
         for batch in versions.chunks(REQUEUE_BATCH_SIZE) {
             store.requeue_for_flush(lease, space, batch).await?;
         }
         self.flush().await?;
+
         let mut unverified = replaceable
             .iter()
             .flat_map(|(_, ids)| ids)
@@ -275,6 +284,7 @@ impl Repair<'_> {
             old: replaceable.into_iter().map(|(key, _)| key).collect(),
             ..SegmentReplacement::default()
         };
+
         // Delete the faulty segments from the bucket before deleting their database rows. Only the row
         // tells which versions a corrupt segment held. If a crash left such a segment without its row, a
         // later scrub could not tell that the segment is safe to delete.
@@ -297,6 +307,7 @@ impl Repair<'_> {
             now,
             segment_bytes,
         } = *self;
+
         let last = store
             .flush_backlog(space)
             .await?

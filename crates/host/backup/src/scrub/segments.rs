@@ -50,14 +50,17 @@ impl Scrubber<'_> {
         let Some(row) = self.store.next_segment(self.space, from).await? else {
             return Ok(None);
         };
+
         self.report.segments += 1;
         let key = SegmentKey::from(&row);
         let found = self.compare(&row).await?;
+
         let mut lost = &(&found.absent | &found.damaged) - &found.backed_up;
         self.remove_backed_up(&mut lost, |other| *other != key)
             .await?;
         let mut unbacked = &found.intact - &found.backed_up;
         self.remove_unflushed(&mut unbacked).await?;
+
         // Search the other segments for copies of the versions that this segment does not back up. Skip the
         // search if this segment is faulty and can be replaced, because writing its versions again is
         // cheaper. Even an intact segment can fail to back up a version: it may have only a stub, if the
@@ -66,6 +69,7 @@ impl Scrubber<'_> {
             self.remove_backed_up(&mut unbacked, |other| *other != key)
                 .await?;
         }
+
         let source = |is_lost, source| {
             if is_lost {
                 RepairSource::Devices
@@ -92,6 +96,7 @@ impl Scrubber<'_> {
             self.report
                 .add(kind, source(!lost.is_empty(), RepairSource::Store));
         }
+
         Ok(Some(ScrubPosition::Segments(row.writer, row.counter + 1)))
     }
 
@@ -113,6 +118,7 @@ impl Scrubber<'_> {
                 break;
             }
         }
+
         // Read the flush queue before the segments. A concurrent flush moves a version from the queue to
         // a segment, so the opposite order could miss it in both.
         self.remove_unflushed(&mut unlisted).await?;
@@ -126,6 +132,7 @@ impl Scrubber<'_> {
             from = (row.writer, row.counter + 1);
             self.pace(0).await;
         }
+
         let unlisted: Vec<_> = unlisted.into_iter().collect();
         let mut remaining = &unlisted[..];
         while let Some(page) = self.next_page(&mut remaining).await? {
@@ -134,6 +141,7 @@ impl Scrubber<'_> {
                 self.report.add(kind, RepairSource::Store);
             }
         }
+
         Ok(after.map(|id| ScrubPosition::Coverage(Some(*id.digest()))))
     }
 
@@ -148,6 +156,7 @@ impl Scrubber<'_> {
             unrecorded_segments(store, self.bucket, space).await?
         };
         self.report.redundant_segments = unrecorded.redundant;
+
         // A restore normally recovers the versions of an unrecorded segment from the bucket. But if the
         // last restore could not ingest the segment, another restore would fail too, so only a device can
         // supply those versions.
@@ -160,6 +169,7 @@ impl Scrubber<'_> {
             self.report
                 .add(InconsistencyKind::SegmentNotInStore { segment }, source);
         }
+
         for segment in unrecorded.unreadable {
             // An unreadable segment can be replaced only if its contents are known and still available. So
             // a segment row from before a rebuild must list its versions, and the database must have all of
@@ -175,6 +185,7 @@ impl Scrubber<'_> {
             self.report
                 .add(InconsistencyKind::Segment { segment, fault }, source);
         }
+
         let mut cursor = QuarantineCursor::default();
         while let Some(versions) = store.next_quarantined(space, &mut cursor).await? {
             if !versions.is_empty() {
@@ -183,10 +194,12 @@ impl Scrubber<'_> {
                 break;
             }
         }
+
         if store.has_fewer_versions_than_before(space).await? {
             self.report
                 .add(InconsistencyKind::LostVersions, RepairSource::Devices);
         }
+
         self.pace(0).await;
         Ok(())
     }
@@ -279,6 +292,7 @@ fn compare(
     };
     let mut unseen: HashSet<ContentId> = row.versions.iter().copied().collect();
     found.absent = &(&unseen - &found.intact) - &found.damaged;
+
     let bytes = match segment {
         Ok(bytes) => bytes,
         Err(fault) => {
@@ -289,6 +303,7 @@ fn compare(
         }
     };
     found.fault = (bytes.len() as u64 != row.bytes).then_some(SegmentFault::Length);
+
     // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need not be
     // parsed.
     let mut expected = SegmentWriter::new();
@@ -299,6 +314,7 @@ fn compare(
         found.backed_up = unseen;
         return found;
     }
+
     let intact: HashMap<_, _> = intact
         .into_iter()
         .map(|version| (version.id, version))
@@ -317,6 +333,7 @@ fn compare(
             found.backed_up.insert(id);
         }
     }
+
     if !unseen.is_empty() {
         found.fault = Some(SegmentFault::Versions);
     }

@@ -65,6 +65,7 @@ pub async fn survey_space(
     let mut digest = hash(&format!(
         "{salt} {bytes} {constitution:?} {read_key:?} {lacks_rows} {segments:?}"
     ));
+
     // Add up the objects' hashes, so that the digest does not depend on the order of the listing.
     let mut add = |object: ObjectMeta| {
         let ObjectMeta {
@@ -78,6 +79,7 @@ pub async fn survey_space(
             "{location} {size} {e_tag:?} {last_modified}"
         )));
     };
+
     let mut checked = CompletedChecks {
         markers: true,
         segments: true,
@@ -90,6 +92,7 @@ pub async fn survey_space(
             add(object);
         }
     }
+
     let recorded = segments
         .iter()
         .map(|segment| keys::segment(space, &segment.writer, &segment.name));
@@ -99,6 +102,7 @@ pub async fn survey_space(
         checked.segments &= recorded.contains(&object.location);
         add(object);
     }
+
     let writers: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();
     let markers = writers
         .iter()
@@ -112,6 +116,7 @@ pub async fn survey_space(
             found => add(found?),
         }
     }
+
     Ok(Survey { digest, checked })
 }
 

@@ -45,6 +45,7 @@ impl Scrubber<'_> {
         let Some(collection) = store.next_collection(space, number).await? else {
             return Ok(None);
         };
+
         let from = from.filter(|_| collection.number == number);
         let from = from.map(|(timestamp, id)| Item { timestamp, id });
         let count = RUNS_PER_STEP * self.throttle.threads.max(1);
@@ -64,6 +65,7 @@ impl Scrubber<'_> {
                 to: ends(&runs, index),
             });
         let spans: Vec<Span> = spans.collect();
+
         let mut differing = Vec::new();
         let mut items = Vec::new();
         for depth in Depth::ALL {
@@ -78,6 +80,7 @@ impl Scrubber<'_> {
                 items = found.concat();
             }
         }
+
         if !differing.is_empty() {
             // Read the runs again, and ignore a mismatch in any run that a concurrent commit has changed.
             let now = store
@@ -92,6 +95,7 @@ impl Scrubber<'_> {
             self.report
                 .add(InconsistencyKind::Sum { collection }, RepairSource::Bucket);
         }
+
         self.check_items(row, &items).await?;
         Ok(Some(match runs.get(count) {
             Some((next, _)) => {
@@ -133,6 +137,7 @@ impl Scrubber<'_> {
             .map(|item| (ContentId::from_digest(item.id), item.timestamp));
         let ids: Vec<ContentId> = timestamps.clone().map(|(id, _)| id).collect();
         let timestamps: Arc<HashMap<_, _>> = Arc::new(timestamps.collect());
+
         let mut remaining = &ids[..];
         let mut running = VecDeque::new();
         let mut found = Vec::new();
@@ -143,6 +148,7 @@ impl Scrubber<'_> {
                 .iter()
                 .map(|version| version.stored_bytes() as u64 + REQUEST_BYTES)
                 .sum::<u64>();
+
             let page = VersionPage {
                 timestamps: Arc::clone(&timestamps),
                 rows: self.load_rows(&versions).await?,
@@ -156,9 +162,11 @@ impl Scrubber<'_> {
             let checker = Arc::clone(&checker);
             running.push_back(self.resources.spawn(move || checker.check(&page)).await);
         }
+
         for task in running {
             found.extend(join_check(task).await?);
         }
+
         let is_corrupt =
             |kind: &&InconsistencyKind| matches!(kind, InconsistencyKind::Corrupt { .. });
         let mut lost: HashSet<_> = found
@@ -167,6 +175,7 @@ impl Scrubber<'_> {
             .filter_map(|kind| kind.version())
             .collect();
         self.remove_backed_up(&mut lost, |_| true).await?;
+
         for kind in found {
             let source = match kind {
                 InconsistencyKind::Refused { .. } => RepairSource::Unrepairable,
@@ -175,6 +184,7 @@ impl Scrubber<'_> {
             };
             self.report.add(kind, source);
         }
+
         self.pace(cost).await;
         Ok(())
     }

@@ -174,6 +174,7 @@ impl Compaction {
         let space = &self.space;
         let mut stats = CompactionStats::default();
         let mut replacement = SegmentReplacement::default();
+
         if let Some(old) = self.steps.pop_front() {
             let writer =
                 ensure_marked_writer(store, bucket, lease, space, new_writer_id, now).await?;
@@ -185,6 +186,7 @@ impl Compaction {
                 new.push(row.await?);
             }
             stats.written = new.len() as u64;
+
             // An interrupted compaction may already have written a segment that is identical to a new one.
             // Both have the same key, so that old segment must not be deleted.
             let is_new = |old: &SegmentKey| new.iter().any(|new| SegmentKey::from(new) == *old);
@@ -199,6 +201,7 @@ impl Compaction {
             };
             stats.has_more = !self.steps.is_empty();
         }
+
         // Delete only the segments that the database has queued for deletion, and only after this write
         // has checked the lease. A process that was paused and has lost its lease fails here.
         store.replace_segments(lease, space, &replacement).await?;
@@ -209,6 +212,7 @@ impl Compaction {
         if stats.has_more {
             return Ok(stats);
         }
+
         if stats.written > 0 {
             bucket
                 .delete_writer_markers(space, &self.idle_writers)
@@ -221,6 +225,7 @@ impl Compaction {
             };
             store.replace_segments(lease, space, &replacement).await?;
         }
+
         store.mark_compacted(lease, space).await?;
         Ok(stats)
     }
@@ -270,6 +275,7 @@ async fn repack(
     let mut missing = HashSet::new();
     let ids = old.iter().flat_map(|segment| &segment.versions).copied();
     let ids: Vec<ContentId> = ids.filter(|id| missing.insert(*id)).collect();
+
     let mut packed = Vec::new();
     let mut segmenter = Segmenter::new(segment_bytes);
     for batch in ids.chunks(READ_BATCH_SIZE) {
@@ -286,6 +292,7 @@ async fn repack(
             let Some(last) = versions.last().map(|version| version.id) else {
                 break;
             };
+
             for version in &versions {
                 missing.remove(&version.id);
                 packed.extend(segmenter.push(version));
@@ -296,6 +303,7 @@ async fn repack(
                 .unwrap_or_default();
         }
     }
+
     packed.extend(segmenter.finish());
     if !missing.is_empty() {
         for removed in store.removed_versions(space).await? {

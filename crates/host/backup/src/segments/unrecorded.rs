@@ -43,6 +43,7 @@ pub(crate) async fn unrecorded_segments_within(
     let mut recorded: HashSet<_> = store.segment_keys(space).await?.into_iter().collect();
     recorded.extend(store.replaced_segments(space).await?);
     let removed = store.removed_versions(space).await?.into_iter().collect();
+
     let mut found = UnrecordedSegments::default();
     for segment in &listed {
         let key = SegmentKey::from(segment);
@@ -86,12 +87,14 @@ pub(super) async fn classify_unrecorded(
         Err(BucketError::NotFound) => return Ok(UnrecordedSegment::Deleted),
         Err(error) => return Err(error.into()),
     };
+
     let mut versions = Vec::new();
     let entries: Option<Vec<SegmentEntry>> = parse_segment(&bytes)
         .and_then(|entries| entries.iter().map(SegmentEntry::from_json).collect());
     let Some(entries) = entries else {
         return Ok(UnrecordedSegment::Unreadable);
     };
+
     for batch in entries.chunks(READ_BATCH_SIZE) {
         let mut wanted = RowQuery {
             versions: batch.iter().map(|entry| entry.id).collect(),
@@ -101,6 +104,7 @@ pub(super) async fn classify_unrecorded(
         wanted.records.sort_unstable();
         wanted.records.dedup();
         let found = store.read(space, &wanted).await?;
+
         for entry in batch {
             // `found` omits a version whose row is damaged, so such a version is treated as missing from
             // the database.
@@ -111,6 +115,7 @@ pub(super) async fn classify_unrecorded(
                 }
                 return Ok(UnrecordedSegment::Newer);
             };
+
             let current = found.records.get(&entry.key).map(|record| record.current);
             let should_be_whole = stored.retain || current == Some(entry.id);
             if entry.is_whole && !stored.whole && should_be_whole {
@@ -119,6 +124,7 @@ pub(super) async fn classify_unrecorded(
             versions.push(entry.id);
         }
     }
+
     Ok(UnrecordedSegment::Redundant(SegmentRow {
         writer: segment.writer,
         counter: segment.name.counter,

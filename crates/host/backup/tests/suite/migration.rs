@@ -254,9 +254,11 @@ async fn a_reference_bucket_is_read_in_either_spelling_on_either_storage() {
             keys,
         )
     };
+
     let expected = read(&open(&objects)).await;
     let listed: Vec<_> = objects.list(None).try_collect().await.unwrap();
     let plain: fn(&str) -> String = str::to_owned;
+
     for spellings in [
         &[plain][..],
         &[encode_file_name],
@@ -286,6 +288,7 @@ async fn a_reference_bucket_is_read_in_either_spelling_on_either_storage() {
                 std::fs::write(file, &bytes).unwrap();
             }
         }
+
         let local = HostBucket::new(crate::support::in_folder(folder.path()).await, "").unwrap();
         for bucket in [open(&remote), local] {
             assert_eq!(read(&bucket).await, expected);

@@ -172,6 +172,7 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
     let server = S3Server::start().await;
     let garage = garage_server::garage().endpoint();
     let (port, certificate) = tls_proxy(server.address()).await;
+
     let endpoint = |url: &str| s3_config(url, BUCKET, None, OWNER);
     let mut wrong_name = endpoint(&format!("https://127.0.0.1:{port}"));
     wrong_name.certificates = Some(certificate.pem().into());
@@ -180,6 +181,7 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
     let moved = serve_fixed_response("HTTP/1.1 307 \r\nLocation: http://127.0.0.1:1\r\n\r\n").await;
     // The resolver rejects an overlong label without using the network.
     let unresolvable = format!("http://{}.invalid", "x".repeat(64));
+
     let cases = [
         (endpoint(&unresolvable), "does not resolve"),
         (endpoint("http://127.0.0.1:1"), "connection was refused"),
@@ -201,6 +203,7 @@ async fn each_failure_has_its_own_diagnosis_on_garage() {
             "region is wrong",
         ),
     ];
+
     let checks = cases.iter().map(async |(remote, expected)| {
         let error = put_error(remote).await.to_string();
         assert!(error.contains(expected), "{expected}: {error}");

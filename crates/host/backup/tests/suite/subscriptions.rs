@@ -244,6 +244,7 @@ async fn step(mut future: Pin<&mut impl Future>) -> bool {
 async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
     let mut leader = Setup::new().await;
     let mut former = Setup::new().await;
+
     // The delay makes every request a point at which to stall.
     let delay = std::time::Duration::from_millis(1);
     let config = ThrottleConfig {
@@ -256,12 +257,14 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
     let objects = Arc::new(ThrottledStore::new(InMemory::new(), config));
     leader.bucket = HostBucket::new(Arc::clone(&objects) as _, "").unwrap();
     former.bucket = leader.bucket.clone();
+
     let mut revision = 100;
     for (former_deletes, leader_deletes) in [(false, false), (true, false), (false, true)] {
         'stalls: for stall_at in 0.. {
             revision += 10;
             leader.apply(revision, false).await;
             former.change(revision + 1, former_deletes).await;
+
             let mut late = pin!(async {
                 if former_deletes {
                     former.back_up().await.unwrap();
@@ -280,11 +283,13 @@ async fn a_leader_stalled_at_any_request_cannot_undo_its_successor() {
                     break 'stalls;
                 }
             }
+
             leader.apply(revision + 2, leader_deletes).await;
             let expected = (!leader_deletes).then_some(revision + 2);
             while !step(late.as_mut()).await {
                 assert_eq!(leader.restorable().await, expected.as_slice());
             }
+
             let head = match objects.get(&Path::parse(&leader.name).unwrap()).await {
                 Ok(head) => head.bytes().await.ok(),
                 Err(_) => None,

@@ -300,12 +300,14 @@ impl Host {
                 hex::encode(&segment.writer)
             );
             assert!(keys.contains(&marker_key), "{marker_key} in {keys:?}");
+
             let bytes = self
                 .bucket
                 .get_segment(&self.space, &segment.writer, &segment.name)
                 .await
                 .unwrap();
             assert_eq!(bytes.len() as u64, segment.bytes);
+
             for value in segment_versions(&bytes) {
                 let object = value.as_object().unwrap();
                 let id = object.get("id").unwrap().as_str().unwrap().to_owned();
@@ -318,6 +320,7 @@ impl Host {
                     .unwrap()
                     .parse()
                     .unwrap();
+
                 let row = version(number);
                 assert_eq!(row.id.to_string(), id);
                 let body = object.get("body").map(minca_record::json::Value::canonical);
@@ -332,6 +335,7 @@ impl Host {
                 ids.insert(id);
             }
         }
+
         ids
     }
 

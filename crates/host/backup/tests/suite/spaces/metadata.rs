@@ -32,6 +32,7 @@ async fn interrupted_metadata_backup_resumes(backend: Backend) {
                 let new = public_space();
                 let first = host.store.host_space(&host.lease, &new).await.unwrap();
                 host.back_up_all_metadata().await.unwrap();
+
                 // Stopping and restarting each increment the revision.
                 host.store
                     .unhost_space(&host.lease, &new.space)
@@ -40,10 +41,12 @@ async fn interrupted_metadata_backup_resumes(backend: Backend) {
                 if is_hosted {
                     host.store.host_space(&host.lease, &new).await.unwrap();
                 }
+
                 host.faults.fail_at(step, timing);
                 let is_complete = host.back_up_all_metadata().await.is_ok();
                 host.faults.fail_at(usize::MAX, timing);
                 host.back_up_all_metadata().await.unwrap();
+
                 let context = format!("step {step}, {timing:?}");
                 let metadata = host.bucket.get_metadata(&new.space).await;
                 if is_hosted {
@@ -56,6 +59,7 @@ async fn interrupted_metadata_backup_resumes(backend: Backend) {
                     .pending_metadata_backups(host.lease.shard, 9)
                     .await;
                 assert_eq!(remaining.unwrap(), [], "{context}");
+
                 if is_complete {
                     break;
                 }
