@@ -116,6 +116,7 @@ impl From<&ClusterSnapshot> for ClusterView {
                 unreachable_workers: unreachable.map(|id| id.to_string()).collect(),
             }
         });
+
         let (outages, warnings) = problems(snapshot);
         ClusterView {
             fronts: fronts.collect(),
@@ -149,6 +150,7 @@ pub(super) fn shards_without_bucket(snapshot: &ClusterSnapshot) -> usize {
 fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
     let mut outages = Vec::new();
     let mut warnings = Vec::new();
+
     let shards = snapshot.shards.len();
     let fronts = snapshot.fronts().count();
     let owned = |worker: &WorkerStatus| snapshot.shards_of(worker.info.id).count();
@@ -166,6 +168,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
              transfers and backups fail."
         ));
     }
+
     for worker in &snapshot.workers {
         let id = worker.info.id;
         let name = &worker.info.name;
@@ -181,6 +184,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
                 id.to_string()
             ));
         }
+
         if !worker.is_draining && snapshot.is_drain_suspended(id) {
             warnings.push(format!(
                 "Worker {:.8} ({name}) has suspended its drain, and takes shards until another \
@@ -189,6 +193,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
             ));
         }
     }
+
     let reachable = snapshot.reachable_workers();
     for (id, report) in snapshot
         .processes
@@ -219,6 +224,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
                 "{subject}: it cannot reach {missed} of {all} workers."
             ));
         }
+
         if let Some((_, fault)) = report
             .worst_fault()
             .filter(|_| snapshot.worker(*id).is_none())
@@ -226,6 +232,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
             warnings.push(format!("{subject}: {fault}."));
         }
     }
+
     let differing = snapshot
         .differing_settings()
         .into_iter()
@@ -237,6 +244,7 @@ fn problems(snapshot: &ClusterSnapshot) -> (Vec<String>, Vec<String>) {
              nothing is swept, until they agree."
         ));
     }
+
     (outages, warnings)
 }
 
@@ -316,10 +324,12 @@ async fn set_draining(
     let worker = find_worker(&snapshot.workers, selector)?;
     let id = worker.info.id;
     let view = WorkerView::new(&snapshot, worker);
+
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
     let is_last = others.all(|other| !other.is_active());
     // A worker that has suspended its drain has already cleared its flag, so it would not notice an undo.
     let is_suspended = !worker.is_draining && snapshot.is_drain_suspended(id);
+
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });
     let update = admin.audited(event.target(id).detail(&view.name), async move {
         if draining && is_last {

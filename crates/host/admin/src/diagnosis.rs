@@ -95,12 +95,14 @@ impl Admin {
         let spaces = self.space_states(subscription, details).await?;
         let status = (self.check_status)().await;
         let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
+
         let mut findings = host_findings(&status, &cluster);
         findings.extend(self.suspension_findings(subscription).await?);
         findings.extend(service_finding(subscription, details));
         findings.extend(space_findings(&spaces));
         findings.extend(limit_findings(details));
         findings.extend(activity_finding(&spaces, (self.clock)()));
+
         if findings.is_empty() {
             let mut text =
                 "No problem was found: the subscription is in service, and the host serves its spaces."
@@ -113,6 +115,7 @@ impl Admin {
             }
             findings.push(FindingView::new(Severity::Normal, text));
         }
+
         findings.sort_by_key(|finding| finding.severity);
         Ok(DiagnosisView { findings, spaces })
     }
@@ -126,6 +129,7 @@ impl Admin {
         let Some(suspension) = self.store.decision(&id).await?.and_then(SuspendedView::of) else {
             return Ok(None);
         };
+
         let subject = match target {
             SuspensionTarget::Account(_) => "account",
             SuspensionTarget::Subscription(_) => "subscription",
@@ -166,6 +170,7 @@ impl Admin {
         let Some(usage) = &details.usage else {
             return Ok(Vec::new());
         };
+
         let carry_space = subscription.carry.as_ref().map(|carry| SpaceUsageView {
             space: carry.space.to_string(),
             bytes: usage.carry_space_bytes,
@@ -177,12 +182,14 @@ impl Admin {
         for space in &listed {
             ids.push(parse_space(&space.space)?);
         }
+
         let conditions = self.store.space_conditions(&ids).await?;
         let too_large = self.too_large_spaces(&conditions).await?;
         let conditions: BTreeMap<_, _> = conditions
             .into_iter()
             .map(|condition| (condition.space, condition))
             .collect();
+
         let mut states = Vec::new();
         for (space, id) in listed.into_iter().zip(&ids) {
             let mut state = space_state(subscription, space, conditions.get(id));
@@ -210,6 +217,7 @@ impl Admin {
             Reverse(condition.facts.versions + condition.facts.waiting_versions)
         });
         hosted.truncate(MEASURED_SPACES);
+
         let mut too_large = BTreeMap::new();
         for condition in hosted {
             let stored = self.stored_space(condition.space, None);
@@ -273,6 +281,7 @@ fn space_state(
     };
     let (state, reason) = describe_state(&references, &facts);
     let obstacle = obstacle(subscription, usage.state);
+
     let (severity, reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
     } else if !references.is_hosted {
@@ -296,6 +305,7 @@ fn space_state(
             obstacle.map(|obstacle| format!("{obstacle} The host still serves the space."));
         (Severity::Normal, reason)
     };
+
     let carry = subscription.carry.as_ref();
     SpaceStateView {
         space: usage.space.clone(),
@@ -342,6 +352,7 @@ fn service_finding(
             describe_ending(ending),
         ));
     }
+
     let (severity, text) = match (details.subscription.state.as_str(), &details.usage) {
         ("lapsed", _) => (
             Severity::Blocking,
@@ -424,6 +435,7 @@ fn limit_findings(details: &SubscriptionDetails) -> Vec<FindingView> {
             findings.push(FindingView::new(Severity::Warning, text));
         }
     }
+
     if let Some(limits) = &details.limits {
         let severity = if limits.is_limited {
             Severity::Blocking
@@ -434,6 +446,7 @@ fn limit_findings(details: &SubscriptionDetails) -> Vec<FindingView> {
             findings.push(FindingView::new(severity, warning));
         }
     }
+
     for notice in &details.subscription.notices {
         findings.push(FindingView::new(Severity::Warning, &notice.text));
     }

@@ -84,6 +84,7 @@ pub(super) async fn erase(
     if request.confirmation != view.confirmation {
         return Err(AdminError::conflict(OUT_OF_DATE));
     }
+
     let bytes: u64 = plan.deleted_spaces().map(|planned| planned.bytes).sum();
     let spaces = (plan.deleted_spaces().count() as u64).counted("space");
     let event = AuditEvent::new("erase").target(view.subscriptions.join(" "));
@@ -114,6 +115,7 @@ impl Admin {
                  again when it has finished",
             ));
         }
+
         let mut plan = self.store.plan_erasure(&[id]).await?;
         self.keep_spaces_of_others(&mut plan).await?;
         if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
@@ -122,6 +124,7 @@ impl Admin {
                  To remove a pending or admitted account, deny it",
             ));
         }
+
         let carries = plan
             .subscriptions
             .iter()
@@ -139,6 +142,7 @@ impl Admin {
             warnings: Vec::new(),
             confirmation: plan.fingerprint().to_string(),
         };
+
         for id in &plan.ids {
             view.addresses.extend(service.addresses_of(id).await?);
         }
@@ -161,6 +165,7 @@ impl Admin {
             let has_pass = !usage.passed.is_empty() || !usage.withdrawn.is_empty();
             account = has_pass.then_some(carry.account);
         }
+
         let now = (self.clock)();
         for planned in &mut plan.spaces {
             if planned.kept_because.is_some() {
@@ -202,12 +207,14 @@ impl Admin {
                     "The balance of {balance} is not refunded automatically."
                 ));
             }
+
             if subscription.lifecycle.is_on_hold() {
                 warnings.push(
                     "The subscription is suspended. Check that its data is not needed as evidence."
                         .to_owned(),
                 );
             }
+
             if let Some(carry) = &subscription.carry
                 && (self.store.subscriptions_of(&carry.account).await?.iter())
                     .any(|sibling| is_other(&sibling.id))
@@ -218,6 +225,7 @@ impl Admin {
                 );
             }
         }
+
         let is_shared =
             |planned: &&PlannedSpace| planned.kept_because == Some(KeepReason::OtherSubscriber);
         for PlannedSpace { space, .. } in plan.spaces.iter().filter(is_shared) {
@@ -231,6 +239,7 @@ impl Admin {
                 ));
             }
         }
+
         for address in addresses {
             let found = service.find_subscriptions(address).await;
             if found.map_err(AdminError::unavailable)?.iter().any(is_other) {
@@ -239,6 +248,7 @@ impl Admin {
                 ));
             }
         }
+
         warnings.extend([
             "The account may subscribe again, and its devices would then upload their data again. Ask the user to remove this host in the app.",
             "The other members of a deleted space lose this host too. To keep the space here, one of them must subscribe first.",
@@ -275,6 +285,7 @@ impl ErasureView {
                 .iter()
                 .map(|address| format!("Removes the address {address}.")),
         );
+
         let mut spaces: Vec<_> = self.spaces.iter().collect();
         spaces.sort_by_key(|planned| planned.kept_because.is_some());
         lines.extend(

@@ -104,6 +104,7 @@ fn stream_archive(
         "attachment; filename=\"{name}-{}.tar\"",
         (admin.clock)().date()
     );
+
     let caller = Arc::clone(&admin);
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
@@ -117,6 +118,7 @@ fn stream_archive(
         let gaps = written
             .map_err(AdminError::unavailable)?
             .map_err(AdminError::unavailable)?;
+
         if gaps.is_empty() || query.allow_incomplete {
             // Sending fails only if the client has disconnected.
             let _ = finished.send(());
@@ -128,6 +130,7 @@ fn stream_archive(
             "the export is incomplete: {gaps}"
         )))
     };
+
     let task = tokio::spawn(async move { admin.audited(event, export).await });
     // End the stream with an error if the export failed. That aborts the response, so a client cannot
     // mistake a partial archive for a complete one.
@@ -141,6 +144,7 @@ fn stream_archive(
         outcome.is_err().then_some(Err(error))
     });
     let body = ReaderStream::with_capacity(receiver, CHUNK_BYTES).chain(outcome);
+
     let headers = [
         (header::CONTENT_TYPE, "application/x-tar"),
         (header::CONTENT_DISPOSITION, &disposition),
@@ -190,6 +194,7 @@ impl Admin {
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(selection);
         };
+
         let usage = self.store.usage(&referrer).await?;
         let mut read_keys: BTreeMap<String, String> = self
             .store
@@ -197,6 +202,7 @@ impl Admin {
             .await?
             .into_iter()
             .collect();
+
         let mut candidates = Vec::new();
         for passed in &usage.passed {
             if passed.is_removed {
@@ -214,6 +220,7 @@ impl Admin {
         if !usage.passed.is_empty() || !usage.withdrawn.is_empty() {
             candidates.push(referrer);
         }
+
         let account = subscription.carry.as_ref().map(|carry| &carry.account);
         for space in candidates {
             let takedown = SuspensionTarget::Space(space);
@@ -228,6 +235,7 @@ impl Admin {
                     "one of the spaces is being restored: try again when that has finished";
                 return Err(AdminError::unavailable(message));
             }
+
             let read_key = read_keys.get(&pass_key(&space));
             if self.can_read(account, read_key, &status.row).await? {
                 selection.readable.push(space);
@@ -274,6 +282,7 @@ impl Admin {
         let mut archive = ArchiveWriter::new(BufWriter::new(out), (self.clock)());
         let mut summaries = Vec::new();
         let mut gaps = ExportGaps::default();
+
         for space in spaces {
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
@@ -287,6 +296,7 @@ impl Admin {
                 .add_files(self.records.bucket(), &space, writer)
                 .await?;
             gaps += ExportGaps::new(&versions, &files);
+
             summaries.push(json!({
                 "space": space.to_string(),
                 "versions": versions.versions,
@@ -296,6 +306,7 @@ impl Admin {
                 "missing_files": files.missing,
             }));
         }
+
         let account = json!({ "subscriptions": subscriptions, "spaces": summaries });
         archive.add_account(&serde_json::to_vec_pretty(&account)?)?;
         if gaps.is_empty() || query.allow_incomplete {

@@ -149,12 +149,14 @@ impl Admin {
         if entries.is_empty() {
             self.require_subscription(id).await?;
         }
+
         // Compute the balance and the lines from the same entries, so that a concurrent payment is in
         // both or in neither.
         let state = LedgerState::fold(entries.clone());
         let balance = state.balance().amount((self.clock)());
         let lines = statement(entries);
         let settled = lines.last().map_or(Money::ZERO, |line| line.balance);
+
         let newest_first = lines.into_iter().enumerate().rev();
         let page = newest_first
             .map(|(index, line)| LedgerEntryView::new(index + 1, line))
@@ -179,8 +181,10 @@ impl Admin {
                 `billing.price-per-gb`, or grant time with `holdfast admin paid-until`";
             return Err(AdminError::new(StatusCode::CONFLICT, message));
         }
+
         let posting = request.posting()?;
         self.reject_account(&id).await?;
+
         let detail = format!(
             "{} (key {}) {}",
             posting.event.amount(),
@@ -196,6 +200,7 @@ impl Admin {
             started_at: u64::MAX,
             offer: (!service.takes_payments()).then(|| posting.event.amount()),
         };
+
         let admin = Arc::clone(self);
         let credited = self.audited(event, async move {
             let added = service
@@ -205,6 +210,7 @@ impl Admin {
             if added.iter().all(|entry| entry.key != posting.key) {
                 admin.check_repetition(&id, &posting).await?;
             }
+
             service.reviewer().review_now(&id).await?;
             service.backups().back_up(&id).await.map_err(|error| {
                 AdminError::unavailable(format!(
@@ -212,6 +218,7 @@ impl Admin {
                      repeat the request with the same key"
                 ))
             })?;
+
             let subscription = admin.require_subscription(&id).await?;
             let now = (admin.clock)();
             Ok(SubscriptionView::new(&subscription, &service.policy(), now))
@@ -263,6 +270,7 @@ impl CreditRequest {
         if amount == Money::ZERO {
             return Err(AdminError::invalid("the amount must not be zero"));
         }
+
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         if !(1..=MAX_KEY_LENGTH).contains(&self.key.len()) || !self.key.bytes().all(is_allowed) {
             let message =
@@ -277,11 +285,13 @@ impl CreditRequest {
                 `holdfast admin reconcile` to add it";
             return Err(AdminError::invalid(message));
         }
+
         if self.note.chars().count() > MAX_NOTE_LENGTH || self.note.contains(char::is_control) {
             let message =
                 format!("expected a note of one line and at most {MAX_NOTE_LENGTH} characters");
             return Err(AdminError::invalid(message));
         }
+
         Ok(Posting {
             key: format!("credit:{}", self.key),
             event: Event::Credit(amount),

@@ -85,11 +85,13 @@ pub(super) async fn add_operator(
             "expected a name of 1 to {MAX_NAME_LENGTH} lowercase letters, digits, - or _"
         )));
     }
+
     if [BOOTSTRAP_ACTOR, UNKNOWN_ACTOR].contains(&name.as_str()) {
         return Err(AdminError::invalid(
             "the audit log reserves this name: choose another",
         ));
     }
+
     let role = Role::ALL.into_iter().find(|known| known.name() == role);
     let role =
         role.ok_or_else(|| AdminError::invalid("expected the role viewer, support or admin"))?;
@@ -98,6 +100,7 @@ pub(super) async fn add_operator(
             "expected 1 to {MAX_DAYS} days"
         )));
     }
+
     let now = (admin.clock)();
     let token = new_secret(&name)?;
     if admin
@@ -109,6 +112,7 @@ pub(super) async fn add_operator(
             "this operator already has a token: revoke it first",
         ));
     }
+
     let event = AuditEvent::new("operator add").target(&name);
     let event = event.detail(format!("{}, {days} days", role.name()));
     let operator = Operator {
@@ -122,6 +126,7 @@ pub(super) async fn add_operator(
     admin
         .audited(event, async move { caller.decide(&content).await })
         .await?;
+
     Ok(Json(OperatorView {
         token: Some(token),
         ..OperatorView::new(operator, now)

@@ -73,12 +73,14 @@ impl Admin {
                 .await?
                 .map(|_| space.to_string());
         }
+
         if self.service.is_none() {
             return Ok(found);
         }
         if !search.text.is_empty() {
             found.account = self.find_account(search.text).await?;
         }
+
         let ids = self.by_address_or_payment(search.text).await?;
         if ids.is_empty() {
             found.subscriptions = self.search(search, limit).await?;
@@ -98,6 +100,7 @@ impl Admin {
                     .extend(related.into_iter().find(|view| view.id == text));
             }
         }
+
         Ok(found)
     }
 
@@ -147,12 +150,14 @@ impl Admin {
                 _ => Err(ambiguous(&ids)),
             };
         };
+
         let SubscriptionId::Account(did) = &id else {
             return Ok(id);
         };
         if self.store.subscription_revision(&id).await?.is_some() {
             return Ok(id);
         }
+
         let subscriptions = self.store.subscriptions_of(did).await?;
         let ids: Vec<_> = subscriptions.iter().map(|found| found.id).collect();
         match ids[..] {

@@ -196,6 +196,7 @@ impl Admin {
         let found = self.store.references(&id).await?;
         let mut found =
             found.ok_or_else(|| AdminError::not_found("this host has no record of the space"))?;
+
         let mut limit = None;
         let mut references = Vec::new();
         if let Some(service) = &self.service {
@@ -205,6 +206,7 @@ impl Admin {
                 .delete_at
                 .max(notice.map(|(_, notice)| notice.delete_at));
         }
+
         for (reference, is_waiting) in found.by_subscriptions.iter().take(LISTED_SUBSCRIBERS) {
             if let Some(subscription) = referencing_subscription(reference, &id) {
                 references.push(ReferenceView {
@@ -215,12 +217,14 @@ impl Admin {
                 });
             }
         }
+
         let facts = self.store.space_facts(&id).await?;
         found.is_hosted &= !facts
             .as_ref()
             .is_some_and(|facts| facts.has_offline_records);
         let (state, mut reason) = describe_state(&found, &facts.clone().unwrap_or_default());
         let key = DecisionKey::suspension(&SuspensionTarget::Space(id));
+
         let mut warnings = match self.warnings(id).await {
             Err(ExplainError::NotHosted) => Vec::new(),
             Err(error) => vec![format!("The space cannot be read: {error}.")],
@@ -233,6 +237,7 @@ impl Admin {
                 reason = "The space is hosted, but an outage may keep devices from syncing.";
             }
         }
+
         Ok(SpaceView {
             space: id.to_string(),
             state: state.to_owned(),
@@ -295,6 +300,7 @@ impl Admin {
             .map(|text| format!("Limit: {text}"))
             .into_iter()
             .collect();
+
         warnings.extend(
             stored
                 .stall()
@@ -326,6 +332,7 @@ impl Admin {
         else {
             return Ok(None);
         };
+
         if subscription.lifecycle.is_on_hold() {
             return Ok(Some(
                 "the subscription or its account is suspended".to_owned(),
@@ -338,6 +345,7 @@ impl Admin {
                 "the subscription ended on {date} (cause: {cause})"
             )));
         }
+
         if !is_waiting {
             return Ok(None);
         }
@@ -431,6 +439,7 @@ impl From<SpaceFacts> for SpaceDataView {
             .into_iter()
             .filter_map(|(applies, text)| applies.then_some(text))
             .collect();
+
         SpaceDataView {
             visibility: if facts.is_private {
                 "private"

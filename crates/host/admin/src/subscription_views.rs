@@ -78,6 +78,7 @@ impl SubscriptionView {
             text: notice.describe(now, u64::date),
         };
         let state = subscription.state(policy, now);
+
         SubscriptionView {
             id: subscription.id.to_string(),
             state: state.as_str().to_owned(),
@@ -174,12 +175,14 @@ impl LimitsView {
                 limit: storage.limit,
             })
         });
+
         let traffic = report.traffic.iter().map(|allowance| AllowanceView {
             name: allowance.name(),
             is_count: allowance.kind == Traffic::BucketWrites,
             used: allowance.used,
             limit: allowance.limit,
         });
+
         let warnings = report.warnings();
         LimitsView {
             allowances: storage.chain(traffic).collect(),
@@ -318,6 +321,7 @@ impl UsageView {
                 None => QuotaState::Hosted,
             }
         };
+
         let spaces = usage.passed.iter().map(|requested| SpaceUsageView {
             space: requested.space.to_string(),
             bytes: requested.bytes,
@@ -332,6 +336,7 @@ impl UsageView {
                 PassState::Waiting => None,
             },
         });
+
         let withdrawn = usage
             .retained()
             .filter(|(space, _)| usage.withdrawn.iter().any(|pass| pass.0 == *space));
@@ -341,6 +346,7 @@ impl UsageView {
             state: QuotaState::Retained,
             keep_until: date(ending),
         });
+
         UsageView {
             is_suspended: lifecycle.is_on_hold(),
             is_suspension_pending: false,

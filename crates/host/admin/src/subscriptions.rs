@@ -154,6 +154,7 @@ pub(super) async fn list_limited(
     admin.service()?;
     let mut after = query.after.as_deref().map(parse_id).transpose()?;
     let mut limited = Vec::new();
+
     loop {
         let page = admin
             .store
@@ -169,6 +170,7 @@ pub(super) async fn list_limited(
                 limited.extend(is_limited.then_some(details));
             }
         }
+
         match page.last() {
             Some((last, _)) if limited.is_empty() => after = Some(*last),
             _ => return Ok(Json(limited)),
@@ -293,6 +295,7 @@ impl Admin {
         let Some(referrer_id) = subscription.referrer_id() else {
             return Ok(None);
         };
+
         let (usage, report) =
             quota_usage(&self.store, policy, &referrer_id, (self.clock)()).await?;
         let mut view = UsageView::new(&report, &usage, subscription);
@@ -300,6 +303,7 @@ impl Admin {
             && self
                 .is_suspension_pending(&targets_of(subscription))
                 .await?;
+
         // `quota_usage` reports no size for a space whose pass was deleted, so look up the size separately.
         for space in view
             .spaces
@@ -347,6 +351,7 @@ impl Admin {
     ) -> Result<Json<SubscriptionView>, AdminError> {
         let service = Arc::clone(self.service()?);
         let id = self.resolve(id).await?;
+
         let admin = Arc::clone(&self);
         let changed = self.audited(event.target(id), async move {
             loop {
@@ -355,6 +360,7 @@ impl Admin {
                     IfMissing::Reject => Some(admin.require_subscription(&id).await?),
                     IfMissing::Create => admin.store.subscription(&id).await?,
                 };
+
                 let expected_revision = before.as_ref().map(|before| before.revision);
                 let mut subscription = before.unwrap_or_else(|| Subscription::new(id, now));
                 let paid_until = subscription.paid_until;
@@ -366,6 +372,7 @@ impl Admin {
                     // subscription, which would restore the longer period.
                     let _ = service.backups().back_up(&id).await;
                 }
+
                 subscription.revision += 1;
                 let next = SubscriptionChange::new(&subscription, expected_revision);
                 if admin.store.write_subscription(&next).await? != WriteOutcome::Conflict {

@@ -186,6 +186,7 @@ pub(super) async fn take_down(
             "this is a carry space, which lists an account's other spaces: erase the subscription that attached it instead",
         ));
     }
+
     let event = AuditEvent::new(if request.erase {
         "takedown erase"
     } else {
@@ -197,6 +198,7 @@ pub(super) async fn take_down(
         caller
             .decide(&DecisionContent::Suspension(target, Some(reason)))
             .await?;
+
         let by = &caller.operator.name;
         let at = (caller.clock)();
         if request.erase
@@ -242,6 +244,7 @@ impl Admin {
             self.operator.name.clone(),
             (self.clock)(),
         );
+
         let mut event = AuditEvent::new("suspend").target(&view.id);
         if let Some(reason) = &reason {
             event = event.detail(reason);
@@ -256,6 +259,7 @@ impl Admin {
             admin.propagate(target).await
         });
         update.await?;
+
         let is_pending = self.is_suspension_pending(&[target]).await?;
         Ok(SuspendedView { is_pending, ..view })
     }
@@ -325,6 +329,7 @@ impl Admin {
                 Scope::Space(space),
             ),
         };
+
         self.review_all(subscriptions).await?;
         Ok(self.control.wait_applied(scope).await?)
     }

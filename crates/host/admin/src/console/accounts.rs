@@ -97,6 +97,7 @@ pub(super) async fn submit(
             if let Some(note) = found.and_then(|found| found.note) {
                 effects.push(format!("Deletes its note: {note}"));
             }
+
             let confirmation = ConfirmationPage {
                 layout,
                 title: "Stop hosting this account?",

@@ -79,6 +79,7 @@ pub(super) async fn log_in(
     if !is_same_origin(&headers) {
         return Ok(authenticator.login_page(StatusCode::FORBIDDEN, Some(FORGED_FORM)));
     }
+
     let operator = match authenticator.authenticate(form.token.trim()).await {
         Ok(operator) => operator,
         Err(error) => {
@@ -90,6 +91,7 @@ pub(super) async fn log_in(
             return Ok(authenticator.login_page(status, Some(&error.message)));
         }
     };
+
     let cookie = new_secret(&operator.name)?;
     let SessionId(id) = SessionId::new(&cookie, &operator);
     let admin = authenticator.admin(operator);
@@ -97,6 +99,7 @@ pub(super) async fn log_in(
     let now = (admin.clock)();
     let start = async move { Ok(store.start_session(&id, now, now + SESSION_SECONDS).await?) };
     admin.audited(AuditEvent::new("login"), start).await?;
+
     let is_local = query.next.starts_with("/console/")
         && query.next.bytes().all(|byte| byte.is_ascii_graphic());
     let next = if is_local {
@@ -152,6 +155,7 @@ pub(super) async fn require_session(
         let Ok(target) = askama::filters::urlencode_strict(request.uri());
         return Redirect::to(&format!("/console/login?next={}", target.0)).into_response();
     };
+
     request
         .extensions_mut()
         .insert(SessionId::new(&cookie, &operator));
@@ -168,6 +172,7 @@ pub(super) async fn require_session(
             .is_some_and(|service| service.chain().is_some()),
     };
     request.extensions_mut().insert(Caller(admin));
+
     if !request.method().is_safe() {
         request = match verify_form(request, &layout.csrf).await {
             Some(request) => request,

@@ -113,6 +113,7 @@ pub(super) async fn submit(
     };
     let target = suspension_target(id);
     let reason = Some(form.reason.trim()).filter(|reason| !reason.is_empty());
+
     let (done, error) = match form.action {
         Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
         Action::Suspend => ("suspend", admin.suspend(target, reason).await.err()),
@@ -123,10 +124,12 @@ pub(super) async fn submit(
             set_allowances(&admin, &id, &form.size).await.err(),
         ),
     };
+
     let Some(error) = error else {
         let target = format!("/console/subscriptions/{id}?done={done}");
         return Ok(Redirect::to(&target).into_response());
     };
+
     let Ok(mut details) = SubscriptionPage::load(&admin, layout, &id, PageQuery::default()).await
     else {
         return Err(error);
@@ -200,6 +203,7 @@ impl SubscriptionPage {
         if !query.all_spaces {
             diagnosis.spaces.truncate(LISTED_SPACES);
         }
+
         let mut statement = admin.statement(id, query.before, PAGE_ROWS + 1).await?;
         let history = admin.store.usage_history(id).await?;
         let subscription = admin.require_subscription(id).await?;
@@ -209,6 +213,7 @@ impl SubscriptionPage {
             Some(account) => admin.admission_note(account).await?,
             None => None,
         };
+
         Ok(SubscriptionPage {
             unlisted_spaces: (space_count - diagnosis.spaces.len()) as u64,
             diagnosis,

@@ -90,12 +90,14 @@ pub(super) async fn submit(
 async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Response, AdminError> {
     let transfer = admin.transfer(parse_transfer_id(&form.transfer)?).await?;
     let id = admin.resolve_payee(&transfer, &form.subscription).await?;
+
     let mut effects = vec![format!(
         "Credits the {} that arrived at {} UTC to {id}.",
         transfer.amount.dollars(6),
         transfer.at.time()
     )];
     let mut warnings = vec!["An assignment cannot be undone.".to_owned()];
+
     let records = admin
         .store
         .invoices_of(&id, Money::ZERO, 0, PAGE_ROWS)
@@ -120,6 +122,7 @@ async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Resp
                 .to_owned(),
         );
     }
+
     let confirmation = ConfirmationPage {
         layout,
         title: "Assign this transfer?",

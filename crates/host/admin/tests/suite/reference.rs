@@ -21,16 +21,19 @@ fn render(document: &Value) -> String {
          | Status | Meaning |\n| --- | --- |\n",
         text(&document["info"]["description"]),
     );
+
     let responses = &document["paths"]["/admin/openapi.json"]["get"]["responses"];
     for (status, response) in members(responses).filter(|(status, _)| !status.starts_with('2')) {
         page += &format!("| {status} | {} |\n", text(&response["description"]));
     }
+
     page += "\n## Routes\n\n| Route | Role | Description | Request | Response |\n| --- | --- | --- | --- | --- |\n";
     for (path, operations) in members(&document["paths"]) {
         for (method, operation) in members(operations) {
             page += &route(&method.to_uppercase(), path, operation);
         }
     }
+
     page += "\n## Types\n";
     for (name, schema) in members(&document["components"]["schemas"]) {
         page += &format!("\n### {name}\n\n{}\n\n", text(&schema["description"]));
@@ -42,6 +45,7 @@ fn render(document: &Value) -> String {
             page += &format!("One of {}.\n", values.join(", "));
             continue;
         }
+
         page += "| Field | Type | Description |\n| --- | --- | --- |\n";
         for (field, schema) in members(&schema["properties"]) {
             // An optional reference has its description on the non-null alternative.
@@ -50,6 +54,7 @@ fn render(document: &Value) -> String {
             page += &format!("| `{field}` | {} | {description} |\n", type_name(schema));
         }
     }
+
     page
 }
 
