@@ -38,6 +38,7 @@ pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
         ),
         ("long chain on a struck first event", struck_start),
     ];
+
     for (name, shape) in shapes.into_iter().chain(uncached::SHAPES) {
         if !is_selected(name) {
             continue;
@@ -49,6 +50,7 @@ pub fn measure(builder: &Builder, is_selected: impl Fn(&str) -> bool) {
             (start.elapsed(), history)
         });
     }
+
     if is_selected("live") {
         measure_one(
             "live: two accounts unassigning, settled each time",

@@ -186,11 +186,13 @@ fn bench_large_history(builder: &Builder) {
             heads = vec![id]
         }
     }
+
     let before = resident_bytes();
     let start = Stopwatch::start();
     let replayed = replay(&history.constitution, &history.events);
     let time = start.elapsed();
     let grown = resident_bytes().saturating_sub(before);
+
     report(
         "10,000 events, a tenth concurrent",
         time,

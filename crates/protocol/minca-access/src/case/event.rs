@@ -104,6 +104,7 @@ fn parse_role(reader: &ObjectReader<'_>) -> Result<RoleDefinition, CaseError> {
     if !is_role_name(name) {
         return Err(reader.mismatch("name", "the name of a role"));
     }
+
     let title = match reader.optional("title") {
         None => None,
         Some(_) => Some(reader.text("title")?.clone()),
@@ -111,6 +112,7 @@ fn parse_role(reader: &ObjectReader<'_>) -> Result<RoleDefinition, CaseError> {
     if !title.as_ref().is_none_or(is_title) {
         return Err(reader.mismatch("title", "a string of at most 80 characters"));
     }
+
     let grants: Vec<Grant> = reader
         .objects("grants")?
         .map(|entry| parse_grant(&entry?))
@@ -118,11 +120,13 @@ fn parse_role(reader: &ObjectReader<'_>) -> Result<RoleDefinition, CaseError> {
     if grants.len() > MAX_GRANTS {
         return Err(reader.mismatch("grants", "at most 64 grants"));
     }
+
     let nests = match reader.optional("nests") {
         None => Vec::new(),
         Some(nests) => parse_nests(nests, name)
             .ok_or_else(|| reader.mismatch("nests", "at most 16 names of other roles"))?,
     };
+
     Ok(RoleDefinition {
         name: name.into(),
         title,

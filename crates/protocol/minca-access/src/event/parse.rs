@@ -53,6 +53,7 @@ fn parse_version(
     if !version.retain() {
         return Err(EventError::NotRetained);
     }
+
     let (kind, cutoff) = if version.collection() == DEFINITIONS {
         let kind = Kind::Definition {
             name: name.into(),
@@ -62,6 +63,7 @@ fn parse_version(
     } else {
         parse_change(verified, space, signature_check)?
     };
+
     Ok(Event {
         id: version.id(),
         key: version.key().into(),
@@ -108,12 +110,14 @@ fn parse_change(
         return Err(EventError::Sealed);
     }
     let body = body.as_object().ok_or(EventError::InvalidBody)?;
+
     let cutoff = match version.collection() {
         "sys.assign" | "sys.remove" | "sys.revoke" | "sys.stepdown" => Cutoff::from_body(body)?,
         "sys.role" | "sys.invite" | "sys.succeed" => Cutoff::require_absent(body)?,
         // The other kinds ignore a cutoff, but it must still be well-formed.
         _ => Cutoff::from_body(body).map(|_| Cutoff::default())?,
     };
+
     let kind = match version.collection() {
         "sys.role" => {
             let definition = role::parse_body(body, &verified.root, space);
@@ -144,6 +148,7 @@ fn parse_change(
         "sys.succeed" => parse_succeed(body, space)?,
         _ => return Err(EventError::WrongPrefix),
     };
+
     if version.key() != record_keys::for_change(&kind, &verified.root) {
         return Err(EventError::KeyMismatch);
     }

@@ -105,6 +105,7 @@ impl State {
             _ => Vec::new(),
         };
         let (definitions, contested) = definitions(view, work);
+
         State {
             founders: sorted_accounts(view, view.founders()),
             roles: roles(view),
@@ -155,6 +156,7 @@ impl State {
         });
         let contested = map_to_json(&self.contested, |ids| list_to_json(ids));
         let successors = map_to_json(&self.successors, |by| list_to_json(by));
+
         Object::from([
             ("founders", list_to_json(&self.founders)),
             ("roles", roles),

@@ -47,6 +47,7 @@ fn opening_boxes_matches_the_vectors() {
         text(&boxes["memberKey"]["public"])
     );
     let account = Did::parse(text(&boxes["memberKey"]["account"])).unwrap();
+
     // The history lists only the first two keys.
     let known_keys = ["K0", "K1"].map(|name| &vectors["spaceKeys"][name]);
     let is_known_key = |id: &str, read_key: &Did| {
@@ -55,6 +56,7 @@ fn opening_boxes_matches_the_vectors() {
             .iter()
             .any(|key| key["keyId"] == id && key["readKey"] == *read_key)
     };
+
     let cases = boxes["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 14);
     for case in cases {
@@ -63,12 +65,14 @@ fn opening_boxes_matches_the_vectors() {
             KeyBox::from_json(space, &body)
                 .unwrap()
                 .open(&account, &member_key, is_known_key);
+
         let name = text(&case["name"]);
         if case["opens"] == true {
             let key = opened.unwrap();
             assert_eq!(base64url::encode(key.bytes()), text(&case["gives"]));
             continue;
         }
+
         let reason = match opened.unwrap_err() {
             KeyBoxError::WrongRecipient => "not bob's",
             KeyBoxError::DecryptionFailed => "does not open",
@@ -221,6 +225,7 @@ fn newest_valid_version_is_the_member_key() {
     let key = |number: u8| Some(Value::from(member_key_body(&member(number).public())));
     let owner_key = |versions: &[VerifiedVersion]| current_member_key(&owner, versions);
     assert_eq!(owner_key(&[]), None);
+
     let first = version(owner, owner, 0, key(1));
     let versions = [
         first.clone(),
@@ -244,6 +249,7 @@ fn newest_valid_version_is_the_member_key() {
         current_member_key(&other, &versions),
         Some(member(6).public())
     );
+
     // With equal `seq`, the lower id wins.
     let [a, b] = [3, 4].map(|number| version(owner, owner, 1, key(number)));
     let lower = if a.version.id() < b.version.id() {

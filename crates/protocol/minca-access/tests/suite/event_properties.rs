@@ -65,6 +65,7 @@ fn values() -> impl Strategy<Value = Value> {
         .prop_map(Text::from),
         prop::collection::vec(any::<u16>(), 0..4).prop_map(|units| Text::from_utf16(&units)),
     ];
+
     let leaf = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
@@ -83,6 +84,7 @@ fn values() -> impl Strategy<Value = Value> {
         prop::collection::vec(any::<u16>(), 0..6)
             .prop_map(|units| Value::String(Text::from_utf16(&units))),
     ];
+
     leaf.prop_recursive(4, 40, 6, move |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..5).prop_map(Value::Array),
@@ -164,6 +166,7 @@ fn changing_a_member_changes_or_invalidates_the_event() {
     let valid = valid_versions();
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let strategy = values();
+
     let mut changed = 0;
     let mut rejected = 0;
     for (index, (verified, space)) in valid.iter().enumerate() {
@@ -174,6 +177,7 @@ fn changing_a_member_changes_or_invalidates_the_event() {
             .iter()
             .find(|(name, _)| *name == collection)
             .unwrap();
+
         for name in *members {
             let Some(old) = body.get(name) else {
                 continue;
@@ -193,6 +197,7 @@ fn changing_a_member_changes_or_invalidates_the_event() {
                         is_comparable.then(|| body.get(name).cloned()).flatten()
                     }),
             );
+
             for value in replacements
                 .into_iter()
                 .filter(|value| normalize(name, value) != normalize(name, old))
@@ -209,6 +214,7 @@ fn changing_a_member_changes_or_invalidates_the_event() {
             }
         }
     }
+
     assert!(
         changed > 50 && rejected > 1_000,
         "{changed} changed, {rejected} rejected"

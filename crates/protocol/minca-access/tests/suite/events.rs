@@ -29,6 +29,7 @@ fn parsed_events_match_the_vectors() {
         .map(|(kind, cases)| (&**kind, cases.as_array().unwrap().len()))
         .collect();
     assert_eq!(counts, KINDS);
+
     let mut valid = 0;
     let mut invalid = 0;
     for (kind, cases) in events {
@@ -39,6 +40,7 @@ fn parsed_events_match_the_vectors() {
                 Ok(verified) => parse_event(verified, space).map_err(|error| error.reason()),
                 Err(refusal) => Err(refusal.reason()),
             };
+
             let context = format!("{kind}: {}", case["name"]);
             match result {
                 Ok(event) => {
@@ -59,6 +61,7 @@ fn parsed_events_match_the_vectors() {
             }
         }
     }
+
     assert!(
         valid > 100 && invalid > 200,
         "{valid} valid, {invalid} invalid"

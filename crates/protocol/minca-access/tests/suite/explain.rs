@@ -177,6 +177,7 @@ fn diagnostics_agree_with_event_statuses_in_every_case() {
         for event in &case.events {
             history.add(event.clone());
         }
+
         for event in &case.events {
             let status = history.status(&event.id).unwrap();
             let struck_by = history.struck_by(&event.id);
@@ -199,6 +200,7 @@ fn diagnostics_agree_with_event_statuses_in_every_case() {
             };
             assert_eq!(effective, expected, "{name}");
             counts[1] += effective.len();
+
             for strike in &struck_by {
                 let reverse = history.strikes(&strike.event);
                 let reverse = reverse
@@ -208,6 +210,7 @@ fn diagnostics_agree_with_event_statuses_in_every_case() {
                 assert_eq!(reverse.is_mutual, strike.is_mutual);
                 counts[2] += usize::from(strike.is_mutual);
             }
+
             if matches!(status, Status::Refused(Refusal::NotGranted)) {
                 let explanation = explain(&mut history, event.id);
                 assert!(!explanation.author.is_founder, "{name}");
@@ -219,6 +222,7 @@ fn diagnostics_agree_with_event_statuses_in_every_case() {
             }
         }
     }
+
     assert!(counts.iter().all(|count| *count > 10), "{counts:?}");
 }
 

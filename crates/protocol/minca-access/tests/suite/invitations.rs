@@ -43,6 +43,7 @@ fn invitation_validation_matches_the_vectors() {
     let cases = vectors["invitations"]["cases"].as_array().unwrap();
     assert_eq!(cases.len(), 57);
     let now = vectors["invitations"]["nowSeconds"].as_u64().unwrap();
+
     let mut accepted = 0;
     for case in cases {
         let name = text(&case["name"]);
@@ -57,6 +58,7 @@ fn invitation_validation_matches_the_vectors() {
             assert_eq!(checked.unwrap_err().reason(), expected_reason, "{name}");
             continue;
         }
+
         let invitation = checked.unwrap_or_else(|error| panic!("{name}: {error}"));
         let kind = if invitation.is_role_invite() {
             "role"
@@ -73,12 +75,14 @@ fn invitation_validation_matches_the_vectors() {
             .iter()
             .map(|relay| relay.address())
             .collect();
+
         assert_eq!(kind, text(&case["kind"]), "{name}");
         assert_eq!(invitation.inviter.to_string(), text(&case["by"]), "{name}");
         assert_eq!(serde_json::json!(nodes), case["nodes"], "{name}");
         assert_eq!(serde_json::json!(relays), case["relays"], "{name}");
         accepted += 1;
     }
+
     assert_eq!(accepted, 19);
 }
 

@@ -15,6 +15,7 @@ fn opening_earlier_keys_matches_the_vectors() {
     let first_key_id = space_keys["K0"]["keyId"].as_str().unwrap();
     let cases = vectors["earlier"].as_array().unwrap();
     assert_eq!(cases.len(), 16);
+
     for case in cases {
         let key_id = case["keyId"].as_str().unwrap();
         let key = space_keys
@@ -22,6 +23,7 @@ fn opening_earlier_keys_matches_the_vectors() {
             .find(|key| key["keyId"] == key_id)
             .unwrap();
         let bytes = base64url::decode_exact(key["key"].as_str().unwrap()).unwrap();
+
         let change = KeyChange {
             space,
             key_id,
@@ -34,6 +36,7 @@ fn opening_earlier_keys_matches_the_vectors() {
                 .values()
                 .any(|key| key["keyId"] == *id && key["readKey"] == *read_key)
         });
+
         assert_eq!(
             opened.is_err(),
             case["malformed"] == true,

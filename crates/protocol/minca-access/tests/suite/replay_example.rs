@@ -117,6 +117,7 @@ fn long_case(events: usize) -> Object {
         SigningKey::from_uniform(&seed).did().to_string()
     };
     let accounts: Vec<String> = (0..102).map(did).collect();
+
     let mut case = sample_case();
     let constitution = case.get("constitution").unwrap().as_object().unwrap();
     let mut constitution = constitution.clone();
@@ -125,6 +126,7 @@ fn long_case(events: usize) -> Object {
     constitution.remove("assigned");
     let space = ContentId::of(&constitution.canonical()).to_string();
     case.insert("constitution", constitution);
+
     let id = |number: usize| ContentId::of(&number.to_be_bytes()).to_string();
     let written = (0..events).map(|number| {
         let member = &accounts[2 + number % 100];
@@ -148,6 +150,7 @@ fn long_case(events: usize) -> Object {
             ("assigned", (number / 100 % 2 == 0).into()),
         ]))
     });
+
     let written: Vec<Value> = written.collect();
     case.insert("events", written);
     case.insert("probes", Vec::<Value>::new());

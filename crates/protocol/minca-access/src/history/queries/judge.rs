@@ -305,9 +305,11 @@ impl History {
         };
         let citer_view = within.as_ref().map(|(ancestors, _)| ancestors);
         let root = self.arena.names.get_did(record.root);
+
         if let Some(by) = self.withdrawing_revoke(record, root, citer_view) {
             return self.withdrawn(2, Some(by));
         }
+
         let seen = match checked_view {
             Some(seen) => seen,
             None => {
@@ -319,9 +321,11 @@ impl History {
                 seen
             }
         };
+
         if let Some(by) = self.withdrawing_reduction(record, root, &seen.events, citer_view) {
             return self.withdrawn(4, Some(by));
         }
+
         let is_allowed = match within {
             None if seen.views_agree() => true,
             None => {
@@ -355,12 +359,14 @@ impl History {
             self.validity.valid.contains(*index)
                 && within.is_none_or(|ancestors| ancestors.contains(*index))
         };
+
         let revokes = root.and_then(|root| self.strike_index.revokes.get(&(author, root)));
         let mut revokes = revokes.into_iter().flatten().copied();
         let revoke = revokes.find(|revoke| counts(revoke) && !self.covers(*revoke, record));
         if revoke.is_some() {
             return revoke;
         }
+
         let collection = names.get(&Text::from(record.collection))?;
         let forks = self.strike_index.forks.get(&(author, collection));
         let reaches = |fork: &EventIndex| match self.arena.event(*fork).change {

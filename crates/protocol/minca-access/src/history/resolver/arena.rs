@@ -211,9 +211,11 @@ impl Arena {
             grant_ids: HashMap::new(),
             grants: Vec::new(),
         };
+
         arena.key_change_key = arena.intern_key(record_keys::SPACE_KEY);
         arena.relays_key = arena.intern_key(record_keys::RELAYS);
         arena.keepers_key = arena.intern_key(record_keys::KEEPERS);
+
         let founders = constitution.founders().iter();
         arena.founders = founders.map(|did| arena.names.intern(did)).collect();
         for role in constitution.roles() {
@@ -221,6 +223,7 @@ impl Arena {
             let definition = arena.intern_definition(role);
             *arena.founding_roles.entry(name) = Some(definition);
         }
+
         for assigned in constitution.assigned() {
             let did = arena.names.intern(&assigned.account);
             for role in &assigned.roles {
@@ -230,6 +233,7 @@ impl Arena {
                 arena.register_assignment(did, role_name, key, true);
             }
         }
+
         arena
     }
 
@@ -346,6 +350,7 @@ impl Arena {
     pub(crate) fn prepare(&mut self, event: Arc<Event>, heads: Vec<EventIndex>) -> PlacedEvent {
         let key = self.intern_key(&event.key);
         let change = self.intern_change(&event.kind, key);
+
         let mut ancestors = BitSet::default();
         let largest = heads
             .iter()
@@ -359,6 +364,7 @@ impl Arena {
             }
             ancestors.insert(*head);
         }
+
         PlacedEvent {
             key,
             root: self.names.intern_did(&event.root),

@@ -139,9 +139,11 @@ impl View<'_> {
                 _ => remaining.push(role),
             }
         }
+
         if remaining.is_empty() {
             return false;
         }
+
         let root_frame = Frame {
             definition: None,
             mode: self.mode,
@@ -217,6 +219,7 @@ impl<'a> Search<'a> {
             if !top.visited.insert(name) {
                 return None;
             }
+
             let state = top.state;
             if let Some(definitions) = role_definitions(self.arena, state, name) {
                 let arena = self.arena;
@@ -239,6 +242,7 @@ impl<'a> Search<'a> {
             }
             return None;
         };
+
         let events = match candidate.definitions {
             Definitions::Founding(_) => &[],
             Definitions::Events(events) => events,
@@ -250,6 +254,7 @@ impl<'a> Search<'a> {
             }
             return None;
         }
+
         if candidate.fits {
             return Some(true);
         }
@@ -287,6 +292,7 @@ impl<'a> Search<'a> {
         if let Some(cached) = self.definer_results(mode, work).get(&definition) {
             return Some(*cached);
         }
+
         let pending_roles = view.assigned_roles(author, work);
         self.stack.push(Frame {
             definition: Some(definition),
@@ -332,6 +338,7 @@ fn cache_key(
 ) -> Vec<u8> {
     const BY_GRANTS: u8 = 0;
     const BY_ARGUMENTS: u8 = 1;
+
     if arena.grants.len() > MAX_SCANNED_GRANTS || arena.distinct_grant_weight > MAX_SCANNED_WEIGHT {
         let mut key = vec![BY_ARGUMENTS, invocation.body as u8];
         key.extend(invocation.cmd.as_bytes());
@@ -339,6 +346,7 @@ fn cache_key(
         key.extend(invocation.arguments.with_body().0.canonical());
         return key;
     }
+
     let mut fitting_grants = Vec::new();
     for grant in 0..arena.grants.len() as GrantId {
         if matcher.grant_fits(arena, grant, invocation, work) {
@@ -443,6 +451,7 @@ fn policy_holds(grant: &InternedGrant, invocation: Invocation<'_>, work: &mut Wo
             return grant.pol.holds_for_any_body(without_body);
         }
     }
+
     let (arguments, values) = if grant.reads_body {
         invocation.arguments.with_body()
     } else {

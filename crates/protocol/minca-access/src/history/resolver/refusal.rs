@@ -156,6 +156,7 @@ fn check(view: View<'_>, event: &PlacedEvent, work: &mut Work) -> Result<(), Ref
             if view.text(*did).as_wtf8().starts_with(b"role:") {
                 return Err(Refusal::TargetIsRole);
             }
+
             let assignment = Assignment {
                 author: account,
                 target: *did,
@@ -259,12 +260,14 @@ impl Assignment {
         if invite.role != self.role {
             return Err(Refusal::InviteRoleMismatch);
         }
+
         if view.has_role(self.target, self.role, work) {
             return Err(Refusal::AlreadyHeld);
         }
         if !view.role_exists(self.role) {
             return Err(Refusal::RoleUnknown);
         }
+
         let roles = view.assigned_roles(self.target, work);
         // The arguments differ only in `self`, so openers with the same `self` and roles need only
         // one check.

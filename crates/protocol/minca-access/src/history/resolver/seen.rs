@@ -198,11 +198,13 @@ impl ViewCache {
             None => closure(arena, heads),
         };
         work.spent += events.words() * (1 + heads.len() as u64);
+
         let mode = ViewMode::Valid(history.validity);
         let at = MergedState::merge(arena, mode, heads, &events, work);
         let disarmed = strike_index.disarmed.intersection(&events).len();
         // Validity within `events` changes only when one of its stepdowns is disarmed.
         let stale = stale.filter(|stale| stale.disarmed == disarmed);
+
         let is_self_contained = strike_index.is_self_contained(arena, &events, &mut work.spent);
         let isolated = (!is_self_contained).then(|| {
             let reusable = stale.and_then(|stale| stale.isolated.clone());
@@ -213,6 +215,7 @@ impl ViewCache {
                 (validity, state)
             })
         });
+
         SeenView {
             events,
             at,
@@ -239,6 +242,7 @@ impl ViewCache {
                 .flatten()
                 .min()
         };
+
         let mut base = (history.validity, scope);
         let last = self.last_isolated.as_deref();
         let last = last.and_then(|last| Some((&last.isolated.as_ref()?.0, &last.events)));
@@ -249,6 +253,7 @@ impl ViewCache {
             base = last;
         }
         work.spent += 8 * scope.words();
+
         let (validity, known) = base;
         let validity = Validity {
             struck: StruckSet {
@@ -264,6 +269,7 @@ impl ViewCache {
                 .collect(),
             ..Validity::default()
         };
+
         let mut revalidation = Revalidation::new(validity, known.clone(), scope, struck, work);
         loop {
             if let Some(validity) = revalidation.step(history.arena, work) {

@@ -93,6 +93,7 @@ impl StrikeIndex {
         if event.change.is_revoke_or_fork() {
             return Vec::new();
         }
+
         let is_unseen = |other: &EventIndex| !event.ancestors.contains(*other);
         let is_uncovered = |other: &EventIndex| !covers(arena, arena.event(*other), event);
         let reductions = self
@@ -108,6 +109,7 @@ impl StrikeIndex {
         let mut strikers: Vec<EventIndex> = unseen.filter(is_uncovered).collect();
         let by_key: Vec<EventIndex> = revokes.chain(forks).filter(is_uncovered).collect();
         *spent += (strikers.len() + by_key.len()) as u64 + 4;
+
         if !is_step_down(arena, index) {
             strikers.extend(by_key);
         } else if !by_key.is_empty() {
@@ -169,6 +171,7 @@ impl StrikeIndex {
             };
             by_author.entry(event.author).or_default().push(index);
         }
+
         if let Some(invite) = via_invite(&event.change) {
             self.joins.entry(invite).or_default().push(index);
         }
@@ -178,6 +181,7 @@ impl StrikeIndex {
                 .or_default()
                 .push(index);
         }
+
         match event.change {
             Change::Invite {
                 invite,
@@ -272,6 +276,7 @@ impl StruckSet {
         if nodes.is_empty() {
             return struck;
         }
+
         *spent += 4 * nodes.len() as u64 * nodes.words();
         for component in strongly_connected_components(arena, &nodes) {
             let members: BitSet = component.iter().copied().collect();
@@ -291,6 +296,7 @@ impl StruckSet {
                 struck.cycles.push(component);
             }
         }
+
         let mut reached = BitSet::default();
         for striker in struck.strikers.iter() {
             reached.union_with(&arena.event(striker).strikes);

@@ -97,11 +97,13 @@ pub(crate) fn event_to_json(event: &Event) -> Value {
         let list: Vec<Value> = list.iter().map(|text| Value::from(&**text)).collect();
         list.into()
     };
+
     let mut cutoff = Object::new();
     for (key, lines) in event.cutoff.keys() {
         let lines: Object = lines.iter().map(|(name, n)| (name.clone(), *n)).collect();
         cutoff.insert(key.clone(), lines);
     }
+
     let seen = event.seen.iter().map(ToString::to_string).collect();
     let mut out = Object::from([
         ("id", Value::from(&*event.id.to_string())),
@@ -112,6 +114,7 @@ pub(crate) fn event_to_json(event: &Event) -> Value {
         ("cutoff", cutoff.into()),
         ("kind", event.kind.name().into()),
     ]);
+
     match &event.kind {
         Kind::Role(role) => {
             out.insert("name", &*role.name);
@@ -198,5 +201,6 @@ pub(crate) fn event_to_json(event: &Event) -> Value {
             out.insert("space", &*space.to_string());
         }
     }
+
     out.into()
 }

@@ -22,11 +22,13 @@ impl Generator {
         let members: Vec<_> = view.members().into_iter().collect();
         let member = |rng: &mut TestRng| rng.pick(&members).cloned().unwrap_or_else(|| own.clone());
         let any_account = |rng: &mut TestRng| did_text(*rng.pick(accounts()).unwrap());
+
         let roles: Vec<Text> = view.roles.keys().cloned().collect();
         let role = |rng: &mut TestRng| match rng.pick(&roles) {
             Some(role) if rng.chance(95) => role.clone(),
             _ => (*rng.pick(&ROLES).unwrap()).into(),
         };
+
         let known: Vec<Did> = invite_keys()
             .iter()
             .filter(|key| view.invites.contains_key(&did_text(**key)))
@@ -36,6 +38,7 @@ impl Generator {
             Some(invite) if rng.chance(75) => *invite,
             _ => *rng.pick(invite_keys()).unwrap(),
         };
+
         match name {
             "unassign" => {
                 let did = if rng.chance(12) { own } else { member(rng) };
@@ -183,6 +186,7 @@ impl Generator {
         let Some(affected) = affected.filter(|_| rng.chance(55)) else {
             return Cutoff::default();
         };
+
         let mut covered: BTreeMap<Text, BTreeMap<Text, u64>> = BTreeMap::new();
         let keys = signing_keys(&affected);
         for ((key, collection), len) in &self.line_lengths {
@@ -196,6 +200,7 @@ impl Generator {
                 }
             }
         }
+
         for key in keys
             .iter()
             .filter(|key| only_key.is_none_or(|only_key| did_text(**key) == *only_key))
@@ -207,6 +212,7 @@ impl Generator {
                 }
             }
         }
+
         covered.into()
     }
 }

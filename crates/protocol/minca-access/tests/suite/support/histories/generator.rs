@@ -86,6 +86,7 @@ impl Generator {
             is_selected
         });
         let name = name.map_or("assign", |(name, _)| *name);
+
         let mut root = match self
             .named
             .get(usize::from(step.account) % (self.named.len() + 1))
@@ -94,15 +95,18 @@ impl Generator {
             _ => *rng.pick(accounts()).unwrap(),
         };
         let mut author = signing_keys(&root)[usize::from(step.device)];
+
         let seen = self.choose_seen(&author, step.view, &mut rng);
         // If the event would wait, use the start state as its view.
         let view = self.model.own_view(&seen);
         let view = view.unwrap_or_else(|| self.model.own_view(&[]).unwrap());
+
         let ignores_permissions = rng.chance(UNCHECKED_PERCENT);
         if !ignores_permissions && name != "join" && !view.is_member(&did_text(root)) {
             root = random_member(&view, &mut rng).unwrap_or(root);
             author = signing_keys(&root)[usize::from(step.device)];
         }
+
         let mut kind = self.change(name, &root, &view, &mut rng);
         let root_text = did_text(root);
         for attempt in 0..2 * ATTEMPTS {
@@ -116,6 +120,7 @@ impl Generator {
             };
             kind = self.change(name, &root, &view, &mut rng);
         }
+
         self.add(root, author, seen, kind, step.seed, &mut rng);
     }
 
@@ -136,6 +141,7 @@ impl Generator {
             *next
         };
         *next = log_position + 1;
+
         let cutoff = self.cutoff(&kind, &root, rng);
         let event = Event {
             id: ContentId::of(format!("{seed} {}", self.model.events().len()).as_bytes()),
@@ -147,6 +153,7 @@ impl Generator {
             cutoff,
             kind,
         };
+
         if let Kind::Assign {
             did,
             assigned: true,
@@ -157,6 +164,7 @@ impl Generator {
             let did = did.filter(|did| !self.named.contains(did));
             self.named.extend(did);
         }
+
         let index = self.model.events().len();
         self.model.push(&event);
         let own_events = self.known_events.entry(author).or_default();
@@ -169,6 +177,7 @@ impl Generator {
         let all: Set = (0..self.model.events().len()).collect();
         let others: Vec<Did> = self.known_events.keys().copied().collect();
         let own_events = self.known_events.entry(*author).or_default().clone();
+
         let known = match view {
             // Fully synced.
             0..30 => all,
@@ -202,8 +211,10 @@ impl Generator {
                 return seen;
             }
         };
+
         let stored = self.known_events.entry(*author).or_default();
         stored.extend(&known);
+
         let include_dropped = rng.chance(25);
         let mut seen = self.heads(&known, include_dropped);
         if seen.is_empty() && rng.chance(50) {

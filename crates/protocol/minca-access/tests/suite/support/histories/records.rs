@@ -20,6 +20,7 @@ pub fn probe(generator: &Generator, seed: u64) -> Probe {
     let mut root = *rng.pick(accounts()).unwrap();
     let mut author = *rng.pick(&signing_keys(&root)).unwrap();
     let mut seen = generator.random_seen(&author, &mut rng);
+
     // Usually pick an account that may write, often citing the assignment that allows it.
     match rng.below(100) {
         0..40 => {
@@ -38,6 +39,7 @@ pub fn probe(generator: &Generator, seed: u64) -> Probe {
     if !signing_keys(&root).contains(&author) {
         author = *rng.pick(&signing_keys(&root)).unwrap();
     }
+
     let deletes = rng.chance(20);
     let body = match rng.below(10) {
         _ if deletes => ProbeBody::Readable(None),
@@ -45,6 +47,7 @@ pub fn probe(generator: &Generator, seed: u64) -> Probe {
         1 | 2 => ProbeBody::Stub,
         _ => ProbeBody::Readable(body(&mut rng)),
     };
+
     Probe {
         id: ContentId::of(&seed.to_be_bytes()),
         root,

@@ -40,6 +40,7 @@ pub fn spaces() -> impl Strategy<Value = Constitution> {
 
 fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
     let mut rng = TestRng::new(seed);
+
     let named = |name: &str| Object::from([("name", Value::from(name))]);
     let mut roles = Vec::new();
     for (name, role_grants) in [("admin", ADMIN), ("mod", MOD), ("member", MEMBER)] {
@@ -59,6 +60,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
         role.insert("grants", role_grants);
         roles.push(with_nests(role, name, &mut rng));
     }
+
     for name in &ROLES[3..] {
         if rng.chance(50) {
             let mut role = named(name);
@@ -66,6 +68,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
             roles.push(with_nests(role, name, &mut rng));
         }
     }
+
     let mut assigned = Object::new();
     for (index, account) in accounts().iter().enumerate() {
         let role_names: &[&str] = match index {
@@ -79,6 +82,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
         let role_names: Vec<Value> = role_names.iter().map(|name| Value::from(*name)).collect();
         assigned.insert(account.to_string(), role_names);
     }
+
     let top = match founders {
         0 => "none".into(),
         _ => {
@@ -89,6 +93,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
             Value::Object(Object::from([("founders", Value::Array(founders))]))
         }
     };
+
     let mut object = Object::from([
         ("minca", Value::from("constitution/1")),
         ("name", "A random space".into()),
@@ -109,6 +114,7 @@ fn constitution(is_private: bool, founders: usize, seed: u64) -> Constitution {
         object.insert("readKey", read_keys()[0].to_string());
         object.insert("encryptionKeyId", "A".repeat(22));
     }
+
     let id = ContentId::of(&object.canonical());
     object.insert("id", id.to_string());
     Constitution::check(object.into()).expect("a valid constitution")

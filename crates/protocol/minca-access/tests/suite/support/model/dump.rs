@@ -203,6 +203,7 @@ pub fn state_object(state: &State) -> Object {
     });
     let successors = state.successors.iter();
     let successors = successors.map(|(space, by)| (space.to_string(), texts(by.clone())));
+
     Object::from([
         ("founders", texts(state.founders.clone())),
         ("roles", Value::Object(roles.collect())),

@@ -32,6 +32,7 @@ impl Model {
         ) else {
             return verdict("not-yet", 1);
         };
+
         let counts = |event: usize| record.within.is_none() || within.contains(&event);
         let root = did_text(record.root);
         for &event in self.valid.iter().filter(|event| counts(**event)) {
@@ -56,9 +57,11 @@ impl Model {
                 return verdict("withdrawn", 2);
             }
         }
+
         if !needs(&self.merge_valid_among(&seen, &seen), record, body_mode) {
             return verdict("refused", 3);
         }
+
         for &event in self
             .applied_reductions()
             .iter()
@@ -71,6 +74,7 @@ impl Model {
                 return verdict("withdrawn", 4);
             }
         }
+
         let at = if record.within.is_some() {
             self.merge_valid_among(&seen, &(&seen | &within))
         } else {
