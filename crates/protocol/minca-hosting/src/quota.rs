@@ -220,6 +220,7 @@ impl QuotaReport {
         requested: &[RequestedSpace],
     ) -> QuotaReport {
         let add = |bytes: u64, space| bytes.saturating_add(limits.counted_bytes(space));
+
         let admitted: Vec<_> = requested
             .iter()
             .filter(|space| space.state != PassState::Waiting && limits.exclusion(space).is_none())
@@ -227,10 +228,12 @@ impl QuotaReport {
         let mut count = admitted.len();
         let mut bytes = admitted.iter().copied().fold(carry_space_bytes, add);
         let excess = select_excess(limits, bytes, admitted);
+
         let counts_waiting = limits.is_free_tier && limits.quota.is_some();
         if counts_waiting {
             bytes = requested.iter().fold(carry_space_bytes, add);
         }
+
         let is_unpaid = |space: &RequestedSpace| {
             space.state != PassState::Hosted
                 && limits.is_unpaid(space)
@@ -239,6 +242,7 @@ impl QuotaReport {
         let unpaid = (requested.iter())
             .filter(|space| space.state != PassState::Waiting && is_unpaid(space));
         bytes = bytes.saturating_sub(unpaid.fold(0, add));
+
         let mut report = QuotaReport::default();
         for space in requested {
             let is_new = space.state == PassState::Waiting;
@@ -254,6 +258,7 @@ impl QuotaReport {
                 (count >= limits.max_spaces).then_some(BlockingLimit::Spaces)
             };
             let limit = limit.or(is_unpaid(space).then_some(BlockingLimit::Unpaid));
+
             match limit {
                 Some(limit) if is_new => report.waiting.push((space.space, limit)),
                 Some(limit) => report.withheld.push((space.space, limit)),
@@ -266,6 +271,7 @@ impl QuotaReport {
                 }
             }
         }
+
         QuotaReport {
             bytes,
             quota: limits.quota,

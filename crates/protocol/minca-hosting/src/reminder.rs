@@ -307,17 +307,20 @@ impl Progress {
                 }
             };
         };
+
         let lifecycle = &subscription.lifecycle;
         let notices: Vec<Notice> = lifecycle.retention.notices().collect();
         let balance = low_balance(subscription, policy, now);
         let (stage, is_stage_due) = self.next_stage(subscription, balance, policy, now);
         let is_failing = lifecycle.renewals.iter().any(|renewal| renewal.is_failing);
+
         let unmailed = |at: u64, mailed: u64| {
             let is_new = at > 0 && (mailed == 0 || at.saturating_sub(mailed) >= LIMIT_MAIL_SECONDS);
             (is_new && now.saturating_sub(at) < LIMIT_HIT_SECONDS).then_some(at)
         };
         let slowed_at = unmailed(hits.slowed_at, self.limits.slowed_at);
         let refused_at = unmailed(hits.refused_at, self.limits.refused_at);
+
         let is_paused = |renewal: &Renewal| subscription.must_pause(renewal) || renewal.is_paused;
         let deposited_at = subscription.ledger.deposited_at();
         let is_unresolved =
@@ -334,6 +337,7 @@ impl Progress {
             is_closer: false,
             is_renewal_failing: is_failing && lifecycle.left_at.is_none(),
         };
+
         let mut warnings = Vec::new();
         for notice in &notices {
             let told = self.told_of(notice, &notices);
@@ -346,11 +350,13 @@ impl Progress {
                 None => reminder.notice = Some((*notice, urgency)),
             }
         }
+
         // A notice that is withdrawn and reopened with the same dates is not mailed again.
         let is_dormant = |(told, _): &&(Notice, Urgency)| {
             told.ends_at > now && notices.iter().all(|open| open.cause != told.cause)
         };
         let dormant = self.warnings.iter().filter(is_dormant).copied();
+
         let has_news = (reminder.is_renewal_failing && !self.is_renewal_failing)
             || (reminder.is_renewal_paused && !self.is_renewal_paused)
             || reminder.is_payment_short
@@ -362,6 +368,7 @@ impl Progress {
             warnings = notices.iter().map(current).collect();
         }
         warnings.extend(dormant);
+
         let next = Progress {
             stage,
             warnings,
@@ -380,6 +387,7 @@ impl Progress {
             },
             orphaned_at: None,
         };
+
         if is_due {
             Step::Send(reminder, next)
         } else if next == *self {
@@ -425,11 +433,13 @@ impl Progress {
         if subscription.state(policy, now) == State::Lapsed {
             return (self.stage, false);
         }
+
         let stage = match balance {
             None => Stage::Active,
             Some(LowBalance::RunsOut(at)) => paid_stage(at.saturating_sub(now)),
             Some(LowBalance::Grace | LowBalance::FreePlan(_)) => Stage::RanOut,
         };
+
         match (self.stage, balance) {
             // A new address is not told about events before its confirmation.
             (Stage::New, None | Some(LowBalance::FreePlan(_))) => (stage, false),

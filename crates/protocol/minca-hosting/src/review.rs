@@ -119,6 +119,7 @@ impl QuotaReview {
         let report = usage.evaluate(limits, clocks.trusted);
         let after_days = |days: u64| clocks.latest.saturating_add(days.saturating_mul(DAY));
         let mut deadlines = Vec::new();
+
         let notice = tier.filter(|_| report.needs_notice).map(|tier| {
             let notice = usage.notice.unwrap_or(QuotaNotice {
                 since: clocks.latest,
@@ -135,6 +136,7 @@ impl QuotaReview {
             }
             (notice, after_days(tier.window_days.saturating_add(1)))
         });
+
         let change = |passed: &RequestedSpace| {
             let withheld = report.withheld.iter().find(|(id, _)| *id == passed.space);
             let change = match (passed.state, withheld) {
@@ -150,6 +152,7 @@ impl QuotaReview {
             };
             Some((passed.space, change))
         };
+
         QuotaReview {
             changes: usage.passed.iter().filter_map(change).collect(),
             report,
@@ -169,6 +172,7 @@ impl Outlook<'_> {
         if lifecycle.is_on_hold() || subscription.referrer_id().is_none() {
             return (Vec::new(), None);
         }
+
         let mut endings: Vec<_> = self.usage.retained().map(|(_, ending)| ending).collect();
         endings.extend(lifecycle.ending());
         let lapse = self.lapse().filter(|_| lifecycle.stopped.is_none());
@@ -187,6 +191,7 @@ impl Outlook<'_> {
                 deadlines.push(opens_at);
             }
         }
+
         deadlines.retain(|at| *at < u64::MAX / 2);
         let deadlines = deadlines.into_iter().map(|at| poll(at, clocks));
         (endings, deadlines.min())
@@ -237,6 +242,7 @@ impl Outlook<'_> {
         let usage = self.usage;
         let tier = self.policy.free_tier_for(&subscription.id)?;
         let notice_until = usage.notice.map(|notice| notice.until);
+
         let (quota, at) = match self.limits.quota {
             Some(quota) => (quota, notice_until?),
             // Another subscription with this carry space pays.
@@ -248,6 +254,7 @@ impl Outlook<'_> {
                 (subscription.quota.unwrap_or(tier.account_bytes), at)
             }
         };
+
         let limits = Limits {
             quota: Some(quota),
             has_notice_ended: true,

@@ -163,6 +163,7 @@ pub fn evaluate(
     if activity.is_exempt {
         return None;
     }
+
     let over = activity.exceeded(tier, 100);
     let new_notice = |days| {
         let reasons = over.filter(|_| activity.is_served)?;
@@ -174,6 +175,7 @@ pub fn evaluate(
     if limit.is_stopped() && !activity.is_served {
         return Some(retain(limit, tier, now, trusted));
     }
+
     if limit.stage == Stage::Notice && now >= limit.until && limit.was_under_before(limit.until) {
         limit.stage = Stage::Spent;
     }
@@ -186,6 +188,7 @@ pub fn evaluate(
         limit.under_since = over.is_none().then(|| limit.under_since.unwrap_or(now));
         limit.unserved_since = None;
     }
+
     if limit.stage != Stage::Forgotten {
         let is_low = activity.exceeded(tier, CLEAR_PERCENT).is_none();
         limit.clearing_since = is_low.then(|| limit.clearing_since.unwrap_or(now));
@@ -198,6 +201,7 @@ pub fn evaluate(
     {
         return None;
     }
+
     match limit.stage {
         Stage::Notice if trusted >= limit.until => {
             (limit.stage, limit.under_since) = (Stage::Stopped, None);

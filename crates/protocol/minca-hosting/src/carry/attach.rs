@@ -128,6 +128,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     if !context.policy.allows_account(&account) {
         return Err(AttachError::NotAllowed);
     }
+
     let id = SubscriptionId::Account(context.subscriber);
     let mut subscription = Subscription::paid_or_free(
         id,
@@ -136,6 +137,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         context.billing_time,
     )
     .ok_or(AttachError::NotPaid)?;
+
     let carry_space = parse_invite(invite, &account, context.now)?;
     // Early apps did not derive their carry spaces, so a stored attachment may have any form.
     let stored = subscription.carry.as_ref().map(|carry| carry.space);
@@ -143,6 +145,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     if stored != Some(space.id()) && !is_derived_carry_space(space) {
         return Err(CarryInviteError::OrdinarySpace.into());
     }
+
     let carry = Carry {
         account,
         space: carry_space.constitution.id(),
@@ -157,6 +160,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
     subscription.lifecycle.stopped = None;
     subscription.lifecycle.is_return_requested = false;
     subscription.revision += 1;
+
     let replaces = previous.map(|previous| previous.space);
     Ok(Attachment {
         replaces: replaces.filter(|previous| *previous != carry_space.constitution.id()),
@@ -217,12 +221,14 @@ fn parse_invite(
     if !invitation.space.is_private() {
         return Err(CarryInviteError::Public);
     }
+
     let founders = invitation.space.founders();
     let name = account.to_string();
     let is_founder = founders.iter().any(|founder| *founder == *name);
     if !is_founder || founders.len() > 1 {
         return Err(CarryInviteError::NotSoleFounder);
     }
+
     let key = invitation.key.ok_or(CarryInviteError::MissingKey)?;
     Ok(InvitedSpace {
         reader: CarrySpaceReader::new(invitation.space.id(), *account, &key),

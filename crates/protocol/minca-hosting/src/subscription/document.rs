@@ -120,6 +120,7 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
     if row == backup || (is_linear && !is_tie) {
         return merged;
     }
+
     merged.paid_until = newer.paid_until.max(older.paid_until);
     (merged.lifecycle.retention).merge(&older.lifecycle.retention);
     // The two copies were written independently, so a carry space or pass that is missing from one
@@ -131,6 +132,7 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
             merged.pass.clone_from(&older.pass);
         }
     }
+
     if is_tie || merged != *newer {
         merged.revision += 1;
     }
@@ -157,6 +159,7 @@ pub fn encode(
         Some(subscription.revision).filter(|revision| *revision > 0),
     );
     out.add_optional("quota", subscription.quota);
+
     match secret {
         None => write_secrets(subscription, &mut out),
         Some((secret, nonce)) => {
@@ -169,6 +172,7 @@ pub fn encode(
             }
         }
     }
+
     write_unknown(subscription, |member| !member.is_sealed, &mut out);
     Ok(out.finish().into_bytes())
 }
@@ -224,6 +228,7 @@ pub fn decode(
     if document_name(&id) != name {
         return Err(DocumentError::NameMismatch);
     }
+
     let required = |number: Option<u64>, name| number.ok_or(DocumentError::Member(name));
     let mut subscription = Subscription {
         paid_until: required(clear.number("paidUntil")?, "paidUntil")?,
@@ -231,6 +236,7 @@ pub fn decode(
         quota: clear.number("quota")?,
         ..Subscription::new(id, required(clear.number("since")?, "since")?)
     };
+
     let sealed = clear.string("sealed")?;
     let is_sealed = sealed.is_some();
     let mut secrets = match sealed {
@@ -250,6 +256,7 @@ pub fn decode(
             secrets.0.insert(name.into(), text);
         }
     }
+
     subscription.carry = secrets.carry()?;
     subscription.pass = secrets.take("pass");
     subscription.invoice = secrets.invoice()?;
@@ -257,6 +264,7 @@ pub fn decode(
         subscription.lifecycle =
             serde_json::from_str(json.as_str()).map_err(|_| DocumentError::Member("lifecycle"))?;
     }
+
     let unknown = |is_sealed| {
         move |(name, json): (Box<str>, JsonText)| (name, UnknownMember { json, is_sealed })
     };

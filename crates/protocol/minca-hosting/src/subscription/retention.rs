@@ -297,6 +297,7 @@ impl Retention {
             .map(|ending| ending.at)
             .max()
             .or(self.pass_deleted_at);
+
         let open = |ending: Ending| {
             let existing = self.notices.iter().find(|open| open.notice.covers(ending));
             let is_reopened = ending.at <= self.replaced_at && now < self.replaced_at + DAY;
@@ -312,6 +313,7 @@ impl Retention {
                     open.notice.cause == ending.cause && ending.cause.is_undone_by_payment();
                 open.has_failed_checkout && (is_moved || open.notice.covers(ending))
             });
+
             OpenNotice {
                 notice: Notice {
                     cause: ending.cause,
@@ -323,8 +325,10 @@ impl Retention {
                 has_failed_checkout,
             }
         };
+
         self.notices = endings.into_iter().map(open).collect();
         self.raise_kept_until();
+
         // A subscriber reads a date for the whole account as a promise for every space that is
         // still in service. Deleting the account deletes all its spaces, so the account's date must
         // be the latest of all its notices.
@@ -401,12 +405,14 @@ impl Retention {
                 }
                 Some(PaymentAttempt::Dispute) => (None, PAYMENT_WAIT_DAYS),
             };
+
             if from.is_none_or(|from| clocks.passed() < from.saturating_add(days * DAY)) {
                 open.notice.delete_at = deletion_date(clocks.latest, days.min(PAYMENT_WAIT_DAYS));
                 (open.waiting_since, open.postponed_from) = (None, from);
                 is_postponed = true;
             }
         }
+
         self.raise_kept_until();
         is_postponed
     }

@@ -288,6 +288,7 @@ impl Status {
             deleted_at: None,
             has_reminders: None,
         };
+
         let Some(subscription) = subscription else {
             return status;
         };
@@ -296,6 +297,7 @@ impl Status {
         status.plan = subscription.plan(policy, now);
         let lifecycle = &subscription.lifecycle;
         status.renews = lifecycle.renews() && lifecycle.left_at.is_none();
+
         let balance = subscription.ledger.balance();
         // A lapsed balance is not metered, so its own rate is stale.
         let daily = match balance.state(now) {
@@ -309,6 +311,7 @@ impl Status {
             balance: balance.amount(now).micros(),
             daily: daily.unsigned_abs(),
         });
+
         match id {
             SubscriptionId::Account(_) => {
                 // True during the retention after a lapse too, so that apps keep the subscription.
@@ -330,6 +333,7 @@ impl Status {
                 status.bytes = policy.pricing.and(usage).map(|usage| usage.bytes);
             }
         }
+
         status.is_suspended = lifecycle.is_on_hold();
         // Apps show only `lapsed` as a service that is off. They keep the subscription for as long
         // as it is carrying.
@@ -370,6 +374,7 @@ impl Status {
             |notice: QuotaNotice| Object::from([("since", notice.since), ("until", notice.until)]);
         out.add_optional("full", self.full.map(to_object));
         out.add_optional("readKey", self.read_key.map(|key| key.to_string()));
+
         if let Some(fund) = self.fund {
             out.add_raw("balance", &fund.balance.to_string());
             out.add("daily", fund.daily);
@@ -378,6 +383,7 @@ impl Status {
         let over: Vec<Value> = self.over.iter().map(|entry| entry.to_json()).collect();
         out.add_optional("over", (!over.is_empty()).then_some(over));
         out.add_optional("usage", self.usage.map(SpaceUsage::to_json));
+
         out.add_optional("deleteAt", self.delete_at());
         let notices = Value::array(self.notices.iter().map(StatedNotice::to_json));
         out.add_optional("notices", (!self.notices.is_empty()).then_some(notices));
@@ -388,11 +394,13 @@ impl Status {
             "takenDown",
             (!self.taken_down.is_empty()).then_some(taken_down),
         );
+
         out.add_optional("ceiling", self.ceiling);
         out.add_optional(
             "allowances",
             self.allowances.as_ref().map(LimitsReport::to_json),
         );
+
         let micros = |amount: Money| amount.micros().unsigned_abs();
         out.add_optional("amountDue", self.quote.amount_due.map(micros));
         let offer = self.quote.offer.as_ref().map(|(amount, spaces)| {
@@ -428,6 +436,7 @@ impl Status {
         let boolean = |name| payload.get(name)?.as_bool();
         let full = |name| payload.get("full")?.as_object()?.get(name)?.as_u64();
         let notice = |(since, until)| QuotaNotice { since, until };
+
         let balance = payload
             .get("balance")
             .and_then(|balance| canonical_string(balance).parse().ok());
@@ -442,6 +451,7 @@ impl Status {
             let spaces = offer.get("spaces")?.as_array()?.iter().filter_map(parse_id);
             Some((money(offer.get("amount")?)?, spaces.collect()))
         });
+
         Some(Status {
             quote: Quote {
                 amount_due: payload.get("amountDue").and_then(money),

@@ -61,6 +61,7 @@ fn checks_run_in_protocol_order() {
     let good = carry_invite();
     let bad = "short.link".to_owned();
     let paid = paid();
+
     let cases = [
         // Each of these also fails all later checks.
         (body("did:key:z6Mk", &bad), None, allowing(&["other"]), 400),
@@ -78,10 +79,12 @@ fn checks_run_in_protocol_order() {
         ),
         (body(&account, &good), None, Policy::paid(), 402),
     ];
+
     for (index, (body, subscription, policy, status)) in cases.into_iter().enumerate() {
         let error = try_attach(&body, subscription, &policy).unwrap_err();
         assert_eq!(error.http_status(), status, "{index}: {error}");
     }
+
     for malformed in [&b"[]"[..], b"7", b"{}", b"{", b"", b"\xff"] {
         let error = try_attach(malformed, Some(&paid), &Policy::paid());
         assert_eq!(error.unwrap_err(), AttachError::InvalidBody);

@@ -192,6 +192,7 @@ proptest! {
         let mut now = DAY;
         let mut clears_at = 0;
         let mut over_until = 0;
+
         for (index, bytes, is_paid, days, hours) in steps {
             usage.passed[index].bytes = bytes;
             let tier = FreeTier { grace_days: days, ..TIER };
@@ -199,6 +200,7 @@ proptest! {
             let is_over = !is_paid && total > 100;
             let end = now + hours * 3_600;
             let mut due = Some(now);
+
             while now < end {
                 let time = Clocks { now, trusted: now - lag, latest: now };
                 if due.is_some_and(|due| due <= now) {
@@ -211,6 +213,7 @@ proptest! {
                         prop_assert_eq!((notice.since, notice.until), expected);
                         (usage.notice, clears_at) = (Some(notice), at);
                     }
+
                     for (id, change) in review.changes {
                         let space = usage.passed.iter_mut().find(|space| space.space == id).unwrap();
                         space.state = match (change, space.state) {
@@ -224,12 +227,14 @@ proptest! {
                     }
                     due = review.next_at;
                 }
+
                 if is_over {
                     over_until = now + 3_600;
                 }
                 if clears_at <= now && usage.notice.take().is_some() {
                     prop_assert!(now >= over_until + TIER.window_days * DAY);
                 }
+
                 // The naive model: keep the smallest spaces that fit.
                 let is_enforced = is_over && usage.notice.unwrap().until <= time.trusted;
                 let mut by_size = usage.passed.clone();
@@ -239,6 +244,7 @@ proptest! {
                     sum += space.bytes;
                     prop_assert_eq!(space.state == Hosted, !is_enforced || sum <= 100);
                 }
+
                 now += 3_600;
             }
         }

@@ -109,6 +109,7 @@ fn checks_run_in_protocol_order() {
     let lapsed = paid(id, NOW - 31 * DAY);
     let in_grace = paid(id, NOW - 30 * DAY);
     let error_for = |body: &[u8], context| accept_pass(body, &context).unwrap_err();
+
     for body in [&good, &b"not JSON".to_vec()] {
         let error = error_for(body, context(id, Some(&in_grace), &restricted));
         assert_eq!(
@@ -123,6 +124,7 @@ fn checks_run_in_protocol_order() {
             );
         }
     }
+
     for existing in [None, Some(&in_grace)] {
         let policy = if existing.is_some() { &charging } else { &free };
         for bad in [
@@ -137,6 +139,7 @@ fn checks_run_in_protocol_order() {
             error_for(&other, context(id, existing, policy)),
             SubmitPassError::WrongSpace
         );
+
         let accepted = accept_pass(&good, &context(id, existing, policy))
             .unwrap()
             .unwrap();
