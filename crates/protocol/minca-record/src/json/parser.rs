@@ -230,6 +230,7 @@ impl<'a> Parser<'a> {
             Container::Array { first_element } => {
                 self.check_capacity(self.elements.len())?;
                 self.elements.push(value);
+
                 match byte {
                     b',' => {
                         self.pos += 1;
@@ -253,6 +254,7 @@ impl<'a> Parser<'a> {
                     value,
                     position: self.members.len(),
                 });
+
                 match byte {
                     b',' => {
                         self.pos += 1;
@@ -323,6 +325,7 @@ impl<'a> Parser<'a> {
             self.pos += 1;
             return Ok(Text::from(first_run));
         }
+
         let mut builder = TextBuilder::default();
         builder.push_str(first_run);
         loop {

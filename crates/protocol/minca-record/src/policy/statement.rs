@@ -86,10 +86,12 @@ impl Parser {
         if depth > MAX_POLICY_DEPTH {
             return Err(PolicyError::TooDeep);
         }
+
         let (operator, operands) = match value.as_array() {
             Some([operator, operands @ ..]) => (operator.as_str(), operands),
             _ => return Err(PolicyError::Statement),
         };
+
         let kind = match (operator, operands) {
             (Some("=="), [selector, value]) => {
                 Kind::Equal(parse_selector(selector)?, parse_literal(value)?)
