@@ -141,6 +141,7 @@ fn try_prepare_proof(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
     if client == *host.node {
         return None;
     }
+
     let signature = optional_signature(hello.sig.as_deref())?;
     let mut checks = vec![SignatureCheck { key, signature }];
     // Parse the key again so that the decoy costs as much as a read key check.
@@ -148,6 +149,7 @@ fn try_prepare_proof(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
         key: client.public_key(),
         signature,
     };
+
     let requirement = match host.access {
         SpaceAccess::Public => Requirement::SessionOnly,
         SpaceAccess::NotHosted => {
@@ -169,6 +171,7 @@ fn try_prepare_proof(hello: &Hello, host: &HostView<'_>) -> Option<Proof> {
             }
         }
     };
+
     Some(Proof {
         label: hello_label(host.space, &client, host.node, host.nonce),
         checks,

@@ -123,11 +123,13 @@ impl LoadedItems {
         let Some(last) = items.len().checked_sub(1) else {
             return 0;
         };
+
         let next = next.unwrap_or(items[last]);
         let fraction = (interpolation_key(target) - interpolation_key(&first))
             / (interpolation_key(&next) - interpolation_key(&first));
         // The cast saturates and maps NaN to 0, so the guess is always in range.
         let guess = ((fraction * items.len() as f64) as usize).min(last);
+
         let mut low = 0;
         let mut high = items.len();
         let mut step = 1;
@@ -152,6 +154,7 @@ impl LoadedItems {
                 step *= 2;
             }
         }
+
         low + items[low..high].partition_point(is_before)
     }
 
