@@ -343,6 +343,7 @@ fn frames() -> Vec<Vec<u8>> {
         out.extend(masked);
         out
     };
+
     let multibyte = "é".as_bytes();
     let streams = [
         frame(0x82, b"binary"),
@@ -385,6 +386,7 @@ fn frames() -> Vec<Vec<u8>> {
         vec![0x82, 0x02, 0, 0],
         vec![0x82, 0xFF, 0, 0, 0, 0, 1, 0, 0, 0, 1, 2, 3, 4],
     ];
+
     let states = (0..4u8).flat_map(|state| streams.iter().map(move |stream| (state, stream)));
     states
         .map(|(state, stream)| [vec![state | 5 << 2], stream.clone()].concat())

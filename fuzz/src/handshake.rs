@@ -53,6 +53,7 @@ fn check_host(message: Frame<'_>, length: usize) {
             return;
         }
     };
+
     let [founder, node, _] = &*DIDS;
     let variants = [
         SpaceAccess::NotHosted,
@@ -68,12 +69,14 @@ fn check_host(message: Frame<'_>, length: usize) {
             space: SPACE,
             access,
         };
+
         let proof = prepare_proof(&hello, &host);
         let count = proof.checks().len();
         assert!(count <= MAX_CHECKS);
         let all_failed = proof.decide(&vec![false; count]);
         assert_eq!(all_failed, Err(Close::NotAReader));
         assert_eq!(proof.decide(&[]), Err(Close::NotAReader));
+
         match proof.decide(&vec![true; count]) {
             Ok(admitted) => {
                 assert_eq!(admitted.client.to_string(), *hello.did);

@@ -72,6 +72,7 @@ fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
         1 | 2 => decoder.set_admitted(LIMIT),
         _ => decoder.discard(),
     }
+
     let mut incoming = Vec::new();
     let mut error = None;
     for chunk in stream.chunks(chunk_size) {
@@ -85,6 +86,7 @@ fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
                 Ok(None) => {}
                 Err(failure) => error = Some(failure),
             }
+
             let is_charged = decoder.take_cost() > 0;
             let has_finished = was_inflating && !decoder.is_inflating();
             assert!(used > before || is_charged || has_finished || error.is_some());
@@ -97,6 +99,7 @@ fn decode(state: u8, stream: &[u8], chunk_size: usize) -> Decoded {
             assert!(decoder.buffered_bytes() <= LIMIT + inflater);
         }
     }
+
     let is_partial = error.is_none() && decoder.is_partial();
     Decoded {
         incoming,

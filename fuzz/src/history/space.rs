@@ -16,6 +16,7 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
         .iter()
         .map(|name| role(name, bytes))
         .collect::<Result<_>>()?;
+
     let mut assigned = Object::new();
     for (index, account) in accounts().iter().enumerate() {
         let mask = u8::arbitrary(bytes)?;
@@ -32,6 +33,7 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
             assigned.insert(account.to_string(), granted);
         }
     }
+
     let top = match founders {
         0 => Value::from("none"),
         _ => {
@@ -40,6 +42,7 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
             Value::Object(Object::from([("founders", founders)]))
         }
     };
+
     let visibility = if is_private { "private" } else { "public" };
     let mut object = Object::from([
         ("minca", Value::from("constitution/1")),
@@ -58,6 +61,7 @@ pub(super) fn constitution(bytes: &mut Unstructured<'_>) -> Result<Constitution>
         object.insert("readKey", read_keys()[0].to_string());
         object.insert("encryptionKeyId", "A".repeat(22));
     }
+
     let id = ContentId::of(&object.canonical());
     object.insert("id", id.to_string());
     Ok(Constitution::check(object.into()).expect("a valid constitution"))

@@ -72,6 +72,7 @@ impl Steps {
             0 => None,
             _ => Some(self.seen(bytes)?),
         };
+
         self.probes.push(Probe {
             id: event_id(self.probes.len() + (1 << 12), self.salt),
             root,
@@ -128,6 +129,7 @@ impl Steps {
             })
         };
         let role = |bytes: &mut Unstructured<'_>| choose(&ROLES, bytes);
+
         Ok(match byte(bytes)? % 20 {
             0..4 => Kind::Assign {
                 did: account(bytes)?,
