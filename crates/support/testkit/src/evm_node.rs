@@ -310,6 +310,7 @@ async fn forward(
     {
         return Err(status);
     }
+
     let fault = *proxy.fault.lock().unwrap();
     let refusal = |message: &str| {
         Ok(Json(
@@ -321,6 +322,7 @@ async fn forward(
     let header = quantity(parameter);
     let from = quantity(&parameter["fromBlock"]);
     let distance = (quantity(&parameter["toBlock"]).zip(from)).map(|(to, from)| to - from);
+
     match fault {
         Some(NodeFault::Unavailable) => return Err(StatusCode::INTERNAL_SERVER_ERROR),
         Some(NodeFault::RateLimit(status, limit)) if proxy.count_request() > limit => {
@@ -349,6 +351,7 @@ async fn forward(
         }
         _ => {}
     }
+
     let answer = proxy.ask_node(&request).await;
     let answer = answer.map_err(|_| StatusCode::BAD_GATEWAY)?;
     let logs = answer["result"].as_array().filter(|_| is_for_logs);

@@ -185,6 +185,7 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
         if state.auth == AuthMode::Disabled {
             request.headers_mut().remove(hyper::header::AUTHORIZATION);
         }
+
         let decrement = |remaining: usize| remaining.checked_sub(1);
         let throttled = state
             .throttled
@@ -199,6 +200,7 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             request.method() == method && request.uri().to_string().contains(pattern)
         });
         let is_stalled = is_match && !state.has_stalled.swap(true, Ordering::SeqCst);
+
         async move {
             if is_stalled {
                 std::future::pending::<()>().await;
@@ -212,6 +214,7 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             if throttled.is_ok() {
                 return Ok::<HttpResponse, HttpError>(slow_down());
             }
+
             let query = request.uri().query().unwrap_or_default().to_owned();
             let response = s3.call(request.map(Body::from)).await?;
             // The server has checked the signature, but lacks these operations.
@@ -227,6 +230,7 @@ async fn serve(stream: TcpStream, s3: S3Service, state: Arc<ServerState>) {
             Ok(Response::new(Body::from(body)))
         }
     });
+
     // An error only means that the client disconnected.
     let _ = http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)

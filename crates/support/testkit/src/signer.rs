@@ -98,6 +98,7 @@ fn space_with(
             .map(|key| key.did().to_string().into())
             .collect()
     };
+
     let statement =
         |selector: &str, value: Value| Value::from(vec!["==".into(), selector.into(), value]);
     let policy = Value::from(vec![
@@ -109,6 +110,7 @@ fn space_with(
         ("name", Value::from("guest")),
         ("grants", Value::from(vec![grant.into()])),
     ]);
+
     let mut constitution = Object::from([
         ("minca", Value::from("constitution/1")),
         ("name", "Test".into()),
@@ -130,6 +132,7 @@ fn space_with(
             .collect();
         constitution.insert("assigned", assigned);
     }
+
     customize(&mut constitution);
     let id = ContentId::of(&constitution.canonical());
     constitution.insert("id", id.to_string());
@@ -330,6 +333,7 @@ impl VersionSigner {
                 .into(),
             ),
         ]);
+
         match draft.prev {
             None => {
                 let mut key = owned_key(&self.did.to_string(), draft.name);
@@ -355,6 +359,7 @@ impl VersionSigner {
                 );
             }
         }
+
         if draft.retain {
             version.insert("retain", true);
         }
@@ -373,6 +378,7 @@ impl VersionSigner {
             }
         }
         customize(&mut version);
+
         let signed = version.canonical();
         let id = ContentId::of(&signed);
         self.lines.insert(collection.to_owned(), (n + 1, Some(id)));

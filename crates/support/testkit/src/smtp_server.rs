@@ -88,6 +88,7 @@ impl SmtpServer {
         let smtp_port = ports[0].address().port();
         let api = ports[1].address();
         let log = File::create(folder.path().join("log")).unwrap();
+
         // With `setpriv`, a killed test leaves no server.
         let mut command = Command::new("setpriv");
         command
@@ -105,6 +106,7 @@ impl SmtpServer {
             .current_dir(folder.path())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
+
         if security != Security::None {
             let identity = tls_proxy::self_signed();
             for (flag, name, contents) in [
@@ -120,6 +122,7 @@ impl SmtpServer {
                 _ => "--smtp-require-starttls",
             });
         }
+
         SmtpServer {
             process: command.spawn().unwrap(),
             security,

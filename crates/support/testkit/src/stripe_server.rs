@@ -477,6 +477,7 @@ impl Account {
         if method == Method::GET && params.contains_key("limit") {
             return self.list(path, &params);
         }
+
         if let Some(id) = path.strip_prefix("/v1/subscriptions/") {
             let mut subscription = self.find(id)?.clone();
             if method == Method::DELETE {
@@ -492,6 +493,7 @@ impl Account {
             }
             return Some(subscription);
         }
+
         let paid = |intent: &str, kind: &str| {
             let object = self.paid.get(intent).and_then(|id| self.find(id));
             object.filter(|object| object["object"] == kind).cloned()
@@ -517,6 +519,7 @@ impl Account {
             }
             _ => return None,
         };
+
         let data: Vec<_> = found.into_iter().collect();
         Some(json!({ "object": "list", "url": path, "has_more": false, "data": data }))
     }

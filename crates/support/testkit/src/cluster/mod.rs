@@ -297,9 +297,11 @@ impl Cluster {
         self.nodes[id.0].starts += 1;
         let node = &self[id];
         assert!(!node.is_running(), "{} is already running", node.name);
+
         let mut command = self.command(id, "serve").into_std();
         command.args(["--role", node.role.name()]);
         command.env("PGAPPNAME", node.process_name());
+
         let mut advertised = node.link_address();
         if let Some([link, postgres, bucket]) = &node.proxies {
             advertised = link.address();
@@ -317,6 +319,7 @@ impl Cluster {
             command.arg(format!("--link-listen={}", node.link_address()));
             command.arg(format!("--link-advertise={advertised}"));
         }
+
         if let Some((_, cgroup)) = self.cgroups.iter().find(|(limited, _)| *limited == id) {
             let mut shell = Command::new("sh");
             shell
@@ -333,6 +336,7 @@ impl Cluster {
             );
             command = shell;
         }
+
         let log = File::options()
             .create(true)
             .append(true)

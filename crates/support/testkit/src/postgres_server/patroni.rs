@@ -59,6 +59,7 @@ impl Patroni {
             api: reserve_port(),
             process: None,
         };
+
         let mut cleanup = Command::new("sh");
         cleanup.args(["-c", CLEANUP_SCRIPT]).arg(folder.path());
         let mut system = Patroni {
@@ -71,6 +72,7 @@ impl Patroni {
             cleanup: cleanup.stdin(Stdio::piped()).spawn().unwrap(),
             folder,
         };
+
         let flags = format!(
             "--data-dir=etcd --listen-client-urls=http://{etcd} --advertise-client-urls=http://{etcd} \
              --listen-peer-urls=http://{peer}"
@@ -80,11 +82,13 @@ impl Patroni {
         system
             .services
             .push(system.spawn("haproxy", "haproxy", "-db -f haproxy.cfg"));
+
         for index in 0..MEMBERS {
             let config = system.member_config(index, etcd).to_string();
             std::fs::write(system.path(&format!("member-{index}.yml")), config).unwrap();
             system.start_member(index);
         }
+
         system.until_healthy().await;
         system
     }
