@@ -71,6 +71,7 @@ impl OpenSpaces {
     pub(super) fn open(&self, folder: &MemberFolder, entry: &SpaceEntry) -> Result<SharedReplica> {
         let slot = Arc::clone(self.slots.lock().entry(entry.space.id()).or_default());
         let mut open = slot.lock();
+
         let space = match &mut *open {
             Some((space, users)) if !space.is_closed.load(Ordering::SeqCst) => {
                 *users += 1;
@@ -85,6 +86,7 @@ impl OpenSpaces {
                 } else {
                     (folder.replica(entry)?, 1)
                 };
+
                 let space = Arc::new(OpenSpace::new(replica, subscribers));
                 // Opening has pulled versions from the data folder.
                 space.reload_watchers();
@@ -93,6 +95,7 @@ impl OpenSpaces {
             }
         };
         drop(open);
+
         Ok(SharedReplica { space, slot })
     }
 }
@@ -347,19 +350,23 @@ impl<'a> ReplicaGuard<'a> {
         if self.space.is_closed.load(Ordering::SeqCst) {
             return;
         }
+
         let contents = &mut *self.contents;
         let Ok(ids) = contents.replica.take_changes() else {
             tracing::warn!("closed a space, because the database cannot be written");
             return self.close();
         };
+
         let key_count = contents.replica.space().space_keys().count();
         let has_new_key = std::mem::replace(&mut contents.key_count, key_count) != key_count;
         if ids.is_empty() && !has_new_key {
             return;
         }
+
         self.space
             .revision
             .store(self.store().revision(), Ordering::SeqCst);
+
         let versions = || ids.iter().filter_map(|id| self.store().get(id));
         if has_new_key || versions().any(|version| is_system(version.collection())) {
             self.report_all_records();
@@ -383,6 +390,7 @@ impl<'a> ReplicaGuard<'a> {
                 }
             }
         }
+
         self.space.background.wake();
     }
 }

@@ -183,6 +183,7 @@ impl Hosts<'_> {
         self.check_may_subscribe()?;
         let old = origin_of_either(old)?;
         let new_origin = origin_of_either(new)?;
+
         let lock = self.parts.account.lock().await;
         let keys = self.parts.addresses.keys_at(&old)?;
         let Some(first_key) = keys.first() else {
@@ -193,6 +194,7 @@ impl Hosts<'_> {
             drop(lock);
             return self.parts.syncer.sync_all().await;
         };
+
         let check_key = |key: Did| {
             if keys.contains(&key) {
                 return Ok(());
@@ -201,6 +203,7 @@ impl Hosts<'_> {
             let new = new_origin.clone();
             Err(ClientError::DifferentHost { old, new })
         };
+
         // A host without subscriptions has no description, so a node URL must do for it.
         if let Ok(url) = NodeUrl::parse_user_input(new) {
             let key = url.pin().unwrap_or(*first_key);
@@ -213,22 +216,27 @@ impl Hosts<'_> {
                 return self.parts.syncer.sync_all().await;
             }
         }
+
         let info = HostInfo::fetch(&new_origin).await?;
         check_key(info.description.did)?;
         Box::pin(info.prove_key()).await?;
+
         let node = info.node();
         self.parts.addresses.replace_address(&node)?;
         // Another device may have subscribed to the host, or left it.
         self.parts.account.fetch_registry(&node).await?;
+
         if !self.parts.addresses.has_record_for(info.description.did)? {
             drop(lock);
             return self.parts.syncer.sync_all().await;
         }
+
         Box::pin(self.start_subscription(&info)).await?;
         // The registry may have added spaces that list the old address.
         self.parts.addresses.replace_address(&node)?;
         Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
         drop(lock);
+
         self.parts.syncer.sync_user_spaces(PassAge::New).await
     }
 
@@ -350,6 +358,7 @@ impl Hosts<'_> {
         let registry = self.parts.spaces.open_registry()?;
         let mut host = registry.write(|registry| register_host(registry, info))?;
         let subscription = host.client();
+
         for _ in 0..=MAX_CLOSED_GENERATIONS {
             let now = UnixTime::now();
             let carry = self
@@ -360,20 +369,24 @@ impl Hosts<'_> {
             let key = carry.read(|carry| carry.space().current_key().cloned())?;
             let key = key.ok_or(SpaceError::CurrentKeyMissing)?;
             let invite = carry.write(|carry| account_spaces::create_invite(carry, &key, now))?;
+
             registry.write(|registry| save_carrier(registry, &id, &host, now))?;
             let attached = subscription
                 .attach(&self.parts.spaces.folder().account().did(), &invite)
                 .await;
             let attached = attached.map_err(|error| self.parts.account.call_error(&host, error))?;
+
             if attached.status.is_carrying {
                 host.update_receipt(&attached.receipt, &attached.status);
                 registry.write(|registry| save_host(registry, &host, UnixTime::now()))?;
                 return Ok(host);
             }
+
             // Another device closed this generation, but its registry update has not arrived.
             registry.write(|registry| remove_carrier(registry, &id, UnixTime::now()))?;
             host.generation += 1;
         }
+
         Err(ClientError::NotCarried)
     }
 
@@ -388,6 +401,7 @@ impl Hosts<'_> {
         let entry = self.parts.spaces.user_space(space)?;
         let node = info.node();
         self.check_address(info)?;
+
         let keys = self
             .parts
             .spaces
@@ -400,6 +414,7 @@ impl Hosts<'_> {
             let submitted = subscription.put_pass(keys.constitution(), keys.current_key());
             status = submitted.await?.status;
         }
+
         // A description states the key of its own origin only, but can name any endpoint.
         let may_repin = origin_of(&node).as_ref() == Some(&info.origin);
         let added = std::slice::from_ref(&node);
@@ -411,6 +426,7 @@ impl Hosts<'_> {
                 entry.add_node(&node);
             }
         })?;
+
         // List the host even if the account also subscribes there, since that may end.
         let nodes = (&[node][..], &entry.invited_nodes[..]);
         self.parts

@@ -89,6 +89,7 @@ impl<'a> Succession<'a> {
         let is_suspected = admission == Admission::Denied
             || old.has_named_successor()
             || self.parts.spaces.folder().is_retired(old.space().id())?;
+
         let mirrors = self.parts.spaces.folder().mirrors()?;
         let mut blob_stores: Vec<_> = mirrors
             .iter()
@@ -100,20 +101,25 @@ impl<'a> Succession<'a> {
         if blob_stores.is_empty() {
             return Ok(None);
         }
+
         let mut nodes = nodes_to_dial(&self.parts.spaces.folder().space(old.space().id())?, old);
         nodes.retain(|_| is_suspected);
+
         let mut space = old.space().clone();
         let mut derived_key = space.current_key().cloned();
         let mut found = None;
         let mut unknown_spaces = 0;
+
         for _ in 0..MAX_SEARCHED_SPACES {
             let Ok(next) = successor_of(&space) else {
                 break;
             };
             space = next;
             derived_key = derived_key.as_ref().map(successor_key);
+
             let id = space.id();
             let mut entry = self.successor_entry(old, space.clone())?;
+
             let probe = if self.parts.spaces.folder().is_retired(id)? {
                 Probe::Ended
             } else {
@@ -123,6 +129,7 @@ impl<'a> Succession<'a> {
                 let mut roots = blob_stores.iter();
                 roots.any(|root| mirrors::has_founders_version(root, &space))
             };
+
             let mut is_newest = false;
             match probe {
                 Probe::Served(replica) => {
@@ -147,6 +154,7 @@ impl<'a> Succession<'a> {
                     continue;
                 }
             }
+
             unknown_spaces = 0;
             found = Some(Successor {
                 entry,
@@ -156,6 +164,7 @@ impl<'a> Succession<'a> {
                 break;
             }
         }
+
         Ok(found)
     }
 
@@ -224,6 +233,7 @@ impl<'a> Succession<'a> {
         if let Some(key) = derived_key {
             space.add_key(key.clone());
         }
+
         let mut probe = Probe::Unknown;
         for node in nodes.clone() {
             let account = self.parts.spaces.folder().account();
@@ -246,6 +256,7 @@ impl<'a> Succession<'a> {
                 Err(_) => nodes.retain(|other| *other != node),
             }
         }
+
         probe
     }
 }

@@ -106,19 +106,23 @@ impl Replica {
         let Some(reductions) = self.gatekeeper().reductions_digest() else {
             return;
         };
+
         let account = self.device.account().did();
         let conditions = ContentId::of(format!("{account} {reductions}").as_bytes());
         let watermark = self
             .store
             .watermark("withdrawn writes", conditions.to_string());
+
         let forks = OwnForks::new(self);
         let is_own = |version: &Version| {
             self.store.is_own(&version.id())
                 || (forks.reaches(version) && author_account(version) == Some(account))
         };
         let is_wanted = |name: &str| !self.is_rescued_by_app(name);
+
         let lines = self.store.lines();
         let ids = lines.signed_for(&account, watermark.get(), is_wanted);
+
         let mut collected = HashSet::new();
         for write in ids.iter().filter_map(|id| self.store.get(id)) {
             if !self.is_rescuable(&write)
@@ -126,6 +130,7 @@ impl Replica {
             {
                 continue;
             }
+
             let is_latest = if is_own(&write) {
                 let latest = self
                     .store
@@ -140,6 +145,7 @@ impl Replica {
                 self.store.lost_edits().keep(&write);
             }
         }
+
         watermark.set(self.store.revision());
         self.store.save_caches();
     }

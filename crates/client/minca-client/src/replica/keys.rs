@@ -288,6 +288,7 @@ impl KeyWriter<'_> {
         if !self.replica.space().is_private() {
             return;
         }
+
         let listed = self.replica.keys().listed_keys();
         let mut missing: MissingKeys<'_> = HashMap::new();
         for key in &listed {
@@ -296,6 +297,7 @@ impl KeyWriter<'_> {
                 missing.entry(id).or_default().push(&key.read_key);
             }
         }
+
         let mut unopened: Vec<&ListedKey> = listed.iter().collect();
         let mut learned = self.replica.keys().keys_in_boxes(&missing);
         loop {
@@ -303,6 +305,7 @@ impl KeyWriter<'_> {
                 missing.remove(&*key.key_id());
                 self.replica.sync.space_mut().add_key(key);
             }
+
             // The newest change usually unlocks all other keys.
             let is_held = |key: &&ListedKey| {
                 let id = key.key_id.as_str();
@@ -312,6 +315,7 @@ impl KeyWriter<'_> {
             let Some(next) = next.filter(|_| !missing.is_empty()) else {
                 break;
             };
+
             let earlier = self
                 .replica
                 .keys()
@@ -320,6 +324,7 @@ impl KeyWriter<'_> {
                 });
             learned = earlier.and_then(Result::ok).unwrap_or_default();
         }
+
         let ids = listed.iter().filter_map(|key| key.key_id.as_str());
         let ids: Vec<String> = ids.map(str::to_owned).collect();
         self.replica.sync.space_mut().apply_key_order(&ids);
@@ -392,15 +397,18 @@ impl KeyWriter<'_> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
+
         let managers = self.replica.key_exposure().key_managers();
         if !managers.contains(&account) {
             return Ok(Vec::new());
         }
+
         let readers = self.replica.keys().readers();
         let with_keys: Vec<_> = readers
             .into_iter()
             .filter_map(|reader| Some((reader, self.replica.keys().published_member_key(&reader)?)))
             .collect();
+
         let mut written = Vec::new();
         for key in keys {
             let key_id = key.key_id();

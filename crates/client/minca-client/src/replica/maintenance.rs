@@ -127,6 +127,7 @@ impl fmt::Display for MaintenanceEvent {
                 if missing_files.is_empty() {
                     return Ok(());
                 }
+
                 let ids: Vec<String> = missing_files
                     .iter()
                     .map(|file| file.id.to_string())
@@ -191,6 +192,7 @@ impl Replica {
     pub fn maintain(&mut self, now: UnixTime) -> Result<Maintenance, DatabaseError> {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();
+
         if self.needs_key_rotation() {
             return Ok(outcome);
         }
@@ -198,10 +200,12 @@ impl Replica {
             rescue::run(self, &mut outcome)?;
             return Ok(outcome);
         }
+
         outcome.add(
             self.key_writer().publish_member_key(now),
             MaintenanceEvent::KeyNotShared,
         )?;
+
         // Proofs come first, because they can strike assignments and key changes.
         for fork in forks::find_unproven(self) {
             let proof = self.write(fork.proof, now).map(Some);
@@ -213,11 +217,14 @@ impl Replica {
                 });
             }
         }
+
         if forks::OwnForks::new(self).has_key(&self.device.did()) {
             self.require_key_rotation();
             return Ok(outcome);
         }
+
         self.maintain_keys(&mut outcome, now)?;
+
         // The rescue comes last, so that it encrypts with the new space key.
         rescue::run(self, &mut outcome)?;
         Ok(outcome)

@@ -70,6 +70,7 @@ impl Action<'_> {
                 access::define_collection(Object::from([("name", name)]))
             }
         };
+
         match replica.drafter().sign_if_allowed(change, now) {
             Ok(_) => Ok(true),
             Err(

@@ -144,12 +144,14 @@ impl Drafter<'_> {
         if replica.device_key_reused {
             return Err(WriteError::DeviceKeyReused);
         }
+
         let root = replica.device.account().did();
         let collection = write.collection.as_str();
         let heads = replica.heads_for(&write);
         let gatekeeper = replica.sync.gatekeeper();
         let space = gatekeeper.space();
         let store = &replica.store;
+
         let seen = write.seen.as_ref().unwrap_or(&heads);
         let (status, definition_body) = gatekeeper.definition_with_body(collection, seen, store);
         let mut derived_key = None;
@@ -158,6 +160,7 @@ impl Drafter<'_> {
             derived_key = rules::one_per_key(space, definition, &write, &root)?;
             tags = rules::required_tags(space, definition, &write)?;
         }
+
         let key = match write.key.clone().or(derived_key) {
             Some(key) => key,
             // `sys.*` collections do not use owned keys (02 §4.1).
@@ -166,6 +169,7 @@ impl Drafter<'_> {
             }
             None => new_record_key(&root, &mut *replica.randomness)?,
         };
+
         // Peers would not accept a successor of a version in another collection or a refused chain. A final
         // record has no successors, so one that was withdrawn is created again.
         let is_final = rules::is_final(&status);
@@ -173,12 +177,14 @@ impl Drafter<'_> {
             !gatekeeper.is_chain_refused(version, store) && (!is_final || replica.stands(version))
         });
         let position = previous.as_deref().map_or(Position::FIRST, Position::after);
+
         // A version that does not become current keeps its body only with `retain`.
         let current = store.current(&key);
         let may_be_superseded = current.is_some_and(|current| current.seq() >= position.seq);
         let retain = write.retain
             || may_be_superseded
             || should_retain(&write, definition_body.as_ref(), position.seq);
+
         let log = store
             .lines()
             .next_position(&replica.device.did(), collection);
@@ -194,10 +200,12 @@ impl Drafter<'_> {
                 draft = draft.body(body).list("files", write.files);
             }
         }
+
         draft = draft.list("tags", tags);
         if retain {
             draft = draft.set("retain", true);
         }
+
         // Without heads, keep the draft's default `seen`, which lists only the constitution.
         if write.seen.is_some() || !heads.is_empty() {
             draft = draft.list(
@@ -208,6 +216,7 @@ impl Drafter<'_> {
         if let Some(note) = replica.note(now)? {
             draft = draft.set("proof", note);
         }
+
         Ok(draft)
     }
 
@@ -215,6 +224,7 @@ impl Drafter<'_> {
         let gatekeeper = self.replica.gatekeeper();
         let account = self.replica.device.account().did();
         check_owner(version).map_err(WriteError::Key)?;
+
         let verified = VerifiedVersion {
             version: version.clone(),
             author: self.replica.device.did(),
@@ -232,6 +242,7 @@ impl Drafter<'_> {
                 (Status::Waiting, _) => Err(WriteError::SeenMissing),
             };
         }
+
         let judgement = gatekeeper.judge_record(version, &account, &self.replica.store);
         match judgement.map(|judgement| judgement.verdict) {
             Ok(Verdict::Stands) => Ok(()),

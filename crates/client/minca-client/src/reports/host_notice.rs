@@ -57,6 +57,7 @@ impl HostNotice {
             .cloned()
             .map(Warning::Ending)
             .collect();
+
         let has_notice = |cause| status.notices.iter().any(|each| each.notice.cause == cause);
         let is_listed = |space| {
             status
@@ -71,6 +72,7 @@ impl HostNotice {
             .iter()
             .filter(|over| !is_listed(&over.space) && !is_self_funded);
         warnings.extend(over.copied().map(Warning::OverLimit));
+
         let full = status
             .full
             .filter(|_| status.plan.is_some() && !has_notice(Cause::Quota));
@@ -82,6 +84,7 @@ impl HostNotice {
                 Some(Warning::OverQuota(notice))
             }
         }));
+
         let has_data = status.is_carrying || !status.notices.is_empty() || status.offline.is_some();
         let quote = status.quote.clone();
         warnings.extend(
@@ -95,6 +98,7 @@ impl HostNotice {
                 .offer
                 .map(|(amount, spaces)| Warning::Offer(amount, spaces)),
         );
+
         let is_account = matches!(status.subscription, SubscriptionId::Account(_));
         warnings.extend(
             status
@@ -104,11 +108,13 @@ impl HostNotice {
         );
         warnings.extend(status.is_suspended.then_some(Warning::Suspended));
         warnings.extend(status.taken_down.iter().copied().map(Warning::TakenDown));
+
         let limits = status
             .allowances
             .iter()
             .flat_map(|report| report.warnings());
         warnings.extend(limits.map(Warning::Limit));
+
         let notice = |warning| HostNotice {
             origin: origin.to_owned(),
             space: match status.subscription {

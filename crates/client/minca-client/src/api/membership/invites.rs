@@ -112,8 +112,10 @@ impl Invites {
         self.spaces.user_space(space)?;
         // The link must have the current key.
         self.syncer.sync_with_any_host(space).await?;
+
         let entry = self.spaces.user_space(space)?;
         let replica = self.spaces.open(&entry)?;
+
         let now = UnixTime::now();
         let secret: [u8; 16] = random_bytes(&mut SystemRandomness)?;
         let key = role.map(|_| invite_key(&invite_link_secret(&secret)).did());
@@ -122,12 +124,14 @@ impl Invites {
         if let Some(opening) = &opening {
             replica.write(|replica| replica.drafter().prepare(opening.clone(), now))?;
         }
+
         let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
         let until = Some(
             now.milliseconds()
                 .saturating_add(lifetime_ms)
                 .min(MAX_SAFE_INTEGER),
         );
+
         let (invitation, key_id, relays) = replica.write(|replica| -> Result<_> {
             let invitation = self.sign_invitation(&entry, replica, role)?;
             let key_id = replica.space().current_key().map(SpaceKey::key_id);
@@ -145,7 +149,9 @@ impl Invites {
             key_id,
             until,
         };
+
         let (places, refusals) = self.store_link(&link, relays, lifetime).await?;
+
         // The record goes first, so that no invite is opened without an expiry.
         self.spaces
             .open_registry()?
@@ -153,6 +159,7 @@ impl Invites {
         if let Some(opening) = opening {
             replica.write(|replica| replica.write(opening, now))?;
         }
+
         let earlier_failures = self.spaces.subscribers().failure_count();
         self.syncer.sync_with_any_host(space).await?;
         if places.len() == refusals.len()
@@ -160,6 +167,7 @@ impl Invites {
         {
             return Err(ClientError::NoMailbox(refusals));
         }
+
         let text = ShortLink::new(secret, link.sealed.pin, &places).to_string();
         Ok(CreatedInvite { text, key })
     }
@@ -219,6 +227,7 @@ impl Invites {
         ttl: Duration,
     ) -> Result<(Vec<RelayUrl>, Vec<(RelayUrl, MailboxError)>)> {
         let own_relays = self.addresses.own_relays()?;
+
         let mut places = Vec::new();
         let mut refusals = Vec::new();
         let mut failures = Vec::new();
@@ -236,6 +245,7 @@ impl Invites {
                 break;
             }
         }
+
         if places.is_empty() {
             Err(ClientError::NoMailbox(failures))
         } else {

@@ -315,6 +315,7 @@ impl<'a> HostCheck<'a> {
                 .first()
                 .and_then(|(_, bytes)| ChunkList::parse(&file.id, file.size, bytes).ok());
         }
+
         while (list.is_some() || !needs_list)
             && let Some(&first) = chunks.first()
         {
@@ -334,6 +335,7 @@ impl<'a> HostCheck<'a> {
                 }
             }
         }
+
         if !chunks.is_empty() {
             let is_confirmed = self.is_confirmed(file, node)?;
             // Serving the chunk list is how a host confirms a file.

@@ -40,6 +40,7 @@ fn read(
     progress: Progress<'_>,
 ) -> Result<()> {
     replica.write(Replica::sync_mirrors)?;
+
     let root = blob_store(path);
     let found = read_versions(&root.join(report.space), |copy| {
         // After a failure, the next call on the replica fails too.
@@ -49,6 +50,7 @@ fn read(
     })?;
     let stored = found.versions;
     report.damaged_segments = found.damaged;
+
     for (id, size) in &sample.versions {
         report.lost.extend(match stored.get(id) {
             None => Some(Loss::Version(*id)),
@@ -57,6 +59,7 @@ fn read(
         });
         progress(*size);
     }
+
     // Opening the space has already synced the mirror, which may have replaced what was lost.
     let noticed =
         replica.write(|replica| Ok::<_, ClientError>(replica.take_mirror_losses(path)))?;
@@ -67,6 +70,7 @@ fn read(
             report.lost.insert(Loss::Version(id));
         }
     }
+
     let files = FileMirror::new(&root, report.space);
     for file in noticed.files {
         match files.verify(&file.id) {
@@ -74,6 +78,7 @@ fn read(
             None => report.lost.insert(Loss::File(file)),
         };
     }
+
     for (file, chunks) in &sample.chunks {
         let list = files.chunk_list(&file.id);
         let is_intact = list.is_some()
@@ -89,15 +94,18 @@ fn read(
             );
         }
     }
+
     if replica.read(|replica| replica.lacks_card(path))? {
         let cause = "the drive lacks this account's card, so the recovery code cannot restore it: sync while it is writable";
         report.not_checked = Some(cause.to_owned());
     }
+
     // A mirror need not keep the files of a space that has a successor.
     if !replica.read(Replica::mirrors_files)? {
         report.lost.retain(|loss| !matches!(loss, Loss::File(_)));
         report.unconfirmed.clear();
     }
+
     replica.write(Replica::sync_mirrors)?;
     // A restore would name the segments that this device cannot store.
     let statuses = replica.read(Replica::mirror_statuses)?;
@@ -107,6 +115,7 @@ fn read(
     {
         report.not_checked = Some(cause);
     }
+
     if report.is_intact() && sample.has_all_files {
         replica.write(|replica| replica.save_shortfall(path))?;
     }

@@ -238,6 +238,7 @@ impl Verification<'_> {
             if absent.is_empty() && report.damaged_segments.is_empty() {
                 break;
             }
+
             tokio::time::sleep(delay).await;
             let sample = Sample::of_losses(&absent);
             let mut again = Report::new(report.space, report.place.clone());
@@ -246,6 +247,7 @@ impl Verification<'_> {
             if again.not_checked.is_some() {
                 continue;
             }
+
             let remaining = again.absent();
             report
                 .repaired
@@ -256,6 +258,7 @@ impl Verification<'_> {
             report.lost.extend(again.lost);
             report.damaged_segments = again.damaged_segments;
         }
+
         Ok(())
     }
 
@@ -301,6 +304,7 @@ impl Verification<'_> {
         let replica = self.parts.spaces.open(entry)?;
         let earlier = earlier.map_or(&[][..], |space| &space.reports);
         let urls = replica.read(|replica| nodes_to_dial(entry, replica))?;
+
         let mut reports = Vec::new();
         let mut has_lost_access = false;
         for url in urls {
@@ -310,6 +314,7 @@ impl Verification<'_> {
             let mut report = known
                 .cloned()
                 .unwrap_or_else(|| Report::new(id, Place::Host(url.clone())));
+
             let mut is_refused = false;
             for delay in ATTEMPT_DELAYS {
                 tokio::time::sleep(delay).await;
@@ -329,12 +334,15 @@ impl Verification<'_> {
                     break;
                 }
             }
+
             has_lost_access |= is_refused;
             reports.extend((!is_refused).then_some(report));
         }
+
         for mirror in replica.read(Replica::mirror_statuses)? {
             reports.push(Report::new(id, Place::Mirror(mirror.path)));
         }
+
         Ok(SpacePlan {
             id,
             replica,
@@ -351,6 +359,7 @@ impl Verification<'_> {
         progress: Progress<'_>,
     ) -> Result<LinkFailures> {
         let replica = self.open(report.space)?;
+
         let mut failures = LinkFailures::default();
         match report.place.clone() {
             Place::Device => {}
@@ -368,6 +377,7 @@ impl Verification<'_> {
                 }
             }
         }
+
         // Another member may have superseded or withdrawn a version since the sample was taken.
         replica.read(|replica| {
             let is_needed = |file: &FileRef| {
@@ -383,6 +393,7 @@ impl Verification<'_> {
                 Loss::File(file) => is_needed(file),
             });
         })?;
+
         Ok(failures)
     }
 

@@ -83,6 +83,7 @@ fn merge_objects<'a>(
             merged.remove(name);
         }
     }
+
     for (name, new) in after.iter() {
         let value = match (stored.get_text(name), before.get_text(name)) {
             (Some(stored), Some(old)) => merge(&part.child(stored), old, new)?,
@@ -95,6 +96,7 @@ fn merge_objects<'a>(
         };
         merged.insert(name.clone(), value);
     }
+
     Ok(merged)
 }
 
@@ -109,6 +111,7 @@ fn merge_arrays<'a>(
     if before == after && (stored.len() != before.len() || sources.contains(&None)) {
         return Ok(stored.to_vec());
     }
+
     let mut merged = Vec::new();
     let mut added = Vec::new();
     let mut removed: BTreeSet<usize> = (0..stored.len()).collect();
@@ -123,6 +126,7 @@ fn merge_arrays<'a>(
             merged.push(new.clone());
         }
     }
+
     // A removal and an addition look the same as a change of one element.
     let known_parts = sources.iter().zip(before);
     let known_parts: HashMap<usize, &Value> = known_parts
@@ -134,6 +138,7 @@ fn merge_arrays<'a>(
         .filter_map(id)
         .map(Value::canonical)
         .collect();
+
     for index in removed.into_iter().filter(|_| !added.is_empty()) {
         let known = known_parts.get(&index).copied();
         // An id counts only if it is stored and the type reads it.
@@ -147,6 +152,7 @@ fn merge_arrays<'a>(
             return Err(EncodeError::AmbiguousElement);
         }
     }
+
     Ok(merged)
 }
 

@@ -124,6 +124,7 @@ impl<'a> Audit<'a> {
             },
             file.size,
         );
+
         let sent_at = Instant::now();
         let mut parts = Vec::new();
         let done = loop {
@@ -147,6 +148,7 @@ impl<'a> Audit<'a> {
                 break done;
             }
         };
+
         if parts.is_empty() && (done.is_slowed || is_late(sent_at)) {
             return Err(Inconclusive::Slowed);
         }
@@ -165,6 +167,7 @@ impl<'a> Audit<'a> {
             self.request(|out, id| write_want_file(out, id, &file.id, &PartSelection::List));
             awaited.insert(file.id, *file);
         }
+
         let sent_at = Instant::now();
         let mut missing = Vec::new();
         while !awaited.is_empty() {
@@ -181,6 +184,7 @@ impl<'a> Audit<'a> {
             }
             missing.push(file);
         }
+
         Ok(missing)
     }
 

@@ -138,10 +138,12 @@ impl Connection {
         let is_settled = |replica: &Replica, file: &FileRef| {
             is_stored(replica, file) || !replica.store().references_file(&file.id)
         };
+
         let mut intervals = POLL_INTERVALS.build();
         // The largest files are the likeliest not to fit.
         let mut by_size = files.to_vec();
         by_size.sort_by_key(|file| file.size);
+
         for window in by_size.chunks(PROBE_WINDOW) {
             let started_at = Instant::now();
             loop {
@@ -151,12 +153,14 @@ impl Connection {
                         self.apply_effects(effects);
                     }
                 }
+
                 let interval = intervals.next().unwrap_or(timeout);
                 let is_done = |replica: &Replica| {
                     on_progress(replica);
                     window.iter().all(|file| is_settled(replica, file))
                 };
                 let result = self.drive(replica, interval, is_done).await;
+
                 // One file that the host refuses must not leave the others unconfirmed.
                 let stored: Vec<_> = window
                     .iter()
@@ -164,6 +168,7 @@ impl Connection {
                     .filter(|file| is_stored(&replica.replica(), file))
                     .collect();
                 replica.replica().files_mut().confirm_files(&stored, node)?;
+
                 match result {
                     Err(ConnectionError::TimedOut { status, .. }) => {
                         let idle = self.transfer_at().max(started_at).elapsed();
@@ -178,6 +183,7 @@ impl Connection {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -191,6 +191,7 @@ impl Connection {
             Some(note) => Some(note),
             None => replica.note(UnixTime::now())?,
         };
+
         let space = replica.space().id().to_string();
         let session: SigningKey = replica.device().key().clone();
         let read_keys: Vec<SigningKey> = match options.read_keys {
@@ -201,6 +202,7 @@ impl Connection {
             }
         };
         let extra_roots = options.extra_roots;
+
         Ok(Box::pin(async move {
             let params = DialParams {
                 space: &space,
@@ -232,6 +234,7 @@ impl Connection {
             note,
         } = handshake;
         tracing::debug!("connected to a host");
+
         let stream = socket.get_ref();
         let flow = Flow::new(Instant::now(), stream.received, stream.sent);
         let mut connection = Connection {
@@ -255,6 +258,7 @@ impl Connection {
             has_message_since_tick: false,
             alarm: Alarm::default(),
         };
+
         connection.enqueue(write_who(&connection.session, note.as_ref()));
         let effects = replica.on_connected(node);
         connection.apply_effects(effects);
@@ -281,6 +285,7 @@ impl Connection {
         let deadline = Instant::now() + timeout;
         loop {
             self.check_replica(&replica.replica())?;
+
             if done(&replica.replica()) {
                 return Ok(());
             }
@@ -291,6 +296,7 @@ impl Connection {
                     status,
                 });
             }
+
             let wake_at = deadline.min(Instant::now() + TICK_INTERVAL);
             let step = poll_fn(|context| self.poll_step(context, &mut replica.replica()));
             let result = match tokio::time::timeout_at(wake_at, step).await {
@@ -343,12 +349,14 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         let node = self.node;
         let started_at = Instant::now();
+
         loop {
             let remaining = timeout.saturating_sub(self.idle_time(started_at));
             let has_ended = |replica: &Replica| {
                 let status = replica.sync().status(&node);
                 matches!(status, SyncStatus::Level | SyncStatus::NotHeld)
             };
+
             match self
                 .drive(replica, remaining.min(HELLO_RETRY_INTERVAL), has_ended)
                 .await
@@ -530,6 +538,7 @@ impl Connection {
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
                 Poll::Pending => false,
             };
+
             let served_bytes = replica.sync().counts(&self.node).served_bytes;
             let file_message = if is_writable {
                 replica.sync_mut().next_file_message(self.node)
@@ -545,6 +554,7 @@ impl Connection {
             } else if let Poll::Ready(Err(error)) = self.socket.poll_flush_unpin(context) {
                 return Poll::Ready(Err(error.into()));
             }
+
             let next = self.socket.poll_next_unpin(context);
             let stream = self.socket.get_ref();
             if self.flow.on_sent(stream.sent, Instant::now()) && !is_writable {
@@ -552,10 +562,12 @@ impl Connection {
                 self.wait = None;
                 self.silence = Duration::ZERO;
             }
+
             if next.is_pending() {
                 let received = stream.received;
                 self.update_flow(replica, |flow, now| flow.on_partial_message(received, now));
             }
+
             match next {
                 Poll::Pending if is_serving => {}
                 other => return other.map(message_or_error),
@@ -615,6 +627,7 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         let received = self.socket.get_ref().received;
         let is_long = (self.flow).on_message(message.len(), received, Instant::now());
+
         let bytes = match message {
             Message::Binary(bytes) => {
                 self.last_received_at = Instant::now();
@@ -630,9 +643,11 @@ impl Connection {
             }
             _ => return Ok(()),
         };
+
         if self.observer.is_some() {
             self.notify(ConnectionEvent::Received(bytes.to_vec()));
         }
+
         // Malformed messages and unknown kinds are ignored (04 §9).
         if let Ok(Some(Envelope {
             kind: Kind::Sync,
@@ -651,6 +666,7 @@ impl Connection {
             }
             self.apply_effects(effects);
         }
+
         Ok(())
     }
 

@@ -51,6 +51,7 @@ impl Connection {
             if self.queued_bytes > MAX_QUEUED_BYTES {
                 return Poll::Ready(Err(ConnectionError::SendQueueFull));
             }
+
             let now = Instant::now();
             if self.needs_tick(replica) && now >= self.next_tick_at {
                 self.next_tick_at = now + TICK_INTERVAL;
@@ -59,10 +60,12 @@ impl Connection {
                     self.queued_bytes += payload.len();
                     self.queue.push_back(Message::Ping(payload.into()));
                 }
+
                 let status = replica.sync().status(&self.node);
                 let ended_fetches = self.fetch_results.len();
                 let effects = replica.tick(self.clock.tick(now));
                 self.apply_effects(effects);
+
                 let has_fetch_ended = self.fetch_results.len() > ended_fetches;
                 if has_fetch_ended && self.silence >= MAX_FETCH_SILENCE {
                     return Poll::Ready(Err(ConnectionError::Silent(self.silence)));
@@ -71,6 +74,7 @@ impl Connection {
                     return Poll::Ready(Ok(()));
                 }
             }
+
             if let Poll::Ready(message) = self.poll_message(context, replica) {
                 self.wait = None;
                 self.silence = Default::default();
@@ -79,6 +83,7 @@ impl Connection {
                     message.and_then(|message| self.handle_message(message, replica)),
                 );
             }
+
             let queued = self.queue.len();
             if let Err(error) = self.end_wait(now) {
                 return Poll::Ready(Err(error));

@@ -71,6 +71,7 @@ pub(crate) fn save(
         .as_ref()
         .and_then(|entry| entry.space.space_keys().next());
     let key = current_key.or(existing_key).or(space.space_keys().last());
+
     let listed = existing
         .as_ref()
         .map(|entry| (&entry.nodes[..], &entry.invited_nodes[..]));
@@ -78,9 +79,11 @@ pub(crate) fn save(
     let dropped = dropped_addresses::of_space(registry, space.id());
     let nodes = union(listed_nodes, nodes, &dropped);
     let invited_nodes = union(listed_invited, invited_nodes, &dropped);
+
     if key == existing_key && listed == Some((&nodes, &invited_nodes)) {
         return Ok(());
     }
+
     let invitation = registry.sign_invitation(space.constitution(), key, None, &[], &nodes, now)?;
     let mut body = Object::from([
         ("space", space.id().to_string()),
@@ -89,6 +92,7 @@ pub(crate) fn save(
     if !invited_nodes.is_empty() {
         body.insert(INVITED_NODES, Value::array(invited_nodes));
     }
+
     let listed_keys = other_keys(registry, space.id());
     let known_keys = listed_keys.iter().chain(existing_key);
     let mut others = Vec::new();
@@ -101,6 +105,7 @@ pub(crate) fn save(
     if !others.is_empty() {
         body.insert(OTHER_KEYS, Value::array(others));
     }
+
     let key = record_key(space.id());
     registry.write_if_changed(MEMBERSHIPS, &key, Some(body.into()), now)?;
     Ok(())

@@ -262,11 +262,13 @@ impl Mirror {
             Some(_) => Ok(()),
         };
         let copied = self.files.push(writer, store, files);
+
         self.segments.push(writer, store)?;
         if self.extra_path.is_some() {
             let is_empty = store.checked(store.is_empty())?.into_inner();
             shortfall::save_emptiness(&self.segments.directory_of(writer), is_empty)?;
         }
+
         // An unread version may reference a file again.
         if !self.segments.has_unsettled(writer) {
             let deleted = self.files.remove_superseded(writer, store)?;
@@ -313,8 +315,10 @@ impl Mirrors {
         if !registry.contains(self.config.listed_by, space)? {
             return Err(StorageError::SpaceRemoved(space));
         }
+
         // Publishing a version that is not durable could fork this device's line.
         replica.store.commit()?;
+
         // A damaged entry is reported by `merge_keys`.
         let mut keys = registry.keys(space).unwrap_or_default();
         keys.retain(|key| replica.space().space_keys().all(|known| known != key));
@@ -323,6 +327,7 @@ impl Mirrors {
             // The cards lack these keys.
             self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
         }
+
         let mut pulled = Vec::new();
         let mut any_changed = false;
         for mirror in &mut self.all {
@@ -337,6 +342,7 @@ impl Mirrors {
                 }
             }
         }
+
         for file in self.newly_cached.try_iter() {
             self.cached.insert(file);
             for extra in self.all.iter_mut().skip(1) {
@@ -344,6 +350,7 @@ impl Mirrors {
             }
             any_changed = true;
         }
+
         if any_changed {
             self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
         }
@@ -356,6 +363,7 @@ impl Mirrors {
         let revision = replica.store.revision();
         let is_superseded = self.all.len() > 1 && replica.has_named_successor();
         let deletions = replica.store.file_references().pending_deletions();
+
         let mut result = Ok(());
         for mirror in &mut self.all {
             if mirror.is_pulled {
@@ -364,6 +372,7 @@ impl Mirrors {
             if !mirror.is_pulled || mirror.pushed == Some(revision) {
                 continue;
             }
+
             if self.config.writes_cards
                 && let Some(path) = &mirror.extra_path
             {
@@ -375,6 +384,7 @@ impl Mirrors {
                     self.config.warnings.report(context, &error);
                 }
             }
+
             // Another drive may have taken the place of the account's mirror.
             let foreign_drive = mirror.extra_path.as_deref().filter(|path| {
                 !self.config.writes_cards
@@ -395,6 +405,7 @@ impl Mirrors {
                     &mut self.cached,
                 )
             };
+
             match pushed {
                 Ok(()) => mirror.failure = None,
                 Err(error) if mirror.extra_path.is_none() => {
@@ -499,12 +510,14 @@ impl Replica {
         let mut all: Vec<Mirror> = paths
             .map(|path| Mirror::open(path, self, &config))
             .collect();
+
         // A crash during the move of a cached file may have left a temporary file.
         let cached = cache.file_ids().map_err(StorageError::at(&config.local))?;
         if cached.iter().any(|file| cache.is_complete(file)) {
             all.iter_mut()
                 .for_each(|mirror| mirror.files.request_cleanup());
         }
+
         let folder = FileMirror::new(&config.folder, self.space().id());
         let extra = all.iter().skip(1).map(|mirror| mirror.files.mirror.clone());
         #[expect(clippy::disallowed_methods, reason = "bounded by the number of files")]
@@ -512,6 +525,7 @@ impl Replica {
         let files = MirroredFileStore::new(cache, folder, extra.collect(), completed);
         self.sync
             .set_file_store(Box::new(files.map_err(StorageError::at(&config.local))?));
+
         let mut mirrors = Box::new(Mirrors {
             config,
             all,

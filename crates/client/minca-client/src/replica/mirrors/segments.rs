@@ -198,12 +198,14 @@ impl SegmentMirror {
     ) -> Result<bool, StorageError> {
         let mut has_changed = false;
         let mut displaced = Vec::new();
+
         for _ in 0..MAX_PULL_PASSES {
             self.read_error = None;
             let listed = list(&self.writers.clone(), |error| {
                 self.skip("a store writer was skipped", error)
             })?;
             let mut outdated = self.load_index(&listed);
+
             let mut any_vanished = false;
             for (key, stamp) in listed {
                 let known = self.segments.get(&key);
@@ -222,6 +224,7 @@ impl SegmentMirror {
                         if let Some(reused) = replica.key_to_retire {
                             writer.retire(reused)?;
                         }
+
                         let is_small = bytes.len() < SMALL_SEGMENT_BYTES;
                         let segment = self.index.add(&key, stamp, is_small, status, &versions);
                         outdated.extend(self.segments.insert(key, segment));
@@ -232,16 +235,19 @@ impl SegmentMirror {
                     Err(error) => self.skip("a segment was skipped", &error),
                 }
             }
+
             for segment in outdated {
                 displaced.extend(self.index.versions_of(&segment));
                 self.index.remove(segment);
                 has_changed = true;
             }
+
             let mut segments = self.segments.values();
             if !any_vanished && !segments.any(|segment| may_be_unblocked(segment, replica)) {
                 break;
             }
         }
+
         if !displaced.is_empty() && self.read_error.is_none() {
             let missing = self.index.missing_versions();
             self.lost.extend(
@@ -411,11 +417,13 @@ pub(super) fn ingest(
     if !SegmentName::parse(&key.1).is_some_and(|name| name.matches(bytes)) {
         return Ok((Vec::new(), Status::Damaged));
     }
+
     let entries = segment_versions(bytes);
     let entry_count = entries.len();
     let copies: Vec<Version> = entries.into_iter().flat_map(Version::from_json).collect();
     let new = copies.iter().filter(|copy| replica.store.lacks(copy));
     let new: Vec<Value> = new.map(|copy| copy.object().clone().into()).collect();
+
     let mut refused = HashSet::new();
     let history_len = replica.gatekeeper().history().len();
     if !new.is_empty() {
@@ -429,10 +437,12 @@ pub(super) fn ingest(
             }
         }
     }
+
     let store = &replica.store;
     let (lacking, others): (Vec<_>, Vec<_>) = copies.iter().partition(|copy| store.lacks(copy));
     let valid = others.into_iter().filter(|copy| is_valid_copy(copy, store));
     let versions: Vec<_> = valid.map(|copy| (copy.id(), copy.is_stub())).collect();
+
     // A version that is neither stored nor refused may have been evicted while pending.
     let is_pending = |id| replica.sync.is_pending(&id) || !refused.contains(&id);
     let status = if lacking.iter().any(|copy| is_pending(copy.id())) {

@@ -194,6 +194,7 @@ impl Gatekeeper {
             }
             Ok(ChainStatus::Complete) => {}
         }
+
         let missing_seen = match self.parse_event(verified) {
             None => match self.judge_record(version, &verified.root, store) {
                 Err(reason) => return Decision::Refuse(reason),
@@ -293,6 +294,7 @@ impl Gatekeeper {
         if !has_rules(version.collection()) {
             return false;
         }
+
         let mut cache = self.refused_chains.lock();
         let is_refused = |version: &Version| {
             version.retain() && self.record_verdict(version, store) == Verdict::Refused
@@ -300,6 +302,7 @@ impl Gatekeeper {
         if let Some(cached) = cache.get(&version.id()) {
             return *cached;
         }
+
         // Nearly every record has no refused version at all, so its stubs need not be loaded.
         if version.prev().is_none_or(|prev| !cache.contains_key(&prev)) {
             let retained = store
@@ -313,6 +316,7 @@ impl Gatekeeper {
                 return false;
             }
         }
+
         let mut uncached = vec![(version.id(), is_refused(version))];
         let mut result = false;
         for ancestor in store.ancestors(version) {
@@ -322,6 +326,7 @@ impl Gatekeeper {
             }
             uncached.push((ancestor.id(), is_refused(&ancestor)));
         }
+
         for (id, is_refused) in uncached.into_iter().rev() {
             result |= is_refused;
             cache.insert(id, result);
@@ -358,9 +363,11 @@ impl Gatekeeper {
             .filter(Did::is_compressed);
         let author = author.unwrap_or(*root);
         self.check_owner_wrote(version, root, &author)?;
+
         let first = version.genesis().and_then(|first| store.get(&first));
         let creator = first.as_deref().and_then(author_account);
         let is_creator = version.seq() == 0 || creator == Some(*root);
+
         let (opened, links) = self.space.open_with_links(version);
         let body = match &opened {
             OpenedBody::Body(body) => Body::Readable(Some(body)),
@@ -369,6 +376,7 @@ impl Gatekeeper {
             OpenedBody::Stub if self.can_read() => Body::Stub,
             OpenedBody::Stub => Body::Sealed,
         };
+
         let collection = version.collection();
         let invocation = RecordInvocation::new(collection, version.deleted(), is_creator, body);
         let record = Record {
@@ -379,6 +387,7 @@ impl Gatekeeper {
             log_position: version.log().n,
             invocation: &invocation,
         };
+
         let judgement = self.history().standing(&record, None);
         if judgement.verdict == Verdict::Refused {
             return Err(Refusal::NotAllowed);
@@ -386,8 +395,10 @@ impl Gatekeeper {
         if !judgement.missing.is_empty() {
             return Ok(judgement);
         }
+
         let status = self.definition(collection, version.seen(), store);
         status.check(version)?;
+
         // A stub that cannot be judged without its body needs only an acceptable key and collection.
         if let Some(definition) = status.definition()
             && judgement.verdict != Verdict::NotYet
@@ -405,6 +416,7 @@ impl Gatekeeper {
             };
             check_content(definition, version, &root.to_string(), &content)?;
         }
+
         Ok(judgement)
     }
 

@@ -74,22 +74,26 @@ impl Database {
         let path = files.database();
         let io_error = |error| DatabaseError::from_io(&path, error);
         let sqlite_error = |error| DatabaseError::from_sqlite(&path, error);
+
         if files.is_truncated() {
             return Err(DatabaseError::Damaged(path));
         }
         let are_unchanged = files.are_unchanged();
         let was_killed = files.has_log();
+
         create_folder_if_missing(files.directory()).map_err(io_error)?;
         let connection = Connection::open(&path).map_err(sqlite_error)?;
         let format = prepare(&connection).map_err(sqlite_error)?;
         if format > FORMAT {
             return Err(DatabaseError::LaterFormat(path));
         }
+
         if !are_unchanged
             && (files.is_marked_damaged() || !is_intact(Sql(&connection)).map_err(sqlite_error)?)
         {
             return Err(DatabaseError::Damaged(path));
         }
+
         if format == 1 {
             let migration = include_str!("format-2.sql");
             connection
@@ -98,12 +102,14 @@ impl Database {
                 ))
                 .map_err(sqlite_error)?;
         }
+
         files.accept();
         // The last commits may exist only in the page cache. If a power failure lost them, the
         // device would sign a second version at the same `log.n` and fork its line (02 §4.10).
         if was_killed {
             files.sync_log().map_err(io_error)?;
         }
+
         let database = Database::new(connection, Some(files), lock);
         database.0.lock().needs_erasure = was_killed;
         Ok(database)

@@ -105,6 +105,7 @@ impl MirrorIndex {
             Status::Pending(revision) => ("pending", revision),
             Status::Damaged => ("damaged", 0),
         };
+
         let row = self.database.write_cache(|sql, space| {
             let row = sql.insert(
                 "INSERT INTO segments (space, mirror, writer, name, stamp, is_small, status, status_value, client_version)
@@ -126,6 +127,7 @@ impl MirrorIndex {
             )?;
             Ok(row)
         });
+
         Segment {
             row,
             stamp,

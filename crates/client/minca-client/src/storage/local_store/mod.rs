@@ -114,6 +114,7 @@ impl LocalStore {
             account: None,
             database,
         };
+
         for (name, row, sum) in store.database.read(rows::collections) {
             let collection = Collection {
                 row,
@@ -122,12 +123,14 @@ impl LocalStore {
             };
             store.collections.insert(name, collection);
         }
+
         let resident: Vec<Arc<Version>> = resident_collections()
             .flat_map(|name| store.versions_in(name))
             .collect();
         for version in resident {
             store.remember(version);
         }
+
         store
     }
 
@@ -143,6 +146,7 @@ impl LocalStore {
             Some(VersionForm::Stub) => to_stub(&version),
             Some(VersionForm::Whole) => version,
         };
+
         let displaced = placement.drop_body.and_then(|id| self.get(&id));
         if let Some(total) = self.body_bytes.get_mut() {
             let length = |version: &Version| version.body_json().unwrap_or_default().len() as u64;
@@ -150,12 +154,14 @@ impl LocalStore {
             *total = (*total + length(&version)).saturating_sub(dropped);
         }
         let displaced = displaced.map(|version| to_stub(&version));
+
         self.revision += 1;
         let revision = self.revision;
         let collection = self
             .collections
             .entry(version.collection().into())
             .or_default();
+
         self.database.write(|sql, space| {
             if stored_form.is_some() {
                 rows::replace(sql, space, &version, Some(revision))?;
@@ -173,6 +179,7 @@ impl LocalStore {
                 .as_ref()
                 .map_or(Ok(()), |stub| rows::replace(sql, space, stub, None))
         });
+
         if let Some(changes) = &mut self.changes {
             changes.push(version.id());
         }

@@ -172,6 +172,7 @@ fn dropped_bodies_are_erased_from_the_open_database() {
     let key = Account::from_seed([9; 16]).root_key().clone();
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(folder.path());
+
     let mut current: BTreeMap<u8, (u64, Version)> = BTreeMap::new();
     for n in 0..1_500_u64 {
         let [record, size, scale, ..] = *ContentId::of(&n.to_le_bytes()).digest();
@@ -190,13 +191,16 @@ fn dropped_bodies_are_erased_from_the_open_database() {
         );
         let body = format!("<body {n:04}>").repeat(1 + ((usize::from(size) * 2) >> (scale % 4)));
         let version = Version::from_json(draft.body(body.into()).sign(&key).into()).unwrap();
+
         store.stage(version.clone(), false);
         current.insert(record, (n, version));
         if n % 100 == 99 {
             store.commit().unwrap();
         }
     }
+
     store.erase_dropped_bodies();
+
     let mut found = std::collections::BTreeSet::new();
     for file in std::fs::read_dir(folder.path()).unwrap() {
         let bytes = std::fs::read(file.unwrap().path()).unwrap();
@@ -207,6 +211,7 @@ fn dropped_bodies_are_erased_from_the_open_database() {
                 .filter_map(|rest| rest.get(..4)?.parse::<u64>().ok()),
         );
     }
+
     for (n, _) in current.values() {
         assert!(found.remove(n));
     }

@@ -44,16 +44,19 @@ impl Departures {
         if entry.purpose != Purpose::Records {
             return Ok(false);
         }
+
         let replica = self.spaces.claim(&entry).await?;
         if entry.invite_secret.is_some()
             || replica.read(|replica| was_assigned_after(replica, left_at))?
         {
             return Ok(false);
         }
+
         // The user has decided on the other device, which may not have been able to deliver the removal.
         let mut reducer =
             Box::pin(self.prepare(&replica, ReduceOptions::FORCED, PassAge::Established)).await?;
         let has_read_a_place = reducer.has_read_a_place()?;
+
         for obstacle in std::mem::take(reducer.obstacles()) {
             match obstacle {
                 Obstacle::HostNotRead { cause, .. }
@@ -65,9 +68,11 @@ impl Departures {
                 _ => {}
             }
         }
+
         if has_read_a_place {
             require_confirmation(Box::pin(resign(reducer)).await?)?;
         }
+
         // A withdrawn write can also be unsent, so the sum could count it twice.
         let discarded =
             replica.read(|replica| count_unsent(replica).max(count_withdrawn(replica)))?;
@@ -101,10 +106,12 @@ impl Departures {
         replica.begin_leaving();
         let mut reducer =
             Reducer::read(&self.spaces, &self.transfers, replica, options, pass_age).await?;
+
         if reducer.hosts()?.is_empty() && replica.read(must_resign)? {
             reducer.obstacles().push(Obstacle::NoHost);
         }
         self.upload_everything(&mut reducer).await;
+
         let is_viewer = replica.read(is_viewer)?;
         let is_former_member = replica.read(is_former_member)?;
         // Such a host already treats the account as a former member.
@@ -117,6 +124,7 @@ impl Departures {
             }
             _ => !is_viewer,
         });
+
         Ok(reducer)
     }
 }

@@ -96,6 +96,7 @@ impl Links {
             PassAge::Established,
         );
         let mut reducer = Box::pin(read).await?;
+
         let unread = std::mem::take(reducer.obstacles());
         let is_overdue = |link: &LinkRecord| {
             link.until.is_some_and(|until| {
@@ -110,6 +111,7 @@ impl Links {
                 self.spaces.notify(Notice::LinkStillOpen(unread));
             }
         }
+
         for link in due {
             match link
                 .invite
@@ -129,9 +131,11 @@ impl Links {
                 ))) => {}
                 Some(Err(error)) => return Err(error),
             }
+
             self.delete(&link)?;
             self.spaces.notify(Notice::LinkEnded);
         }
+
         let reduced = Box::pin(reducer.upload()).await?;
         let failures = reduced.unconfirmed_by.into_iter();
         self.spaces

@@ -138,10 +138,12 @@ impl AccountSync {
     ) -> Result<PassAge> {
         let registry = self.spaces.open_registry()?;
         let node = self.addresses.endpoint(host)?;
+
         let is_fetched = self.fetch_registry(&node).await?;
         let size = || registry.read(|registry| registry.store().len());
         let fetched_size = size()?;
         self.follow_registry().await?;
+
         // The registry may have shown that the account has left that address for another.
         let node = self.addresses.endpoint(host)?;
         let carry = self
@@ -149,6 +151,7 @@ impl AccountSync {
             .claim(&self.spaces.carry_entry(host, &node)?)
             .await?;
         let mut visit = Visit::new(&self.transfers, &carry, &node, pass_age);
+
         let updated = async {
             let pulled = Box::pin(visit.until_level()).await;
             // A denial is not signed, and the address may have changed hands.
@@ -162,15 +165,18 @@ impl AccountSync {
                 return Err(ClientError::SubscriptionEnded(host.url.clone()));
             }
             pulled?;
+
             let has_new_pass = registry
                 .read(|registry| carry.write(|carry| self.write_passes(registry, carry)))??;
             Box::pin(visit.until_level()).await?;
             Ok(has_new_pass)
         };
+
         let updated = updated.await;
         if visit.close(updated).await? {
             pass_age = PassAge::New;
         }
+
         self.addresses.add_node_to_spaces(&node)?;
         if !is_fetched || size()? != fetched_size {
             self.exchange(&self.spaces.registry_entry()?, &node, pass_age)
@@ -200,6 +206,7 @@ impl AccountSync {
         let Some(registry) = self.spaces.registry()? else {
             return Ok(());
         };
+
         let hosts = registry.read(list_hosts)?;
         let account = self.spaces.folder().account();
         let in_use = hosts.iter().map(|host| {
@@ -207,6 +214,7 @@ impl AccountSync {
             Ok(space.id())
         });
         let in_use: BTreeSet<ContentId> = in_use.collect::<Result<_>>()?;
+
         let mut unused = self.spaces.folder().spaces()?;
         unused
             .retain(|entry| entry.purpose == Purpose::Carry && !in_use.contains(&entry.space.id()));
@@ -215,14 +223,17 @@ impl AccountSync {
                 let unused = unused.into_iter();
                 unused.partition(|carry| is_current_carrier(registry, &carry.space.id()))
             })?;
+
         for carry in &unused {
             registry
                 .write(|registry| remove_carrier(registry, &carry.space.id(), UnixTime::now()))?;
         }
         drop(registry);
+
         for carry in &without_address {
             Box::pin(self.restore_address(carry)).await?;
         }
+
         let used: Vec<String> = hosts.iter().filter_map(RegisteredHost::node).collect();
         for carry in unused {
             for node in &carry.nodes {
@@ -267,6 +278,7 @@ impl AccountSync {
         let Some(origin) = origin_of(node) else {
             return Ok(());
         };
+
         let registry = self.spaces.open_registry()?;
         // The account now uses a host with another key at this address. Do not overwrite its record.
         if registry
@@ -275,14 +287,17 @@ impl AccountSync {
         {
             return Ok(());
         }
+
         let host = registry
             .read(|registry| host_from_carrier(registry, &carry.space.id(), &origin, node))?;
         self.spaces.notify(Notice::AllAddressesLeft(origin));
         let Some(host) = host else {
             return Ok(());
         };
+
         registry.write(|registry| save_host(registry, &host, UnixTime::now()))?;
         drop(registry);
+
         // Syncs skip a host until its record has a receipt.
         if let Err(error) = self.host_status(&host).await {
             self.spaces.notify(Notice::Failed(error));
@@ -299,17 +314,20 @@ impl AccountSync {
     pub(crate) async fn follow_registry(&self) -> Result<()> {
         let now = UnixTime::now();
         let registry = self.spaces.open_registry()?;
+
         let memberships = registry.read(|registry| memberships::list(registry, now))?;
         for listed in memberships {
             if let Err(error) = self.add_listed_space(listed) {
                 self.spaces.notify(Notice::Failed(error));
             }
         }
+
         for space in registry.read(retirements::list)? {
             self.spaces.folder().retire_space(space)?;
         }
         self.addresses.follow_addresses()?;
         self.addresses.follow_dropped_addresses()?;
+
         let mut spaces = self.spaces.user_spaces()?;
         let departures = registry.read(memberships::departures)?;
         for (space, left_at) in departures {
@@ -319,6 +337,7 @@ impl AccountSync {
             }
             self.spaces.notify_all(has_left.err().map(Notice::Failed));
         }
+
         for entry in spaces {
             registry.write(|registry| record_membership(registry, &entry, None))?;
         }
@@ -367,7 +386,9 @@ impl AccountSync {
             Box::pin(self.update_memory_host(host)).await?;
             return Ok(PassAge::Established);
         }
+
         Box::pin(self.transfers.warnings().check_subscriptions()).await?;
+
         let mut pass_age = PassAge::Established;
         // Reload the list each time: syncing the registry may reveal a host added by another device.
         let mut updated = BTreeSet::new();
@@ -394,10 +415,12 @@ impl AccountSync {
                 }
             }
         }
+
         if !updated.is_empty() && !has_failed {
             self.spaces
                 .read_registry(|registry| report_gaps(&self.spaces, registry))?;
         }
+
         Box::pin(self.close_unused_carry_spaces()).await?;
         mirror_registry(&self.spaces);
         Ok(pass_age)

@@ -105,7 +105,9 @@ impl Driver {
                 Command::Transfer(space, request, reply) => requests.push((space, request, reply)),
             }
         }
+
         let mut wake_at = self.poll_round(context, Instant::now());
+
         // The round may have opened their spaces.
         for (space, request, reply) in requests {
             if let Some(SpaceState::Open(open)) = self.states.get_mut(&space) {
@@ -113,6 +115,7 @@ impl Driver {
                 wake_at = Some(Instant::now());
             }
         }
+
         for state in self.states.values() {
             if let SpaceState::Failed(time) = state {
                 wake_at = wake_at.into_iter().chain([*time]).min();
@@ -239,6 +242,7 @@ impl Driver {
         let spaces = &*self.spaces;
         let entries = spaces.folder().spaces()?;
         let listed: BTreeSet<ContentId> = entries.iter().map(|entry| entry.space.id()).collect();
+
         // The list also omits a damaged entry, which does not mean that the account has left.
         let has_left =
             |space: &ContentId| !listed.contains(space) && matches!(spaces.entry(*space), Ok(None));
@@ -248,6 +252,7 @@ impl Driver {
             }
             spaces.subscribers().push(Event::Left { space });
         }
+
         for entry in &entries {
             let space = entry.space.id();
             if entry.purpose != Purpose::Records || !self.selection.includes(&space) {
@@ -259,6 +264,7 @@ impl Driver {
                 self.account.request();
                 SpaceState::Closed
             });
+
             match state {
                 SpaceState::Open(open) => open.follow_entry(entry),
                 SpaceState::Closed => {
@@ -269,11 +275,13 @@ impl Driver {
                 }
                 SpaceState::Failed(_) => {}
             }
+
             // The pass may be another device's, which the hosts are still applying.
             if let (SpaceState::Open(open), true) = (state, is_new) {
                 open.expect_admission();
             }
         }
+
         if entries
             .iter()
             .any(|entry| entry.purpose == Purpose::Registry)

@@ -245,6 +245,7 @@ impl SyncedSpace {
             }
             return Ok(false);
         }
+
         if self.permit.is_none() {
             let Some(permit) = self.replica.try_connect() else {
                 return Ok(false);
@@ -254,6 +255,7 @@ impl SyncedSpace {
             self.session.retry_now();
             self.sync.restart_timeouts();
         }
+
         // Only the results of a step whose queries have all succeeded are reported.
         let shared = Arc::clone(&self.replica);
         let Some((delivery, has_downloaded)) =
@@ -262,6 +264,7 @@ impl SyncedSpace {
             return Ok(false);
         };
         shared.try_write(|replica| self.report_and_poll(context, turn, replica, delivery))?;
+
         let revision = shared.revision();
         Ok(std::mem::replace(&mut self.polled_revision, revision) != revision || has_downloaded)
     }
@@ -293,12 +296,15 @@ impl SyncedSpace {
             self.forget_delivery();
             self.sync.change_hosts();
         }
+
         if std::mem::take(&mut self.is_folder_due) {
             self.sync.sync_folder(replica)?;
         }
+
         let progress = self.sync.step(&mut self.session, replica, turn.now)?;
         turn.wake_by(progress.wake_at);
         self.report_folder(turn.spaces);
+
         if let Some(written) = progress.written {
             let has_new_key = std::mem::replace(&mut self.key_id, key_id(replica)) != self.key_id;
             if written > 0 || has_new_key {
@@ -306,6 +312,7 @@ impl SyncedSpace {
                 turn.account.request();
             }
         }
+
         if self.session.has_all_versions(replica) {
             self.gaps
                 .check(turn.spaces, replica, &self.session, turn.now);
@@ -332,8 +339,10 @@ impl SyncedSpace {
                 self.report_connected(turn);
             }
         }
+
         // The app may have written since the step, and the next hello must not find those versions unsent.
         self.session.send_changes(replica)?;
+
         if let Poll::Ready(event) = turn
             .transfers
             .poll_session(context, &mut self.session, replica)
@@ -350,6 +359,7 @@ impl SyncedSpace {
                 SessionEvent::Disconnected(lost) => self.report_disconnected(lost, turn),
             }
         }
+
         if self.reported_link != ReportedLink::Unresponsive {
             turn.wake_by(self.unresponsive_at());
         }
@@ -404,6 +414,7 @@ impl SyncedSpace {
         let url = self.session.url().unwrap_or_default().to_owned();
         let revision = replica.store().revision();
         self.delivered = self.delivered.max(delivery.delivered);
+
         match delivery.waiting_since.map(|since| since + STALL_DELAY) {
             None if delivery.delivered == Some(revision) => {
                 self.denied_by.remove(&url);
@@ -422,6 +433,7 @@ impl SyncedSpace {
                         versions, files, ..
                     } = delivery;
                     tracing::warn!(versions, files, "a host does not accept all writes");
+
                     // The account's sync fetches the host's explanation.
                     turn.account.request();
                     turn.report(Event::Stalled {

@@ -303,6 +303,7 @@ impl Session {
                         self.finish_move(index, result, replica);
                         return Poll::Ready(Ok(SessionEvent::Progress));
                     }
+
                     if let Err(error) = ready!(link.poll_step(context, replica, &mut self.alarm)) {
                         let lost = self.fail(replica, error)?;
                         if self.is_expected(&lost.error) {
@@ -310,6 +311,7 @@ impl Session {
                         }
                         return Poll::Ready(Ok(SessionEvent::Disconnected(lost)));
                     }
+
                     if self.status(replica) == Some(SyncStatus::Level) {
                         self.reset_backoff();
                     }
@@ -390,14 +392,17 @@ impl Session {
         let State::Connected(link) = &mut self.state else {
             return None;
         };
+
         let revision = Some(replica.store().revision());
         let now = Instant::now();
         let connected = self.hosts.get_mut(self.current)?;
         connected.visited_revision = revision;
         connected.tried_at = now;
+
         if link.successor.is_some() {
             return None;
         }
+
         let offset = MAX_PULL_OFFSET * u32::from(replica.space().id().digest()[0]) / 256;
         let next_visit = |index: usize| {
             let host = &self.hosts[index];
@@ -412,6 +417,7 @@ impl Session {
             .chain(0..self.current)
             .map(|index| (index, next_visit(index).max(now)))
             .min_by_key(|(_, due_at)| *due_at)?;
+
         if due_at > now {
             return Some(due_at);
         }
@@ -504,12 +510,14 @@ impl Session {
             (Some(host), None) => host.back_off(reason),
             (None, _) => {}
         }
+
         let mut retry_in = Duration::ZERO;
         let hosts = self.hosts.iter().enumerate();
         if let Some((index, host)) = hosts.min_by_key(|(_, host)| host.retry_at) {
             self.current = index;
             retry_in = host.retry_at.saturating_duration_since(Instant::now());
         }
+
         tracing::debug!(?reason, ?retry_in, "scheduled a reconnection");
         Disconnection {
             url,
@@ -575,6 +583,7 @@ impl Link {
         self.connection.check_holds(replica)?;
         let status = replica.sync().status(&self.connection.node());
         self.hellos.observe(status, Instant::now());
+
         while alarm.poll_until(context, self.hellos.due_at()).is_ready() {
             self.connection.send_hello(replica);
             if status != SyncStatus::Level {
@@ -582,6 +591,7 @@ impl Link {
             }
             self.hellos.note_sent(Instant::now());
         }
+
         let progress_at = self.connection.progress_at();
         let result = ready!(self.connection.poll_step(context, replica));
         // A host that limits the rate accepts a part after each hello, so progress ends the backoff.

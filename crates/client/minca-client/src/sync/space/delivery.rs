@@ -95,12 +95,14 @@ impl Delivery {
         if status.has_all_versions() {
             self.files.list(scope, node, replica, now);
         }
+
         let idle = self
             .waiting_since
             .map_or(Duration::ZERO, |since| now - since);
         let mut settled = self.files.collect_answers(node, replica, now)?;
         settled.extend(self.files.ask(connection, replica, now, idle));
         self.advance_goal(&settled, replica, now);
+
         if status.has_all_versions() && self.goal.is_none() && self.delivered != Some(revision) {
             replica.sync_mut().mark_unacknowledged(node);
             let files = self.files.by_size.keys().map(|(_, id)| *id).collect();
@@ -111,11 +113,13 @@ impl Delivery {
             });
             self.advance_goal(&[], replica, now);
         }
+
         let since = self.waiting_since.unwrap_or(now);
         self.waiting_since = match self.goal {
             Some(_) => Some(since.max(connection.transfer_at())),
             None => (status != SyncStatus::Level).then_some(since.max(connection.progress_at())),
         };
+
         Ok(DeliveryStatus {
             delivered: self.delivered,
             waiting_since: self.waiting_since,
@@ -220,6 +224,7 @@ impl AwaitedFiles {
             (FileScope::All, None) => files.standing_references(store.file_references().all()),
             (FileScope::Except(_), None) => files.complete_files(),
         };
+
         if let FileScope::Except(unawaited) = scope {
             listed.retain(|file| !unawaited.contains(&file.id));
         }
@@ -244,6 +249,7 @@ impl AwaitedFiles {
         if now < self.probe_at && !self.asked.iter().all(is_answered) {
             return Ok(Vec::new());
         }
+
         let mut settled = Vec::new();
         let mut stored = Vec::new();
         for file in self.asked.extract_if(.., |file| is_answered(file)) {
@@ -253,12 +259,14 @@ impl AwaitedFiles {
                 self.must_repeat = true;
                 continue;
             }
+
             let was_complete = self.by_size.remove(&(file.size, file.id)) == Some(true);
             self.lost += usize::from(is_lost);
             self.has_found_damage |= is_lost && was_complete;
             stored.extend((!is_lost).then_some(file));
             settled.push(file.id);
         }
+
         if !stored.is_empty() {
             replica.files_mut().confirm_files(&stored, node)?;
             self.probe_soon(now);
@@ -278,6 +286,7 @@ impl AwaitedFiles {
         if self.by_size.is_empty() || (now < self.probe_at && !may_continue) {
             return Vec::new();
         }
+
         self.asked.clear();
         self.must_repeat = false;
         let mut dropped = Vec::new();
@@ -294,6 +303,7 @@ impl AwaitedFiles {
         for key in &dropped {
             self.by_size.remove(key);
         }
+
         self.probe_at = now + self.probe_delay;
         self.probe_delay =
             (2 * self.probe_delay).min((idle / 4).clamp(MAX_PROBE_DELAY, MAX_STALLED_PROBE_DELAY));

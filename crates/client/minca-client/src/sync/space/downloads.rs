@@ -183,6 +183,7 @@ impl Downloader {
         }
         self.reserved_until.take_if(|time| *time <= now);
         self.is_fetching_for_app = false;
+
         let mut active = Vec::new();
         let mut has_completed = false;
         let oldest_long = self.oldest_long_request();
@@ -191,6 +192,7 @@ impl Downloader {
                 active.len() < Connection::MAX_FETCHES || oldest_long == Some(request.number);
             let is_cancelled = request.reply.is_cancelled();
             let must_yield = self.is_reserved() && !request.is_for_app();
+
             let mut state = State::Waiting;
             if active.contains(&request.file.id) {
                 request.turn = None;
@@ -199,6 +201,7 @@ impl Downloader {
             } else {
                 state = request.advance(session, replica);
             }
+
             // On a slow link, a request may wait for its turn until a first chunk is complete.
             // A new connection starts with a fresh time of progress, so it does not count.
             if let Some(connection) = session.connection()
@@ -212,6 +215,7 @@ impl Downloader {
                 self.reserved_until = Some(now + RESERVATION);
                 session.cancel_move();
             }
+
             match state {
                 State::Ended(result) => {
                     has_completed |= request.is_for_app()
@@ -234,6 +238,7 @@ impl Downloader {
                 }
             }
         }
+
         let needs_other_host = self.schedule_retry(now);
         if needs_other_host && !self.is_fetching_for_app {
             session.move_to_next_host(replica);
@@ -301,12 +306,14 @@ impl Request {
         };
         let node = connection.node();
         let id = &self.file.id;
+
         // Without a turn, a result belongs to another request for this file.
         let mut result = turn.and_then(|_| connection.take_fetch_result(id));
         if result.is_none() && (turn.is_none() || !replica.sync().is_fetching(&node, id)) {
             connection.queue_fetch(replica, self.file, Some(self.chunks.clone()));
             result = connection.take_fetch_result(id);
         }
+
         match (result, self.requester) {
             (Some(Err(error)), Requester::App(_)) if !error.is_local() => {
                 self.failure = Some(error);

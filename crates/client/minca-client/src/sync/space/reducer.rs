@@ -128,6 +128,7 @@ impl<'a> Reducer<'a> {
         if options.skip_sync {
             return Ok(reducer);
         }
+
         // A mirror can name further keepers, and have the key that a host requires.
         replica.write(Replica::sync_mirrors)?;
         for url in reducer.hosts()? {
@@ -139,6 +140,7 @@ impl<'a> Reducer<'a> {
                 Err(cause) => reducer.obstacles.push(Obstacle::HostNotRead { url, cause }),
             }
         }
+
         let unread = replica.read(unread_mirrors)?;
         reducer
             .obstacles
@@ -190,10 +192,12 @@ impl<'a> Reducer<'a> {
         let is_sole_subscriber = self.may_be_sole_subscriber()?;
         let has_invited_host = self.has_invited_host()?;
         let spaces = self.spaces;
+
         // One closure covers the preview and the write, so that no version arrives between them.
         self.replica.write(|replica| -> Result<()> {
             spaces.follow_device_key(replica);
             spaces.replace_reused_key(replica)?;
+
             let is_own_key = *reduction == Reduction::Revoke(replica.device().did());
             if !is_own_key
                 && let Some(earlier) =
@@ -214,6 +218,7 @@ impl<'a> Reducer<'a> {
                     .extend(reductions.finish(closings, spaces.write_time())?);
                 return Ok(());
             }
+
             let plan = replica
                 .reductions()
                 .plan(reduction, keep, UnixTime::now())?;
@@ -228,6 +233,7 @@ impl<'a> Reducer<'a> {
             }
             self.obstacles.extend(withdrawals(preview));
             self.check()?;
+
             if is_own_key {
                 spaces.replace_device_key(replica)?;
             }
@@ -258,6 +264,7 @@ impl<'a> Reducer<'a> {
                 }
             }
         }
+
         let events = self
             .replica
             .read(|replica| replica.access_events(&self.written))?;
@@ -293,6 +300,7 @@ impl<'a> Reducer<'a> {
             let Some(node) = session.connection().map(|connection| connection.node()) else {
                 return false;
             };
+
             // A reconciliation could wait behind the writes of the member that the change is meant to stop.
             let number = session.connection_count();
             queued.take_if(|(queued_on, _)| *queued_on != number);
@@ -305,6 +313,7 @@ impl<'a> Reducer<'a> {
                 session.send(replica, &versions);
                 (number, versions)
             });
+
             let confirmations = replica.store().confirmations();
             // A repeat downloads the host's versions, because they may show that the account has joined again.
             // No acknowledgement is recorded for another device's change, so only a reconciliation confirms it.
@@ -316,11 +325,13 @@ impl<'a> Reducer<'a> {
             if !self.earlier.iter().all(is_checked) {
                 return false;
             }
+
             let is_missing = |version: &&Version| !confirmations.is_stored_by(&version.id(), &node);
             let mut missing = queued.iter().filter(is_missing);
             has_access_changes = !missing.clone().any(is_access_change);
             missing.next().is_none()
         });
+
         let result = self.options.bound(self.transfers, upload).await.flatten();
         match visit.close(result).await {
             // The host disconnects an account as soon as it has stored the end of its membership.

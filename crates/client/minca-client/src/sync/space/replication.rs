@@ -177,15 +177,18 @@ impl Replication {
         let Some(connection) = session.connection().filter(|_| is_enabled) else {
             return Ok(self.take_batch());
         };
+
         let node = connection.node();
         let mut round = round.filter(|round| round.node == node);
         self.has_ended_round &= round.is_some();
+
         let mut answers = Answers::default();
         if let Some(round) = &mut round {
             let collected = self.collect(round, replica, now);
             answers =
                 collected.inspect_err(|_| self.paused_until = Some(now + STORAGE_RETRY_DELAY))?;
         }
+
         if replica.sync().status(&node).has_all_versions() {
             self.has_ended_round |= round.as_ref().is_some_and(|round| !round.is_active());
             let has_new_files = self.list(replica, now);
@@ -198,11 +201,13 @@ impl Replication {
                 self.plan(round, host_count, now);
             }
         }
+
         if let Some(round) = &mut round {
             self.request(round, downloader, connection, replica);
             self.has_ended_round |= round.unanswered.is_empty() && round.failure.is_none();
         }
         self.round = round;
+
         if answers.has_downloaded || answers.has_found_missing {
             session.request_visits();
         }
@@ -232,6 +237,7 @@ impl Replication {
             }
             _ => store.file_references().all(),
         };
+
         let first_request_at = if self.has_mirror || previous.is_none() {
             now
         } else {

@@ -81,6 +81,7 @@ impl SingleSync {
         if nodes.is_empty() {
             self.sync_without_host(&mut sync, replica)?;
         }
+
         let mut is_current = nodes.is_empty();
         let mut is_interrupted = false;
         for node in nodes.clone() {
@@ -100,6 +101,7 @@ impl SingleSync {
                 }
                 _ => {}
             }
+
             is_current |= result
                 .as_ref()
                 .err()
@@ -113,6 +115,7 @@ impl SingleSync {
                 has_lost_access,
             });
         }
+
         replica.write(|replica| sync.check_mirrors(replica, mirrors, &nodes, is_current))?;
         sync.take_folder_result().transpose()?;
         if is_current && !is_interrupted && (mirrors.has_mirrors() || !outcomes.is_empty()) {
@@ -151,6 +154,7 @@ impl SingleSync {
         if !replica.write(|replica| needs_download(replica, file))? {
             return Ok(());
         }
+
         let mut failures = Vec::new();
         for url in self.nodes(&replica, &[])? {
             let fetched =
@@ -163,6 +167,7 @@ impl SingleSync {
                 Err(error) => failures.push((url, error)),
             }
         }
+
         if failures.is_empty() {
             return Err(ClientError::NoHost);
         }
@@ -279,10 +284,12 @@ impl SingleSync {
             is_delivered: false,
             upload: None,
         };
+
         let mut visit = Visit::new(&self.transfers, replica, url, pass_age);
         let mut result = visit
             .run(|session, replica| exchange.step(session, replica))
             .await;
+
         if let (Err(ClientError::FilesNotStored), Some(node)) = (&result, exchange.node)
             && exchange.file_patience < timeout
             && Box::pin(self.transfers.warnings().remaining_room(node))
@@ -294,6 +301,7 @@ impl SingleSync {
                 .run(|session, replica| exchange.step(session, replica))
                 .await;
         }
+
         let node = match (visit.close(result).await, exchange.node) {
             (Err(ClientError::FilesNotStored), Some(node))
                 if replica.write(|replica| {
@@ -311,6 +319,7 @@ impl SingleSync {
             }
             (result, _) => result?,
         };
+
         let written = exchange.written;
         replica.read(|replica| {
             let received = replica.store().len().saturating_sub(before + written);
@@ -333,11 +342,13 @@ impl Exchange<'_> {
         let now = Instant::now();
         let progress = self.sync.step(session, replica, now)?;
         self.written += progress.written.unwrap_or(0);
+
         let Some((connection, delivery)) = session.connection().zip(progress.delivery) else {
             self.upload = None;
             return Ok(Step::Wait(progress.wake_at));
         };
         let node = *self.node.insert(connection.node());
+
         if self.upload.is_none() && delivery.files > 0 {
             let is_awaited = |file: &FileRef| !matches!(&self.scope, FileScope::Except(ids) if ids.contains(&file.id));
             self.upload = Some(self.transfers.start_upload(replica, node, is_awaited));
@@ -345,6 +356,7 @@ impl Exchange<'_> {
         self.upload
             .iter_mut()
             .for_each(|upload| upload.report(replica));
+
         self.is_delivered |= delivery.delivered.is_some() && !delivery.has_damaged_file;
         if self.sync.is_downloading() {
             return Ok(Step::Wait(progress.wake_at));
@@ -354,6 +366,7 @@ impl Exchange<'_> {
             Some(_) => return Ok(Step::Done(node)),
             None => {}
         }
+
         let timeout = self.transfers.timeout();
         let patience = if delivery.awaits_only_files {
             self.file_patience

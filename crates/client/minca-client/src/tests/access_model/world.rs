@@ -57,6 +57,7 @@ impl World {
         }
         let tablet = Client::in_memory_for(clients[&Device::BobPc].account().clone())?;
         clients.insert(Device::BobTablet, tablet);
+
         let account = |device| clients[&device].account().did();
         let admin = ["/record", "/member/remove", "/role/unassign", "/key/change"];
         let constitution = ConstitutionDraft::new("Model", Visibility::Private)
@@ -71,6 +72,7 @@ impl World {
         let founded = clients[&Device::Laptop].found_with(&constitution)?;
         let space = founded.description()?;
         let hosts = HostPair::new(space.constitution());
+
         let mut handles = BTreeMap::new();
         for (device, client) in &clients {
             if !matches!(device, Device::GuestPc | Device::BobTablet) {
@@ -79,6 +81,7 @@ impl World {
                 handles.insert(*device, client.space(space.id())?);
             }
         }
+
         Ok(World {
             space,
             journal: Journal::default(),
@@ -187,6 +190,7 @@ impl World {
         {
             return Ok(false);
         }
+
         let before = self.snapshot(device)?;
         let hosted = [Host::First, Host::Second].map(|host| by_id(self.hosts.versions(host)));
         let revoked_key = match action {
@@ -199,6 +203,7 @@ impl World {
             }
             _ => false,
         };
+
         let outcome = match Box::pin(self.call(device, action)).await {
             Ok(outcome) => outcome,
             Err(error) => {
@@ -213,9 +218,11 @@ impl World {
                 }
             }
         };
+
         self.update_handle(device);
         let after = self.snapshot(device)?;
         let mut signed = self.newly_signed(device, &before, &after)?;
+
         match (outcome, action) {
             (Outcome::Refused, _) => return Ok(false),
             (Outcome::Wrote(version), _) => self.record_write(device, &version, &before, false),
@@ -240,6 +247,7 @@ impl World {
                     // The device's copy is gone, so this is an upper bound.
                     known.extend(before.versions.keys().chain(&confirmed));
                 }
+
                 let mut changes = written.iter();
                 if let Some(version) = changes.rfind(|version| checks::can_withdraw(version)) {
                     // A repeat can write only the closing of an invite.
@@ -264,10 +272,12 @@ impl World {
             }
             _ => {}
         }
+
         for (edit, _) in &after.lost_edits {
             let known = self.journal.known_at_loss.entry((device, edit.id));
             known.or_insert_with(|| after.versions.keys().copied().collect());
         }
+
         let transition = Transition {
             device,
             action,
@@ -287,6 +297,7 @@ impl World {
         let body = Value::from(Object::from([("text", text)]));
         let key = |index: usize| self.journal.keys.get(index).map_or("none", String::as_str);
         let space = || &self.handles[&device];
+
         match action {
             Action::Create => Ok(Outcome::Wrote(space().create(NOTES, body)?.into())),
             // A user can change only a record that the app lists.

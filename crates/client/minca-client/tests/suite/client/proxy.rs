@@ -33,11 +33,13 @@ async fn every_connection_follows_the_proxy_variables() {
     if let Ok(expected) = env::var(EXPECTED_ERROR) {
         return Box::pin(check_connections(&expected)).await;
     }
+
     let (tls, certificate) = tls_identity();
     let roots = tempfile::NamedTempFile::new().unwrap();
     fs::write(&roots, certificate).unwrap();
     let port = start_proxy(tls.clone(), false).await;
     let tls_port = start_proxy(tls, true).await;
+
     let proxy = format!("http://ada:p%40ss@127.0.0.1:{port}");
     let tls_proxy = format!("https://ada:p%40ss@localhost:{tls_port}");
     let wrong_password = format!("http://ada:wrong@127.0.0.1:{port}");
@@ -75,6 +77,7 @@ async fn every_connection_follows_the_proxy_variables() {
             "",
         ),
     ];
+
     for (variables, expected) in cases {
         let mut child = Command::new(env::current_exe().unwrap());
         child
@@ -83,6 +86,7 @@ async fn every_connection_follows_the_proxy_variables() {
             .envs(variables.iter().copied())
             .env("SSL_CERT_FILE", roots.path())
             .env(EXPECTED_ERROR, expected);
+
         let output = tokio::task::spawn_blocking(move || child.output().unwrap());
         let output = String::from_utf8(output.await.unwrap().stdout).unwrap();
         assert!(output.contains("ok. 1 passed"), "{variables:?}: {output}");

@@ -114,6 +114,7 @@ async fn observer_sees_timestamped_messages_starting_with_who() {
     let space = space(Visibility::Public);
     let host = FakeHost::start(space.constitution_json(), Behavior::Normal).await;
     let mut device = replica(space, 11);
+
     let events: Arc<Mutex<Vec<(Duration, ConnectionEvent)>>> = Arc::default();
     let log = Arc::clone(&events);
     let observer =
@@ -122,12 +123,14 @@ async fn observer_sees_timestamped_messages_starting_with_who() {
         observer: Some(Box::new(observer)),
         ..Options::default()
     };
+
     let url = NodeUrl::parse(&host.url()).unwrap();
     let mut connection = Connection::open(&url, &mut device, options).await.unwrap();
     connection
         .sync_until_level(&mut device, TIMEOUT)
         .await
         .unwrap();
+
     let events = events.lock().unwrap();
     let kinds = |sent: bool| -> Vec<String> {
         let message_bytes = |event: &ConnectionEvent| match event {
@@ -148,6 +151,7 @@ async fn observer_sees_timestamped_messages_starting_with_who() {
             .map(kind)
             .collect()
     };
+
     assert_eq!(kinds(true)[..2], ["who", "sync"]);
     assert_eq!(kinds(false)[..2], ["who", "sync"]);
     assert!(events.is_sorted_by_key(|(at, _)| *at));

@@ -15,6 +15,7 @@ use crate::support::replicas::{at, define_notes, json};
 fn pages_cover_every_order_in_both_directions() {
     let folder = SharedFolder::new();
     let mut replica = folder.replica("laptop");
+
     for count in 0..8_u32 {
         // Pairs of records have equal times, and the edits reverse their order.
         let time = u64::from(count / 2);
@@ -29,16 +30,19 @@ fn pages_cover_every_order_in_both_directions() {
     }
     replica.create(NOTES, "unfit".into(), at(2)).unwrap();
     drop(replica);
+
     let notes = open(&folder, "laptop");
     let mut expected = notes.query().fetch().unwrap().items;
     expected.retain(|item| item.value.count != 3);
     assert_eq!(expected.len(), 7);
+
     for order in [Order::Key, Order::Created, Order::Updated] {
         expected.sort_by_key(|item| match order {
             Order::Key => (None, item.key.clone()),
             Order::Created => (Some(item.created_at), item.key.clone()),
             Order::Updated => (Some(item.updated_at), item.key.clone()),
         });
+
         for is_descending in [false, true] {
             let mut cursor: Option<Cursor> = None;
             let mut unfit = 0;
@@ -50,6 +54,7 @@ fn pages_cover_every_order_in_both_directions() {
                 // This filter would panic under the space's lock.
                 let query =
                     query.filter(|item| notes.get(&item.key).unwrap().unwrap().value.count != 3);
+
                 let page = query.fetch().unwrap();
                 assert_eq!(page.items, items);
                 unfit += page.unfit.len();
@@ -59,6 +64,7 @@ fn pages_cover_every_order_in_both_directions() {
             expected.reverse();
         }
     }
+
     let by_key = notes.query().limit(1).fetch().unwrap().next;
     let mixed = notes.query().order_by(Order::Created).after(by_key).fetch();
     assert!(matches!(mixed, Err(ClientError::InvalidCursor)));

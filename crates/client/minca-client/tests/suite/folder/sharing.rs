@@ -19,6 +19,7 @@ use crate::support::folders::{
 fn concurrent_clients_converge_without_a_host() {
     let shared = SharedFolder::new();
     let start = Barrier::new(2);
+
     let work = |client: &str| {
         start.wait();
         let (_, file) = write_film(&mut shared.replica(client));
@@ -34,11 +35,13 @@ fn concurrent_clients_converge_without_a_host() {
         }
         file
     };
+
     let files = std::thread::scope(|scope| {
         ["a", "b"]
             .map(|client| scope.spawn(move || work(client)))
             .map(|thread| thread.join().unwrap())
     });
+
     let mut replicas = ["new", "a", "b"].map(|client| shared.replica(client));
     let expected = notes(&replicas[0]);
     assert!(expected.len() == 24 && !expected.contains(&"draft".to_owned()));
@@ -52,6 +55,7 @@ fn concurrent_clients_converge_without_a_host() {
             assert_eq!(read_file(replica, file).unwrap(), film());
         }
     }
+
     drop(replicas);
     assert_eq!(snapshot(&shared.stored("spaces/files")).len(), 4);
     assert_eq!(shared.take_warnings(), [""; 0]);

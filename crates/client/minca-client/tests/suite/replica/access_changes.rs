@@ -361,6 +361,7 @@ fn forked_line_is_detected_proven_and_withdrawn() {
     let [mut founder, mut editor] = founder_and_editor(Visibility::Public);
     write_note(&mut editor, "whole");
     assert_eq!(prove_forks(&mut editor), []);
+
     // Simulate a copy of the device that writes at the same line position.
     let draft = |editor: &mut Replica, text: &str| {
         let write = Write {
@@ -376,11 +377,14 @@ fn forked_line_is_detected_proven_and_withdrawn() {
             editor.insert_own(version).unwrap();
         }
     }
+
     sync_pair(&mut founder, &mut editor);
     assert_eq!(notes(&founder), ["a", "b", "c", "d", "whole"]);
+
     let mut viewer = device(founder.space(), 3, 13);
     sync_pair(&mut founder, &mut viewer);
     assert_eq!(prove_forks(&mut viewer), []);
+
     let fork = (editor.device().did(), NOTES.to_owned(), 1);
     assert_eq!(prove_forks(&mut founder), [fork]);
     assert_eq!(prove_forks(&mut founder), []);
@@ -388,10 +392,12 @@ fn forked_line_is_detected_proven_and_withdrawn() {
     for replica in [&founder, &editor] {
         assert_eq!(notes(replica), ["whole"]);
     }
+
     let error = editor.create(NOTES, "x".into(), at(31)).unwrap_err();
     assert!(matches!(error, WriteError::Withdrawn));
     assert_eq!(prove_forks(&mut editor), []);
     assert!(editor.needs_key_rotation());
+
     editor.rotate_device_key().unwrap();
     editor.maintain(at(32)).unwrap();
     assert_eq!(notes(&editor), ["a", "b", "c", "d", "whole"]);
@@ -553,6 +559,7 @@ fn unauthorized_changes_are_refused_before_writing() {
         WriteError::ChangeNotGranted { .. } => Refusal::NotGranted,
         other => panic!("{other:?}"),
     };
+
     let cases = [
         (access::assign(&other, "editor"), Refusal::NotGranted),
         (access::assign(&other, "nobody"), Refusal::RoleUnknown),
@@ -582,6 +589,7 @@ fn unauthorized_changes_are_refused_before_writing() {
             Refusal::InviteUnknown,
         ),
     ];
+
     for (write, expected) in cases {
         let collection = write.collection.clone();
         assert_eq!(refusal_for(&mut editor, write), expected, "{collection}");

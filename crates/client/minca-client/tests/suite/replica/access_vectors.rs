@@ -81,6 +81,7 @@ fn access_changes_match_the_vectors() {
         let cutoff = body.get("cutoff").and_then(Value::as_object);
         cutoff.cloned().unwrap_or_default()
     };
+
     assert_matches_vector(
         &vectors,
         "assign",
@@ -101,6 +102,7 @@ fn access_changes_match_the_vectors() {
         "invite",
         &invite(&body("invite", "key"), "editor", true),
     );
+
     let account = str_at(
         valid_version(&vectors, "revoke"),
         &["proof", "payload", "iss"],
@@ -114,18 +116,22 @@ fn access_changes_match_the_vectors() {
             cutoff("revoke"),
         ),
     );
+
     let successor = ContentId::parse(&body("succeed", "space")).unwrap();
     assert_matches_vector(&vectors, "succeed", &succeed(successor));
+
     let nodes = [
         ("did:key:zKeeper0", "Keeper 0"),
         ("did:key:zKeeper1", "Keeper 1"),
     ];
     assert_matches_vector(&vectors, "keepers", &keepers(&nodes, Some(2)));
+
     let urls = value_at(valid_version(&vectors, "relays"), &["body", "relays"])
         .as_array()
         .unwrap();
     let urls: Vec<&str> = urls.iter().filter_map(Value::as_str).collect();
     assert_matches_vector(&vectors, "relays", &relays(&urls));
+
     let definition = value_at(valid_version(&vectors, "definition"), &["body"])
         .as_object()
         .unwrap();

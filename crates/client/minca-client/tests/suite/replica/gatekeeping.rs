@@ -42,6 +42,7 @@ fn non_member_record_is_refused_and_its_change_is_pending() {
     let record = forge(&mut stranger, record, |draft| draft);
     let change = access::assign(&account_id(&stranger), "editor");
     let change = forge(&mut stranger, change, |draft| draft);
+
     let events = sync_pair(&mut founder, &mut stranger);
     let refusal = Event::Refused {
         from: stranger.device().did(),
@@ -51,6 +52,7 @@ fn non_member_record_is_refused_and_its_change_is_pending() {
     assert!(events.contains(&refusal));
     assert!(!founder.store().contains(&change.id()));
     assert_eq!(founder.sync().pending_count(), 1);
+
     // Once an assignment mentions the account, the change is stored but has no effect.
     apply_change(
         &mut founder,
@@ -59,6 +61,7 @@ fn non_member_record_is_refused_and_its_change_is_pending() {
     let mut second = device(founder.space(), 1, 16);
     sync_pair(&mut founder, &mut second);
     sync_pair(&mut stranger, &mut second);
+
     assert!(second.store().contains(&change.id()));
     let stored = second.store().get(&change.id()).unwrap();
     let verdict = second.gatekeeper().verdict(&stored, second.store());

@@ -178,6 +178,7 @@ pub(crate) async fn admit(
     let nonce = Nonce([9; 16]);
     let challenge = Message::text(write_challenge(&node, &nonce, None));
     socket.send(challenge).await.ok()?;
+
     let message = tokio::time::timeout(Duration::from_secs(10), socket.next())
         .await
         .ok()??
@@ -196,6 +197,7 @@ pub(crate) async fn admit(
             return None;
         }
     };
+
     let signer = match behavior {
         Behavior::WrongWelcome => Account::from_seed([201; 16]).root_key().clone(),
         _ => key.clone(),
@@ -203,10 +205,12 @@ pub(crate) async fn admit(
     let signature = signer.sign(&welcome_label(space, &node, &hello.nonce));
     let welcome = Message::text(write_welcome(&node, &signature));
     socket.send(welcome).await.ok()?;
+
     if let Behavior::ClosesWith(code) = behavior {
         close_with(&mut socket, code, "injected fault").await?;
         return None;
     }
+
     let who = Message::binary(write_who(&node, None));
     socket.send(who).await.ok()?;
     Some((socket, admitted.client))
@@ -237,6 +241,7 @@ pub(crate) async fn serve(
         Some(hosted) => (hosted.id.clone(), hosted.read_policy()),
     };
     let (mut socket, client) = admit(socket, &space, read_policy, &key, behavior).await?;
+
     let fetches_files = behavior != Behavior::WithoutFiles;
     let mut effects = match &mut *hosted.lock().await {
         None => return None,
@@ -249,6 +254,7 @@ pub(crate) async fn serve(
             effects
         }
     };
+
     loop {
         for effect in effects {
             if let Effect::Send { payload, .. } = effect {
@@ -258,6 +264,7 @@ pub(crate) async fn serve(
         while let Some(payload) = hosted.lock().await.as_mut()?.sync.next_file_message(client) {
             send(&mut socket, &node, &payload).await?;
         }
+
         effects = Vec::new();
         let Message::Binary(bytes) = socket.next().await?.ok()? else {
             continue;
@@ -266,6 +273,7 @@ pub(crate) async fn serve(
         if envelope.kind != Kind::Sync {
             continue;
         }
+
         let mut hosted = hosted.lock().await;
         let hosted = hosted.as_mut()?;
         hosted.messages_received += 1;
@@ -288,6 +296,7 @@ pub(crate) async fn serve(
             hosted.sync.on_disconnected(client);
             return None;
         }
+
         let HostedSpace { sync, store, .. } = hosted;
         effects = sync.on_message(client, envelope.payload, store).ok()?;
         let is_ingest = |effect: &Effect| matches!(effect, Effect::Event(Event::Ingested { .. }));

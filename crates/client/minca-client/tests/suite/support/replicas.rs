@@ -137,10 +137,12 @@ pub(crate) fn deliver(
             }
         }
     };
+
     let devices = [one.device().did(), other.device().did()];
     let [from_one, from_other] = effects;
     route(&mut queues[1], from_one);
     route(&mut queues[0], from_other);
+
     loop {
         let to_one = queues[0].pop_front();
         let to_other = queues[1].pop_front();
@@ -155,6 +157,7 @@ pub(crate) fn deliver(
             route(&mut queues[1], from_one);
             route(&mut queues[0], from_other);
         }
+
         if let Some(payload) = to_one {
             let payload = from_slice(&payload, MAX_MESSAGE_DEPTH).unwrap();
             route(&mut queues[1], one.on_message(devices[1], payload).unwrap());
@@ -167,6 +170,7 @@ pub(crate) fn deliver(
             );
         }
     }
+
     events
 }
 

@@ -237,11 +237,13 @@ impl State {
         if path == DESCRIPTION_PATH {
             return (200, self.describe());
         }
+
         let error = |status: u16, message: String| (status, format!(r#"{{"error":"{message}"}}"#));
         let (subscription, call) = match Call::parse(method, path) {
             Ok(parsed) => parsed,
             Err(rejection) => return error(rejection.http_status(), rejection.to_string()),
         };
+
         let now = clock::unix_seconds();
         let signed = SignedRequest {
             method,
@@ -252,6 +254,7 @@ impl State {
         if let Err(rejection) = signed.verify(authorization, &subscription, now) {
             return error(401, rejection.to_string());
         }
+
         self.detach_closed_carry_spaces();
         match call {
             Call::Attach => {
@@ -279,6 +282,7 @@ impl State {
             }
             _ => {}
         }
+
         let stored = self.subscriptions.get(&subscription);
         let id = SubscriptionId::Account(subscription);
         let host_did = self.key.did();

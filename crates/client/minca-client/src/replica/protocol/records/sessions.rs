@@ -158,6 +158,7 @@ impl Sessions {
             let Ok(message) = initiate(&*items) else {
                 continue;
             };
+
             let id =
                 cx.request(|out, id| write_reconcile(out, id, &collection, Depth::Full, &message));
             started.push(collection.clone());
@@ -206,6 +207,7 @@ impl Sessions {
     ) -> Option<SessionResult> {
         let id = response.id;
         let mut session = self.running.remove(&id)?;
+
         let round = match response.reply {
             ReconcileReply::NotHeld if session.is_not_held_conclusive(store, cx) => {
                 return Some(session.found);
@@ -225,20 +227,24 @@ impl Sessions {
                 round
             }
         };
+
         let Some((found, next)) = round else {
             return Some(session.abort());
         };
         add_new(&mut session.found.have, found.have);
         add_new(&mut session.found.need, found.need);
+
         let Some(next) = next else {
             session.found.compared = Some(session.items);
             return Some(session.found);
         };
+
         session.rounds += 1;
         let needed = session.found.need.len() + self.total(|other| other.found.need.len());
         if session.rounds > MAX_ROUNDS || needed > MAX_NEEDED_IDS {
             return Some(session.abort());
         }
+
         session.last_response_at = cx.now;
         cx.send(|out| write_reconcile(out, id, &session.found.collection, Depth::Full, &next));
         self.running.insert(id, session);

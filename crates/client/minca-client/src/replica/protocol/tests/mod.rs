@@ -736,6 +736,7 @@ proptest! {
         let mut pair = two_devices(Visibility::Private);
         let mut link = TestLink::connect(&mut pair);
         let mut second = 0;
+
         for step in steps {
             second += 1;
             let mut written = None;
@@ -771,14 +772,17 @@ proptest! {
                     link.apply_effects(side, effects);
                 }
             }
+
             if let Some((side, version)) = written {
                 let effects = pair[side].push(&version);
                 link.apply_effects(side, effects);
             }
         }
+
         link.run(&mut pair);
         let mut link = TestLink::connect(&mut pair);
         link.run(&mut pair);
+
         assert_level(&pair);
         let was_refused = |event: &Event| matches!(event, Event::Refused { .. });
         prop_assert!(!link.events.iter().any(was_refused));
