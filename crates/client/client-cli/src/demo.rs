@@ -114,13 +114,16 @@ async fn run_first_device(
         "A first device connected and verified the host's identity."
     )?;
     writeln!(out, "  host     {node}")?;
+
     connection
         .sync_until_level(&mut replica, options.step_timeout)
         .await?;
+
     let total = options.records;
     let style = ProgressStyle::with_template("  {bar:40} {pos}/{len} stored")?;
     let bar = ProgressBar::new(total as u64).with_style(style);
     let unacknowledged = |replica: &Replica| replica.sync().unacknowledged_count(&node);
+
     let mut keys = Vec::with_capacity(total);
     for number in 1..=total {
         let body = note_body(format!("note number {number}"));
@@ -129,6 +132,7 @@ async fn run_first_device(
         connection.push(&mut replica, &version).await?;
         bar.set_position((number - unacknowledged(&replica)) as u64);
     }
+
     let all_stored = |replica: &Replica| {
         let stored = total - unacknowledged(replica);
         bar.set_position(stored as u64);
@@ -140,6 +144,7 @@ async fn run_first_device(
         .context("waiting for the host to store the records")?;
     connection.abort(&mut replica);
     bar.finish_and_clear();
+
     writeln!(
         out,
         "It wrote {total} encrypted records, and the host stored all of them."

@@ -142,6 +142,7 @@ impl fmt::Display for RunReport {
             ""
         };
         writeln!(f, "\nTotal after {:.1} s{suffix}:", self.seconds)?;
+
         for (kind, summary) in kinds(&self.live, &self.bulk) {
             writeln!(f, "  {kind}  {summary}")?;
             writeln!(
@@ -156,6 +157,7 @@ impl fmt::Display for RunReport {
         if self.unsent > 0 {
             writeln!(f, "  {} not sent", plural(self.unsent, "version"))?;
         }
+
         let connections = &self.connections;
         writeln!(
             f,
@@ -167,6 +169,7 @@ impl fmt::Display for RunReport {
         for (error, count) in &connections.errors {
             writeln!(f, "    {count} × {error}")?;
         }
+
         if let Some(read_back) = &self.read_back {
             writeln!(
                 f,
@@ -181,6 +184,7 @@ impl fmt::Display for RunReport {
                 )?;
             }
         }
+
         f.write_str(match (self.is_acknowledged(), self.is_success()) {
             (_, true) => "Every version sent was acknowledged and read back.\n",
             (true, _) => "FAILED: some acknowledged versions were not read back.\n",

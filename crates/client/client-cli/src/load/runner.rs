@@ -36,6 +36,7 @@ pub async fn run(
         drain: CancellationToken::new(),
         abort: CancellationToken::new(),
     });
+
     let mut tasks = JoinSet::new();
     for writer in writers {
         let script = writer.script();
@@ -47,9 +48,11 @@ pub async fn run(
             .plan(script.versions());
         tasks.spawn(async move { writer.run(&state).await });
     }
+
     let mut seconds = interval_at(start + SECOND, SECOND);
     seconds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tokio::pin!(interrupt);
+
     let mut receipts = Vec::new();
     loop {
         tokio::select! {
@@ -70,6 +73,7 @@ pub async fn run(
             }
         }
     }
+
     let total = state
         .stats
         .lock()

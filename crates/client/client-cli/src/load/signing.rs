@@ -95,6 +95,7 @@ impl ScriptPlan {
         let did = self.device.did();
         let note = self.device.note(now, randomness)?;
         let (socket, sockets) = self.socket;
+
         let mut log_position = LogPosition { n: 0, prev: None };
         let mut messages = Vec::new();
         let mut bytes = 0;
@@ -107,6 +108,7 @@ impl ScriptPlan {
                 let body =
                     self.space
                         .seal(COLLECTION, &key, body.into(), Vec::new(), randomness)?;
+
                 let id = self.space.id();
                 let mut draft =
                     Draft::new(id, COLLECTION, &key, Position::FIRST, log_position, now);
@@ -115,6 +117,7 @@ impl ScriptPlan {
                     draft = draft.set("proof", note.clone());
                 }
                 let version = Version::from_json(draft.sign(self.device.key()).into())?;
+
                 log_position = LogPosition {
                     n: log_position.n + 1,
                     prev: Some(version.id()),
@@ -122,6 +125,7 @@ impl ScriptPlan {
                 ids.push(version.id());
                 encoded.push(version.encode());
             }
+
             let mut message = match (self.kind, encoded.as_slice()) {
                 (PushKind::Live, [version]) => live_push(&did, version),
                 _ => batch(&did, encoded.iter().map(Vec::as_slice)),
@@ -131,6 +135,7 @@ impl ScriptPlan {
                 "expected messages of at most {MAX_MESSAGE_BYTES} bytes, got one of {}: lower --batch or --body-size",
                 message.len()
             );
+
             message.shrink_to_fit();
             ids.shrink_to_fit();
             let signed = SignedMessage {
@@ -138,6 +143,7 @@ impl ScriptPlan {
                 message,
                 ids,
             };
+
             bytes += heap_bytes(&signed);
             ensure!(
                 bytes <= self.max_bytes,
@@ -146,6 +152,7 @@ impl ScriptPlan {
             );
             messages.push(signed);
         }
+
         Ok(Script {
             kind: self.kind,
             device: self.device,

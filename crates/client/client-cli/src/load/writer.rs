@@ -82,6 +82,7 @@ impl Writer {
             script,
         } = self;
         let progress = watch::Sender::new(Progress::default());
+
         let writing = async {
             loop {
                 let (pusher, responses) = socket;
@@ -94,6 +95,7 @@ impl Writer {
                 socket = redial(&mut dialer, run).await;
             }
         };
+
         let finished = async {
             let mut progress = progress.subscribe();
             let all_sent = progress.wait_for(|state| state.sent == script.messages.len());
@@ -102,11 +104,13 @@ impl Writer {
                 .wait_for(|state| state.unacknowledged.is_empty())
                 .await;
         };
+
         tokio::select! {
             () = writing => {}
             () = finished => {}
             () = run.abort.cancelled() => {}
         }
+
         let progress = progress.borrow();
         let sent = &script.messages[..progress.sent];
         let ids = sent.iter().flat_map(|signed| signed.ids.iter().copied());
@@ -157,6 +161,7 @@ async fn send_until_announced(
 ) -> Result<(), ConnectionError> {
     let already_sent = progress.borrow().sent;
     let is_in_flight = |id: &ContentId| progress.borrow().unacknowledged.contains_key(id);
+
     for (index, signed) in script.messages.iter().enumerate() {
         if index >= already_sent {
             let due = run.start + signed.due;
@@ -169,6 +174,7 @@ async fn send_until_announced(
             if run.drain.is_cancelled() {
                 break;
             }
+
             // Recorded first, because the acknowledgement may arrive before `send` returns.
             let versions = signed.ids.len() as u64;
             let bytes = signed.message.len() as u64;
@@ -183,10 +189,12 @@ async fn send_until_announced(
                     .extend(signed.ids.iter().map(|id| (*id, signed.due)));
             });
         }
+
         if signed.ids.iter().any(is_in_flight) {
             pusher.send(signed.message.clone()).await?;
         }
     }
+
     announced.notified().await;
     Ok(())
 }
@@ -208,6 +216,7 @@ async fn receive(
             }
             Err(error) => return error,
         };
+
         let at = run.start.elapsed();
         let mut stats = run.stats.lock();
         progress.send_modify(|state| {

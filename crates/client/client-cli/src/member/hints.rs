@@ -94,6 +94,7 @@ pub(super) fn explain_warning(notice: &HostNotice) -> String {
 fn remedy(notice: &HostNotice) -> String {
     let url = &notice.origin;
     let space = (notice.space).map_or(String::new(), |space| format!(" --space {space}"));
+
     let (cause, spaces) = match &notice.warning {
         Warning::Ending(stated) => (stated.notice.cause, stated.spaces.clone()),
         Warning::OverLimit(over) => (Cause::SharedSpaceLimit, vec![over.space]),
@@ -119,6 +120,7 @@ fn remedy(notice: &HostNotice) -> String {
             return "Contact the host's operator".to_owned();
         }
     };
+
     match (cause, notice.space) {
         (Cause::Lapsed, Some(space)) => {
             format!(
@@ -308,6 +310,7 @@ fn obstacle_hint(obstacles: &[Obstacle]) -> String {
             sentences.push(remedy);
         }
     }
+
     sentences.push("Use `--force` to make the change anyway".to_owned());
     sentences.join(". ")
 }
@@ -333,6 +336,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
         CallError::InvalidDescription(_) => return Some(CHECK_URL.to_owned()),
         _ => return None,
     };
+
     // The host's own message may already say what to do.
     let text = error.to_string();
     if status >= 500
@@ -341,6 +345,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
     {
         return None;
     }
+
     let when = match retry_after {
         Some(seconds) => format!("in {seconds} s"),
         None => "later".to_owned(),

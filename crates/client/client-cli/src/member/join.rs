@@ -47,9 +47,11 @@ pub(super) struct RecoverArgs {
 pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) -> Result<()> {
     // Validate the input first, so that a bad invite does not leave a new account behind.
     let (entry, account) = read_input(args).await?;
+
     let client = Client::new(folder.open_or_create(account, args.json, out)?);
     let is_new = client.manual().add_space(entry.clone())?;
     print_notices(&client, args.json, out)?;
+
     let entry = client.folder().space(entry.space.id())?;
     let account = client.folder().account().did();
     if args.json {
@@ -60,6 +62,7 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
         ]);
         return print_json(out, &summary);
     }
+
     let name = display_name(&entry);
     if is_new {
         writeln!(out, "Added {}", describe_space(&entry))?;
@@ -72,11 +75,13 @@ pub(super) async fn join(folder: &FolderArgs, args: &JoinArgs, out: Output<'_>) 
     }
     writeln!(out, "  id       {}", entry.space.id())?;
     writeln!(out, "  as       {account}")?;
+
     let mut nodes = [entry.nodes, entry.invited_nodes].concat();
     nodes.dedup();
     for node in &nodes {
         writeln!(out, "  host     {}", escape_control(node))?;
     }
+
     let option = if nodes.is_empty() && client.hosts().active()?.is_empty() {
         " --node <node URL>"
     } else {
@@ -141,15 +146,18 @@ pub(super) async fn recover(
     if restore::is_directory(&args.source)? {
         return restore::run(folder, Path::new(&args.source), out);
     }
+
     let info = HostInfo::fetch(&args.source).await?;
     let account = folder.read_recovery_code()?;
     info.check_account(&account).await?;
+
     let client = Client::new(folder.open_or_create(Some(account), false, out)?);
     let outcomes = Box::pin(client.hosts().recover(&info))
         .await
         .or_else(ClientError::into_outcomes);
     print_notices(&client, false, out)?;
     let outcomes = outcomes?;
+
     writeln!(
         out,
         "Recovered the account {}",
@@ -161,6 +169,7 @@ pub(super) async fn recover(
         restore::print_members(&client, space.id(), out)?;
     }
     writeln!(out, "{}", restore::CHECK_MEMBERS)?;
+
     synced?;
     let note = "Files stay at the host until they are read, so it may have their only copy. \
         `holdfast member file get` downloads one.";

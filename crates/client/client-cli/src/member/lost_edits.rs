@@ -72,6 +72,7 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
     if edits.is_empty() && !common.json {
         return Ok(writeln!(out, "No lost edits.")?);
     }
+
     match command {
         LostCommand::List(_) | LostCommand::Show(_) if common.json => {
             edits.iter().try_for_each(|edit| print_as_json(edit, out))
@@ -108,6 +109,7 @@ fn skip_risky(edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<L
             }
             None => "it would erase a later lost edit of the record".to_owned(),
         };
+
         let line = format!(
             "Skipped the lost edit of {}, because {reason}. To restore it anyway, run `{MEMBER} lost restore {}`.",
             edit.key(),
@@ -138,6 +140,7 @@ fn restore(
 ) -> Result<()> {
     let count = edits.len();
     let mut failed = 0;
+
     for edit in edits {
         let record = edit.record().clone();
         let missing = missing_files(&edit);
@@ -159,11 +162,13 @@ fn restore(
             }
         }
     }
+
     save_to_folder(space)?;
     print_notices(client, json, out)?;
     if !json && failed < count {
         writeln!(out, "{SAVED_LOCALLY}")?;
     }
+
     ensure!(
         failed == 0,
         "{failed} of {count} lost edits were not restored, and are still kept"

@@ -38,9 +38,11 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
     let account = folder.read_recovery_code()?;
     let backup = Backup::open(directory, &account)?;
     let client = Client::new(folder.open_or_create(Some(account), false, out)?);
+
     writeln!(out, "Restoring from {}", directory.display())?;
     let report = client.restore(&backup)?;
     print_notices(&client, false, out)?;
+
     if !report.registry_problems.is_empty() {
         writeln!(
             out,
@@ -48,6 +50,7 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
         )?;
         print_problems(&report.registry_problems, out)?;
     }
+
     for space in &report.spaces {
         writeln!(
             out,
@@ -63,6 +66,7 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
             print_line(out, &format!("  warning: {problem}"))?;
         }
     }
+
     for (space, reason) in report.skipped.iter().take(MAX_NAMED_SKIPS) {
         let reason = match reason {
             SkipReason::Ended => "the account has left it, or a successor has replaced it",
@@ -73,6 +77,7 @@ pub(super) fn run(folder: &FolderArgs, directory: &Path, out: Output<'_>) -> Res
     if let more @ 1.. = report.skipped.len().saturating_sub(MAX_NAMED_SKIPS) {
         writeln!(out, "Skipped {}", plural(more, "more space"))?;
     }
+
     writeln!(out, "{CHECK_MEMBERS}")?;
     ensure!(
         report.is_complete(),

@@ -62,6 +62,7 @@ pub(super) fn found(client: Client, args: &FoundArgs, out: Output<'_>) -> Result
     for node in &args.node {
         parse_node_url(node)?;
     }
+
     let visibility = if args.public {
         Visibility::Public
     } else {
@@ -72,15 +73,18 @@ pub(super) fn found(client: Client, args: &FoundArgs, out: Output<'_>) -> Result
     if let Some(predecessor) = &args.succeeds {
         constitution.insert("succeeds", parse_space_id(predecessor)?.to_string());
     }
+
     let now = UnixTime::now();
     let space = Space::found_with(constitution, visibility, now, &mut SystemRandomness)?;
     let entry = SpaceEntry::new(space, args.node.clone());
     client.manual().add_space(entry.clone())?;
+
     if args.json {
         return print_json(out, &entry.space.constitution().to_object_with_id());
     }
     writeln!(out, "Founded {}", describe_space(&entry))?;
     writeln!(out, "  id       {}", entry.space.id())?;
+
     if !client.hosts().active()?.is_empty() {
         writeln!(
             out,
@@ -105,6 +109,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
     if spaces.is_empty() && !args.json {
         writeln!(out, "This member has no spaces yet.")?;
     }
+
     // One damaged space must not hide the others.
     let mut failure = Ok(());
     for entry in spaces {
@@ -118,6 +123,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
                 continue;
             }
         };
+
         if args.json {
             let mut space = Object::from([
                 ("id", Value::from(entry.space.id().to_string())),
@@ -136,6 +142,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             print_json(out, &space)?;
             continue;
         }
+
         let marker = match entry.purpose {
             Purpose::Records => "",
             Purpose::Registry | Purpose::Carry => " (internal to the account)",
@@ -155,6 +162,7 @@ pub(super) fn list(folder: &MemberFolder, args: &SpacesArgs, out: Output<'_>) ->
             writeln!(out, "  host     {} (from an invite)", escape_control(node))?;
         }
     }
+
     failure
 }
 
@@ -168,6 +176,7 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
     if std::fs::exists(&args.file)? {
         bail!("{} already exists", args.file.display());
     }
+
     // Use the replica's keys, which include those received in key boxes.
     let space = inspect(folder, &entry, |replica| replica.space().clone())?;
     let mut card = SpaceEntry {
@@ -179,6 +188,7 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
         card.insert("account", base64url::encode(folder.account().seed()));
     }
     write_secret(&args.file, &card)?;
+
     let warning = match (args.with_account, entry.space.read_key().is_some()) {
         (true, _) => "Keep it secret: it gives full control of this account.",
         (false, true) => "Keep it secret: it gives read access to the space.",

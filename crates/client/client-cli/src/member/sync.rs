@@ -45,11 +45,13 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     } else {
         None
     };
+
     // The first sync waits for each host in turn, so a host that hangs would delay the watch by a
     // timeout per space. The watch needs it only to add hosts and to print JSON.
     if args.watch && args.node.is_empty() && !args.json {
         return watch_spaces(client, space, out).await;
     }
+
     let outcomes = match space {
         Some(space) => Box::pin(client.manual().sync(space, &args.node)).await,
         None => Box::pin(client.sync()).await,
@@ -63,6 +65,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
         print_notices(&client, args.json, out)?;
     }
     let mut outcomes = outcomes?;
+
     let is_local = |outcome: &SyncOutcome| matches!(outcome.result, Err(ClientError::NoHost));
     let has_mirror = !client.folder().mirrors()?.is_empty();
     let has_spaces = !outcomes.is_empty();
@@ -70,6 +73,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
         print_notices(&client, args.json, out)?;
         ensure!(has_mirror, ClientError::NoHost);
     }
+
     for local in outcomes.extract_if(.., |outcome| is_local(outcome)) {
         if args.json {
             continue;
@@ -84,6 +88,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     if !has_spaces && !args.json {
         writeln!(out, "This member has no spaces to sync.")?;
     }
+
     let mut last_notice = None;
     for outcome in &outcomes {
         let notice = match &outcome.result {
@@ -100,6 +105,7 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
         }
         last_notice = notice;
     }
+
     if args.watch {
         return watch_spaces(client, space, out).await;
     }
@@ -128,6 +134,7 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
             return print_line(out, &format!("Sync of {name}{host} failed: {reason}"));
         }
     };
+
     writeln!(out, "Synced {name} with {}", stats.node)?;
     writeln!(
         out,
@@ -199,6 +206,7 @@ pub(super) fn print_space_summaries(
             writeln!(out, "  {line}")?;
         }
     }
+
     ensure!(
         failed == 0,
         "{failed} of {} spaces are not in sync with their hosts: run `holdfast member sync` to retry",
@@ -224,6 +232,7 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
     let handles: Vec<_> = spaces.iter().map(|space| client.space(*space)).collect();
     let with_count = |space| (space, version_count(&client, space).unwrap_or(0));
     let version_counts = spaces.into_iter().map(with_count).collect();
+
     // A watch often has its own state directory, which does not share the other commands' mirrors.
     let mirrors = client.folder().mirrors()?;
     if mirrors.is_empty() {
@@ -232,6 +241,7 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
     for mirror in mirrors {
         writeln!(out, "Mirroring to {}", mirror.display())?;
     }
+
     let events = client.events();
     match space {
         Some(space) => client.start_syncing_only(&[space])?,
@@ -262,6 +272,7 @@ async fn print_events(
                 prefix = format!("{}: ", space_name(client, space));
             }
         }
+
         let line = match event {
             Event::Changed { space, .. } => {
                 // If the space has just been closed, another event says why.
@@ -309,6 +320,7 @@ async fn print_events(
             Event::Notice(notice) => describe_notice(&notice),
             _ => continue,
         };
+
         print_line(out, &format!("{prefix}{line}"))?;
     }
     bail!("the sync stopped unexpectedly")

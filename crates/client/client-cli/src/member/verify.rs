@@ -51,9 +51,11 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
     } else {
         Coverage::Sample
     };
+
     let plan = Box::pin(client.plan_verification(space, coverage)).await;
     print_notices(client, args.json, out)?;
     let plan = plan?;
+
     if !args.json {
         for space in plan.spaces_without_copy() {
             writeln!(
@@ -77,6 +79,7 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
             describe_size(plan.download_bytes())
         )?;
     }
+
     let style = ProgressStyle::with_template("  {bar:40} {percent}%, {eta} left")?;
     let bar = ProgressBar::new(plan.total_bytes()).with_style(style);
     let mut reports = plan.run(|bytes| bar.inc(bytes)).await?;
@@ -85,11 +88,13 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         !reports.is_empty() || !plan.spaces_without_access().is_empty(),
         "there is no host or mirror to check"
     );
+
     if args.repair {
         for report in &mut reports {
             plan.repair(report).await?;
         }
     }
+
     if args.json {
         for (status, spaces) in [
             ("no copy", plan.spaces_without_copy()),
@@ -106,6 +111,7 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
     } else {
         print_places(client, &reports, out)?;
     }
+
     let remedy = if args.repair {
         "repeat the repair on a device that has the data, or tell the host's operator"
     } else {

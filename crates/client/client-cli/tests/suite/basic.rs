@@ -69,16 +69,19 @@ async fn errors_explain_the_cause_and_the_remedy() {
             .await
             .contains("holdfast member init")
     );
+
     run_ok(&folder, &["init"]).await;
     assert!(
         run_err(&folder, &["init"])
             .await
             .contains("already has an account")
     );
+
     let no_space = run_err(&folder, &["list"]).await;
     assert!(no_space.contains("no spaces yet"));
     assert!(no_space.contains("holdfast member found"));
     assert!(no_space.contains("holdfast member join"));
+
     run_ok(&folder, &["found", "One"]).await;
     assert!(run_err(&folder, &["sync"]).await.contains("--node"));
     assert!(
@@ -96,6 +99,7 @@ async fn errors_explain_the_cause_and_the_remedy() {
             .await
             .contains("\"nothing\"")
     );
+
     run_ok(&folder, &["found", "Two", "--public"]).await;
     assert!(run_err(&folder, &["list"]).await.contains("--space"));
     let spaces = json_lines(&run_ok(&folder, &["spaces", "--json"]).await);

@@ -168,11 +168,13 @@ async fn put_and_get_errors_explain_the_cause() {
     let first = &devices.first;
     let out = devices.temp_dir.path().join("out");
     let out = out.to_str().unwrap();
+
     assert!(
         run_err(first, &["file", "put", "/no/such/file"])
             .await
             .contains("/no/such/file")
     );
+
     let key = devices.put().await;
     let film = devices.file.to_str().unwrap();
     assert!(
@@ -185,6 +187,7 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("\"nothing\"")
     );
+
     let get = |extra_args: &[&'static str]| [&["file", "get", &key, out], extra_args].concat();
     assert!(
         run_err(first, &get(&["--range", "9-3"]))
@@ -201,6 +204,7 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("no matching file")
     );
+
     let note = run_ok(first, &["write", "app.note", "\"no file\"", "--json"]).await;
     let note = str_field(&json_lines(&note)[0], "key").to_owned();
     assert!(
@@ -208,6 +212,7 @@ async fn put_and_get_errors_explain_the_cause() {
             .await
             .contains("no matching file")
     );
+
     let files = || testkit::files_below(&stores_dir(first).join("spaces/files")).len();
     assert_eq!(files(), 2, "the file and its list");
     run_ok(first, &["delete", &key]).await;

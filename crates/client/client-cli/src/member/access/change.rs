@@ -96,6 +96,7 @@ impl<'a> AccessChange<'a> {
             }
             return Ok(());
         }
+
         print_line(out, &format!("{} {}", self.verb.0, self.object))?;
         let (boxes, changes): (Vec<_>, Vec<_>) = written
             .iter()
@@ -110,9 +111,11 @@ impl<'a> AccessChange<'a> {
                 boxes.len()
             )?;
         }
+
         if is_local {
             writeln!(out, "{SAVED_LOCALLY}")?;
         }
+
         if written
             .iter()
             .any(|version| version.collection() == "sys.key")
@@ -128,6 +131,7 @@ impl<'a> AccessChange<'a> {
                 )?;
             }
         }
+
         for warning in &self.warnings {
             print_line(out, &format!("{warning}."))?;
         }

@@ -78,6 +78,7 @@ async fn create(
     };
     print_notices(client, args.common.json, out)?;
     let invite = invite?;
+
     if args.common.json {
         let mut summary = Object::from([("invite", invite.text)]);
         if let Some((role, key)) = role.zip(invite.key) {
@@ -86,6 +87,7 @@ async fn create(
         }
         return print_json(out, &summary);
     }
+
     if let Some((role, key)) = role.zip(invite.key) {
         writeln!(out, "Opened an invite for the role {role} with key {key}")?;
         if !args.link {
@@ -99,6 +101,7 @@ async fn create(
             units::describe_duration(lifetime)
         )?;
     }
+
     let power = if role.is_some() { "join" } else { "read" };
     writeln!(
         out,
@@ -116,11 +119,13 @@ async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()>
     } else {
         ""
     });
+
     let closed = space
         .members()
         .close_invite(&args.invite, reduce.options())
         .await;
     let (closing, reduced) = change.check(closed, out)?;
+
     let (outcome, message) = match closing {
         Closing::Closed(key) => ("closed", format!("Closed the invite {key}{still_readable}")),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),

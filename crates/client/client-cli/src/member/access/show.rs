@@ -41,6 +41,7 @@ fn print_access(
         Some(path) => folder.device_in(path)?,
         None => None,
     };
+
     if json {
         let mut json = to_json(replica, &state, &known_spaces);
         if let Some(key) = working_key {
@@ -48,8 +49,10 @@ fn print_access(
         }
         return print_json(out, &json);
     }
+
     writeln!(out, "{}", describe_space(entry))?;
     writeln!(out, "  id       {}", entry.space.id())?;
+
     let heads = replica.gatekeeper().history().heads();
     let relays = state.relays.iter().map(text);
     let keepers = match state.copies {
@@ -72,6 +75,7 @@ fn print_access(
         ("Forked lines", forks(replica)),
         ("Heads", heads.iter().map(ContentId::to_string).collect()),
     ];
+
     for (heading, lines) in sections {
         if !lines.is_empty() {
             writeln!(out, "{heading}")?;
@@ -82,6 +86,7 @@ fn print_access(
             print_line(out, &format!("  {line}"))?;
         }
     }
+
     warn_if_key_due(replica, out)
 }
 
@@ -99,10 +104,12 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
     let members = replica.roster().members().into_iter();
     let members = members.map(|member| (member.account.to_string(), Value::array(member.roles)));
     json.insert("members", members.collect::<Object>());
+
     json.insert("account", replica.device().account().did().to_string());
     json.insert("device", replica.device().did().to_string());
     json.insert("devices", Value::array(signing_keys(replica)));
     json.insert("space", replica.space().id().to_string());
+
     let mut history = replica.gatekeeper().history();
     json.insert("heads", ids_to_json(&history.heads()));
     let revoked = history.revokes().into_iter().map(|(key, account, event)| {
@@ -113,6 +120,7 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
         ]))
     });
     json.insert("revoked", revoked.collect::<Vec<Value>>());
+
     let forks = history
         .forks()
         .into_iter()
@@ -126,6 +134,7 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
         });
     json.insert("forks", forks.collect::<Vec<Value>>());
     drop(history);
+
     let key_ids = replica.space().space_keys().map(|key| key.key_id().into());
     json.insert("localKeys", key_ids.collect::<Vec<Value>>());
     json.insert(

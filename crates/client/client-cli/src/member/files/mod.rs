@@ -85,6 +85,7 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
     client.set_timeout(args.timeout);
     let space = args.common.selector.open(client)?;
     let nodes = space.hosts()?;
+
     let content = File::open(&args.path).with_context(|| args.path.display().to_string())?;
     if sealed_size(content.metadata()?.len()) > MAX_FILE_SIZE {
         bail!(
@@ -92,15 +93,18 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
             args.path.display()
         );
     }
+
     let name = args.path.file_name().unwrap_or_default().to_string_lossy();
     let (version, file) =
         space.write_file(&args.collection, &name, &mut BufReader::new(content))?;
     save_to_folder(&space)?;
+
     if !args.common.json {
         writeln!(out, "Wrote {}", version.key())?;
         writeln!(out, "  version  {}", version.id())?;
         writeln!(out, "  file     {}", file.reference.id)?;
     }
+
     let mut stored_on = Vec::new();
     let mut failed = Vec::new();
     for node in &nodes {
@@ -113,6 +117,7 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
             }
         };
         drop(progress);
+
         if let Err(error) = uploaded {
             failed.push(describe_failure(node, &error));
             continue;
@@ -122,6 +127,7 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
             print_line(out, &format!("Stored on {node}"))?;
         }
     }
+
     print_notices(client, args.common.json, out)?;
     if args.common.json {
         let summary = Object::from([
@@ -133,6 +139,7 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
         ]);
         print_json(out, &summary)?;
     }
+
     if failed.is_empty() {
         return Ok(());
     }
@@ -148,6 +155,7 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if fs::exists(&args.out)? {
         bail!("{} already exists", args.out.display());
     }
+
     client.set_timeout(args.timeout);
     let space = args.common.selector.open(client)?;
     let file = space.inspect(|replica| find_file(replica, &args.key, args.file.as_deref()))??;
@@ -155,6 +163,7 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
         None => 0..content_length(file.reference.size),
         Some(range) => range.resolve(content_length(file.reference.size))?,
     };
+
     let missing = space.missing_chunks(file.reference, &content)?;
     if missing > 0 {
         let size = file.reference.size.min(missing * CHUNK_SIZE);
@@ -168,8 +177,10 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
             }
         }
     }
+
     save_to_path(&space, &file, &content, &args.out)
         .with_context(|| args.out.display().to_string())?;
+
     let length = content.end - content.start;
     if args.common.json {
         let summary = Object::from([

@@ -38,6 +38,7 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
             "This account has no host yet. Add one with `{MEMBER} host use <url>`."
         )?;
     }
+
     let mut failed = 0;
     for host in &hosts {
         let (status, error) = match client.hosts().status(host).await {
@@ -45,10 +46,12 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
             Err(error) => (host.last_status(), Some(explain(&error))),
         };
         failed += usize::from(error.is_some());
+
         if args.json {
             print_json(out, &to_json(host, status.as_ref(), error.as_deref()))?;
             continue;
         }
+
         print_line(out, &format!("{} ({})", host.name, host.url))?;
         if let Some(error) = error {
             writeln!(out, "  status request failed: {error}")?;
@@ -65,6 +68,7 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
         }
         print_other_addresses(client, host, out)?;
     }
+
     ensure!(
         failed == 0,
         "the status request failed for {failed} of {} hosts",
@@ -131,6 +135,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             .iter()
             .any(|entry| entry.notice.cause == cause)
     };
+
     let state = match status.state {
         State::None if status.deleted_at.is_some() => "none: the subscription was deleted",
         State::None => "none: the host has no such subscription",
@@ -148,6 +153,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             .plan
             .map(|plan| format!("plan     {}", plan.as_str())),
     );
+
     if let Some(fund) = status.fund {
         let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
         let daily = Money::from_micros(fund.daily.cast_signed());
@@ -167,6 +173,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             lines.push("         the next payment first settles this debt".to_owned());
         }
     }
+
     // After the paid time, `paidUntil` is derived from the end of the grace period.
     if status.paid_until > 0 && status.state == State::Active {
         let renews = if status.renews {
@@ -188,6 +195,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
         };
         format!("mail     reminders are {state}")
     }));
+
     lines.push(format!("spaces   {}", status.spaces));
     lines.extend(
         match (
@@ -200,6 +208,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             (None, None) => None,
         },
     );
+
     let is_within_quota = status.plan.is_some() && status.bytes < status.quota;
     if let Some(full) = status
         .full
@@ -211,6 +220,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             None => format!("full     since {since}: no new spaces or files are accepted"),
         });
     }
+
     if let Some(report) = &status.allowances {
         lines.extend(match shown {
             ShownLimits::All => format_limits(report),
@@ -218,6 +228,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
             ShownLimits::NearlyUsedUp => format_limits(&limits_with_warnings(report)),
         });
     }
+
     lines.push(format!(
         "updated  {}",
         format_age(now.saturating_sub(status.at))
@@ -260,6 +271,7 @@ fn format_limits(report: &LimitsReport) -> Vec<String> {
             [storage.used, storage.limit, storage.retained].map(describe_size);
         format!("         storage ceiling: {used} of {limit}, and {retained} of deleted data")
     }));
+
     for allowance in &report.traffic {
         let name = allowance.name();
         let used = allowance.used;
@@ -296,12 +308,14 @@ pub(super) fn to_json(
         json.insert("error", error);
     }
     let Some(status) = status else { return json };
+
     json.insert("state", status.state.as_str());
     json.insert("paidUntil", status.paid_until);
     json.insert("renews", status.renews);
     json.insert("carrying", status.is_carrying);
     json.insert("spaces", status.spaces);
     json.insert("full", status.full.is_some());
+
     let dollars = |amount: Money| Value::from(amount.to_string());
     let balance = status.fund.map(|fund| fund.balance);
     let daily = status.fund.map(|fund| fund.daily.cast_signed());
@@ -326,6 +340,7 @@ pub(super) fn to_json(
             json.insert(name, value);
         }
     }
+
     json.insert(
         "notices",
         Value::array(status.notices.iter().map(StatedNotice::to_json)),
@@ -479,6 +494,7 @@ mod tests {
             )
             .join("\n")
         };
+
         for (shown, stored, uploads, expected) in [
             (ShownLimits::All, 0, 0, "limits ceiling personal shared"),
             (ShownLimits::NearlyUsedUp, 0, 0, ""),

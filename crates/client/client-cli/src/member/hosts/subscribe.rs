@@ -103,6 +103,7 @@ pub(super) async fn keep_space(
     let entry = args.selector.find(client.folder())?;
     let id = entry.space.id();
     let info = HostInfo::fetch(&args.url).await?;
+
     let status = client.hosts().subscribe_space(id, &info).await;
     let status = status.map_err(|error| match error {
         ClientError::Call {
@@ -117,6 +118,7 @@ pub(super) async fn keep_space(
         ),
         error => error.into(),
     })?;
+
     let host = escape_control(&info.description.name);
     writeln!(out, "{host} now hosts {:?}", display_name(&entry))?;
     for line in format_status(
@@ -137,9 +139,11 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
         give_up_paid_time: args.give_up_paid_time,
         addresses: args.addresses(),
     };
+
     // An unknown host fails here, before any transfer.
     let hosts = client.hosts();
     hosts.check_known(&args.url)?;
+
     match Box::pin(print_exclusive_files(&client, args, out)).await {
         Ok(true) if !args.force => bail!(
             "the host was not left, because it may have the only copy of some files. Download them \
@@ -153,18 +157,21 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
         }
         result => _ = result?,
     }
+
     if let Err(error) = print_shared_spaces(&client, args, out) {
         print_line(
             out,
             &format!("Warning: cannot list the shared spaces: {error}"),
         )?;
     }
+
     let Some(host) = hosts.subscription_at(&args.url)? else {
         let left = Box::pin(hosts.unsubscribe(&args.url, options)).await;
         print_notices(&client, false, out)?;
         left?;
         return Ok(writeln!(out, "{NO_LONGER_SYNCED}")?);
     };
+
     let remaining = hosts.remaining_addresses(&host.url, options.addresses)?;
     let fresh = if remaining.is_empty() {
         client.hosts().status(&host).await.ok()
@@ -174,9 +181,11 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
     let renews = fresh
         .or(host.last_status())
         .is_some_and(|status| status.renews);
+
     let left = Box::pin(client.hosts().unsubscribe(&args.url, options)).await;
     print_notices(&client, false, out)?;
     let left = left?;
+
     let url = escape_control(&host.url);
     match left.continues_at.as_deref().map(escape_control) {
         Some(other) => writeln!(
@@ -199,6 +208,7 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
             }
         }
     }
+
     if left.is_unconfirmed {
         writeln!(
             out,
