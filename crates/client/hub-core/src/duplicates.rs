@@ -32,16 +32,19 @@ impl Duplicates {
         if !(siblings.windows(2)).any(|pair| place(pair[0]) == place(pair[1])) {
             return found;
         }
+
         let children_of = |&directory: &usize| {
             let first = siblings.partition_point(|&slot| slots[slot].parent < directory);
             let rest = siblings[first..].iter().copied();
             rest.take_while(move |&slot| slots[slot].parent == directory)
         };
         let includes = |a: usize, b: usize| includes(history, steps, &slots[a], &slots[b]);
+
         let mut directories = vec![vec![ROOT_SLOT]];
         while let Some(directory) = directories.pop() {
             let mut children: Vec<_> = directory.iter().flat_map(children_of).collect();
             children.sort_by_key(|&slot| (&slots[slot].name, slot));
+
             for named in children.chunk_by(|&a, &b| slots[a].name == slots[b].name) {
                 let mut groups: Vec<Vec<usize>> = Vec::new();
                 for &slot in named {
@@ -54,12 +57,14 @@ impl Duplicates {
                         None => groups.push(vec![slot]),
                     }
                 }
+
                 for group in groups {
                     found.add(&group);
                     directories.extend((slots[group[0]].kind == Kind::Directory).then_some(group));
                 }
             }
         }
+
         found
     }
 

@@ -141,6 +141,7 @@ impl Fold {
         let version = history.canonical(version)?;
         let removed = history.difference(&self.version, &version)?;
         let mut redo = history.difference(&version, &self.version)?;
+
         let firsts = removed.first().into_iter().chain(redo.first());
         if let Some(first) = firsts.map(|op| op.id).min() {
             let keep = self.steps.partition_point(|step| step.op < first);
@@ -151,15 +152,18 @@ impl Fold {
                 }
             }
             redo.sort_by_key(|op| op.id);
+
             for step in self.steps.split_off(keep).into_iter().rev() {
                 self.undo(step.effect);
             }
+
             self.steps.reserve(redo.len());
             for op in redo {
                 let effect = self.apply(op).unwrap_or_else(Effect::Invalid);
                 self.steps.push(Step { op: op.id, effect });
             }
         }
+
         self.version = version;
         Ok(())
     }

@@ -43,11 +43,13 @@ impl Lineage {
         let ops: Vec<_> = edit_steps(steps, file)
             .filter_map(|at| history.get(steps[at].op))
             .collect();
+
         let mut lineage = Lineage::default();
         for op in ops.into_iter().rev() {
             let Payload::SetContent { blob, replaces, .. } = &op.payload else {
                 continue;
             };
+
             let edits = &lineage.edits;
             // No ancestor has a greater id than the last dependency.
             let older = edits.partition_point(|edit| Some(&edit.op) <= op.deps.last());
@@ -56,6 +58,7 @@ impl Lineage {
             if sources.is_empty() {
                 sources.extend((0..older).rfind(is_seen).map(|at| edits[at].blob));
             }
+
             let mut parents = Vec::new();
             sources.retain(|source| {
                 let known = parents.len();
@@ -66,6 +69,7 @@ impl Lineage {
             for &parent in &parents {
                 lineage.edits[parent].is_superseded = true;
             }
+
             let position = lineage.edits.len();
             lineage.by_blob.entry(*blob).or_default().push(position);
             lineage.edits.push(Edit {
@@ -80,6 +84,7 @@ impl Lineage {
                 is_superseded: false,
             });
         }
+
         Some(lineage)
     }
 
@@ -93,6 +98,7 @@ impl Lineage {
         let Some((winner, earlier)) = self.edits.split_last() else {
             return Vec::new();
         };
+
         // An equal edit can settle a conflict only if it is accounted for itself. Otherwise two losers could
         // settle each other, and their changes would be in no file.
         let mut is_handled = vec![false; self.edits.len()];
@@ -101,6 +107,7 @@ impl Lineage {
                 self.mark_with_ancestors(at, &mut is_handled);
             }
         }
+
         // The contents that the next merge has as its sides.
         let mut sides = HashSet::from([winner.blob]);
         let mut conflicts = Vec::new();
@@ -118,6 +125,7 @@ impl Lineage {
             let settled = is_resolved(loser.op)
                 || self.latest_with_content(&loser.blob).any(stands_for_loser)
                 || !sides.insert(loser.blob);
+
             let kind = ConflictKind::Content {
                 winner: winner.op,
                 loser: loser.op,
@@ -126,6 +134,7 @@ impl Lineage {
             };
             conflicts.push((kind, settled));
         }
+
         conflicts.reverse();
         conflicts
     }
@@ -141,6 +150,7 @@ impl Lineage {
         let mut is_ours = self.included_in(ours);
         let is_theirs = self.included_in(&[theirs]);
         let their_edits = || (0..self.edits.len()).filter(|&at| is_theirs[at]);
+
         for at in their_edits().rev() {
             // Equal edits count as one, unless this edit undoes a change that we have and the equal edit lacks.
             let stands_for_edit = |equal: usize| {
@@ -151,10 +161,12 @@ impl Lineage {
                 self.mark_with_ancestors(at, &mut is_ours);
             }
         }
+
         let (common, missing): (Vec<_>, Vec<_>) = their_edits().partition(|&at| is_ours[at]);
         if missing.is_empty() {
             return Vec::new();
         }
+
         let parents = common.iter().flat_map(|&at| &self.edits[at].parents);
         let parents: HashSet<_> = parents.collect();
         let latest = common.iter().filter(|at| !parents.contains(at));
@@ -162,6 +174,7 @@ impl Lineage {
         if bases.len() <= 1 {
             return vec![[bases.into_iter().next().unwrap_or(BlobId::EMPTY), theirs]];
         }
+
         // Each run is the content before its first edit, and the position of its last edit.
         let mut runs: Vec<(BlobId, usize)> = Vec::new();
         for at in missing {

@@ -43,6 +43,7 @@ pub(crate) fn revive_edited(
             _ => None,
         })
         .collect();
+
     let mut blocked = BTreeMap::new();
     let mut changed = true;
     while std::mem::take(&mut changed) {
@@ -53,6 +54,7 @@ pub(crate) fn revive_edited(
                 if top == ROOT_SLOT {
                     return false;
                 }
+
                 let Step { op: delete, effect } = &steps[slots[top].placed];
                 let (&delete, &Effect::Move { old_parent, .. }) = (delete, effect) else {
                     return false;
@@ -64,9 +66,11 @@ pub(crate) fn revive_edited(
                     blocked.insert(file, (edit, delete));
                     return true;
                 }
+
                 slots[top].parent = old_parent;
                 tops.0[top] = old_parent;
                 changed = true;
+
                 let restored = slots[top].id;
                 let kind = ConflictKind::EditRevived {
                     edit,
@@ -77,12 +81,14 @@ pub(crate) fn revive_edited(
             }
         });
     }
+
     for (file, (edit, delete)) in blocked {
         if let Some(&Payload::SetContent { blob, .. }) = history.get(edit).map(|op| &op.payload) {
             let kind = ConflictKind::EditNotRevived { edit, delete, blob };
             conflicts.push((slots[file].id, kind));
         }
     }
+
     (0..slots.len()).map(|slot| tops.find(slot)).collect()
 }
 
@@ -105,6 +111,7 @@ pub(crate) fn report_unseen(
     for slot in (TRASH_SLOT + 1..slots.len()).filter(|&slot| tops[slot] != ROOT_SLOT) {
         children.entry(slots[slot].parent).or_default().push(slot);
     }
+
     // Returns the old and the new parent of a move.
     let parents = |at: usize| match steps[at].effect {
         Effect::Move {
@@ -112,6 +119,7 @@ pub(crate) fn report_unseen(
         } => Some((old_parent, parent)),
         _ => None,
     };
+
     for &top in children.get(&TRASH_SLOT).into_iter().flatten() {
         let is_delete = |&at: &usize| parents(at).is_some_and(|(_, to)| to == TRASH_SLOT);
         let deletes = placement_steps(steps, &slots[top]).take_while(is_delete);
@@ -119,6 +127,7 @@ pub(crate) fn report_unseen(
         let Some(&delete) = deletes.first() else {
             continue;
         };
+
         let is_kept = is_untracked(history, steps, &slots[top]);
         let mut queue = children.get(&top).cloned().unwrap_or_default();
         while let Some(slot) = queue.pop().filter(|_| !is_kept) {
@@ -200,6 +209,7 @@ pub(crate) fn report_moved(
     let mut parents = HashMap::new();
     let mut moves = BTreeMap::<usize, Vec<usize>>::new();
     let mut deletes = HashMap::new();
+
     for (at, step) in steps.iter().enumerate() {
         let Effect::Move {
             slot,
@@ -216,6 +226,7 @@ pub(crate) fn report_moved(
         if parent != old_parent {
             timeline.push((at + 1, parent));
         }
+
         if parent != TRASH_SLOT && live[slot] {
             moves.entry(slot).or_default().push(at);
         }
@@ -226,6 +237,7 @@ pub(crate) fn report_moved(
     if deletes.is_empty() || moves.is_empty() {
         return;
     }
+
     let timeline = Timeline { slots, parents };
     let relevant = timeline.descendants(deletes.keys().copied());
     for (slot, moves) in moves {
@@ -247,6 +259,7 @@ pub(crate) fn report_moved(
                     }
                 }
             }
+
             timeline.parents(ancestor, span, |parent, span| {
                 if relevant[parent] {
                     queue.push((parent, span));

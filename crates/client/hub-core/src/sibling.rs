@@ -82,19 +82,23 @@ pub(crate) fn find(
             resolved.insert((node, loser));
         }
     }
+
     let is_in_place = |slot: usize| steps[slots[slot].placed].op == slots[slot].id;
     let is_unedited = |slot: usize| {
         let file = &slots[slot];
         (file.edited).is_some_and(|edit| is_at_offset(file.id, 2, steps[edit].op))
     };
+
     let mut found = Siblings::default();
     for (loser, copies) in copies_by_loser {
         let Some(&Payload::SetContent { node, .. }) = history.get(loser).map(|op| &op.payload)
         else {
             continue;
         };
+
         let is_file_live = slot_of(slots, node).is_some_and(|slot| live[slot]);
         let is_resolved = (copies.iter()).any(|&copy| resolved.contains(&(slots[copy].id, loser)));
+
         // The ops that have moved, deleted or untracked a copy.
         let removals: Vec<OpId> = (copies.iter())
             .flat_map(|&copy| placement_steps(steps, &slots[copy]))
@@ -108,6 +112,7 @@ pub(crate) fn find(
                 && is_unedited(slot)
                 && removals.iter().any(is_unseen)
         };
+
         for &copy in &copies {
             if !live[copy] || duplicates.shown(copy) != copy {
                 continue;
@@ -125,6 +130,7 @@ pub(crate) fn find(
             });
         }
     }
+
     found
 }
 

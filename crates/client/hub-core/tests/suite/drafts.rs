@@ -149,6 +149,7 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
             .chain([ROOT])
             .collect::<Vec<_>>(),
     );
+
     // Equal names would merge nodes.
     let name = format!("n{}", random.below(1 << 30));
     if expected.is_empty() || random.below(4) == 0 {
@@ -157,6 +158,7 @@ fn change(random: &mut Random, draft: &mut Draft, expected: &mut Live) {
         expected.insert(node, (parent, name, kind, BlobId::EMPTY));
         return;
     }
+
     let node = random.pick(&expected.keys().copied().collect::<Vec<_>>());
     let before = expected.clone();
     let entry = expected.get_mut(&node).unwrap();

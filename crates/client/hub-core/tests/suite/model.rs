@@ -121,6 +121,7 @@ impl Model {
                 .conflicts
                 .push((node, ConflictKind::InvalidOp { op: op.id, reason }));
         }
+
         let (parent, name) = match op.payload.clone() {
             Payload::Create { kind, parent, name } => {
                 self.first_names.insert(node, name.clone());
@@ -147,6 +148,7 @@ impl Model {
             Payload::Move { parent, name, .. } => (parent, name),
             Payload::Delete { .. } => (TRASH, self.state[&node].name.clone()),
         };
+
         let path = chain(&self.state, parent);
         if let Some(end) = path.iter().position(|&at| at == node) {
             let winner = path[..end]
@@ -162,6 +164,7 @@ impl Model {
                 },
             ));
         }
+
         let record = self.state.get_mut(&node).unwrap();
         (record.parent, record.name) = (Some(parent), name);
         self.moves.push((op.id, node));
@@ -327,6 +330,7 @@ impl Model {
             }
         }
         groups.sort();
+
         let names: Vec<_> = groups
             .iter()
             .map(|group| self.state[&group[0]].name.clone())
@@ -341,6 +345,7 @@ impl Model {
                 executable,
                 ..
             } = self.state[&node].clone();
+
             let winner = groups[names.iter().position(|other| *other == name).unwrap()][0];
             if winner != node {
                 self.conflicts
@@ -352,6 +357,7 @@ impl Model {
                 let mut candidates = [short, long.clone()].into_iter().chain(numbered);
                 name = candidates.find(|name| taken.insert(name.clone())).unwrap();
             }
+
             self.paths.insert(
                 format!("{prefix}{name}"),
                 Entry {

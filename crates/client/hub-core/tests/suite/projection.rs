@@ -66,6 +66,7 @@ fn a_diff_follows_nodes() {
     let ([mut peer, ..], [a, b, x]) = start();
     let y = peer.write(touch(a, "y"));
     let old = peer.tree().projection();
+
     let changes = [
         mv(a, ROOT, "c"),
         mv(x, ROOT, "x"),
@@ -75,6 +76,7 @@ fn a_diff_follows_nodes() {
     ];
     let [_, moved, edited, _, added] = changes.map(|change| peer.write(change));
     let new = peer.tree().projection();
+
     let entry = |path| *new.get(path).unwrap();
     assert_eq!((entry("b").node, entry("c/y").node), (added, y));
     assert_eq!(

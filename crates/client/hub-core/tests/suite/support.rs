@@ -126,6 +126,7 @@ impl Random {
             );
             ops.map(|op| op.id).collect::<Vec<_>>()
         };
+
         let mut directories = created(Kind::Directory);
         let mut files = created(Kind::File);
         let mut names = vec!["m", "n", "o"];
@@ -135,11 +136,13 @@ impl Random {
             files = directories.clone();
             names.extend(["", "..", "a/b"]);
         }
+
         let directory = self.pick(&directories);
         let file = self.pick(&files);
         directories.push(ROOT);
         let parent = self.pick(&directories);
         let name = self.pick(&names);
+
         match self.below(16) {
             0 => mkdir(parent, name),
             1 => touch(parent, name),
