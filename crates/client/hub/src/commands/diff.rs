@@ -38,6 +38,7 @@ impl fmt::Display for Diff {
             Some(path) => format!("{side}/{}", escape_control(path)),
             None => "/dev/null".to_owned(),
         };
+
         for file in &self.files {
             writeln!(
                 f,
@@ -125,6 +126,7 @@ pub(super) async fn diff(
             scan.files().map(side).chain(omitted).collect()
         }
     };
+
     let mut scopes = Vec::new();
     for argument in arguments[versions.len()..]
         .iter()
@@ -142,6 +144,7 @@ pub(super) async fn diff(
         );
         scopes.push(scope);
     }
+
     let is_selected = |side: &Side| {
         scopes.is_empty()
             || scopes
@@ -153,6 +156,7 @@ pub(super) async fn diff(
         [Some(old), Some(new)] if (&old.path, old.blob) == (&new.path, new.blob) => false,
         _ => sides.iter().flatten().any(is_selected),
     });
+
     let is_changed = |sides: &&[Option<Side>; 2]| !matches!(sides, [Some(old), Some(new)] if old.blob == new.blob);
     let blobs = pairs
         .iter()
@@ -164,6 +168,7 @@ pub(super) async fn diff(
         .filter(|blob| repository.store.blob_size(blob) <= Some(MAX_TEXT_BYTES))
         .collect();
     require_contents(repository, blobs).await?;
+
     let mut files = Vec::new();
     for sides in &pairs {
         let hunks = if is_changed(&sides) {
@@ -179,6 +184,7 @@ pub(super) async fn diff(
             files.push(FileDiff { from, to, hunks });
         }
     }
+
     Ok(Diff { files })
 }
 

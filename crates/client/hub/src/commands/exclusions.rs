@@ -218,6 +218,7 @@ async fn ensure_other_copies(
             .filter(|blob| reader.read(blob, &mut io::sink()).is_err()),
     );
     drop(reader);
+
     let failure = Hosts::of(repository).remove_stored(&mut blobs).await.err();
     let unconfirmed: Vec<&String> = files
         .iter()
@@ -227,6 +228,7 @@ async fn ensure_other_copies(
     if unconfirmed.is_empty() {
         return Ok(());
     }
+
     if let Some(failure) = failure {
         let console = repository.console();
         console.warn(console.explain(failure));
@@ -282,6 +284,7 @@ pub(super) async fn include(
         scan.postpone_contents(|_| true);
         Ok(())
     })?;
+
     let head = repository.head_tree()?;
     let tree = repository.base_tree()?;
     let projection = tree.projection();
@@ -292,6 +295,7 @@ pub(super) async fn include(
             "{path:?} is not a directory of the folder: `hub status` lists the excluded ones"
         );
     }
+
     let outer = exclusions.locate(&tree);
     let mut included = BTreeSet::new();
     let mut parents = BTreeSet::new();
@@ -305,6 +309,7 @@ pub(super) async fn include(
             parents.insert(root.to_owned());
         }
     }
+
     // One argument can be inside another, whose subdirectories `narrow` has then listed.
     for path in &paths {
         exclusions.remove(&[&tree, &head], path);
@@ -313,12 +318,14 @@ pub(super) async fn include(
     if !parents.is_empty() {
         ensure_nothing_released(repository, &projection, &paths, &remaining)?;
     }
+
     let ended = repository.index().excluded();
     let ended = ended.filter(|path| !remaining.contains(path) && !parents.contains(*path));
     included.extend(ended.map(str::to_owned));
     let included: Vec<String> = included.into_iter().collect();
     let parents: Vec<String> = parents.into_iter().collect();
     let paths = [paths, parents.clone()].concat();
+
     exclusions.save(repository.location())?;
     let updated = complete_checkout(repository).await?;
     Ok(IncludeReport {
@@ -421,6 +428,7 @@ pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Res
     if paths.is_empty() {
         return Ok(repository);
     }
+
     let (mut repository, failure) = exchange_records(repository, None).await?;
     if !repository.client.folder().mirrors()?.is_empty() {
         repository.console().warn(
@@ -434,11 +442,13 @@ pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Res
     {
         return Ok(repository);
     }
+
     let mut exclusions = Exclusions::load(repository.location())?;
     exclusions.resolve(&*repository.head_tree()?);
     let unknown = exclusions.take_unresolved(paths);
     exclusions.save(repository.location())?;
     repository.save_caches()?;
+
     if let Some(path) = unknown.first() {
         bail!(
             "no file was written, because {path:?} is not a directory of the folder. `hub -C {} ls head` lists \

@@ -131,6 +131,7 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
             }
         }
     };
+
     require_contents(repository, vec![blob]).await?;
     let (size, buffer) = if repository.store.blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
         let mut file = repository.location().temporary_file()?;
@@ -185,6 +186,7 @@ impl fmt::Display for Log {
                     .map(|name| format!("{:.40} ", escape_control(name)));
                 write!(f, "  {time:.19}Z  {}…{author}", name.unwrap_or_default())?;
             }
+
             if entry.withdrawn {
                 write!(f, "  withdrawn")?;
             }
@@ -192,6 +194,7 @@ impl fmt::Display for Log {
                 write!(f, "  lost an open conflict")?;
             }
             writeln!(f, "{}", format_labels(&entry.labels))?;
+
             entry
                 .changes
                 .iter()
@@ -222,6 +225,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
         .map(|path| nodes_at(repository, &tree, path))
         .transpose()?;
     let mut changes = changes_by_batch(repository, &tree, selected.as_ref());
+
     let losers: HashSet<_> = tree
         .open_conflicts()
         .filter_map(|conflict| Some(conflict.kind.ops().get(1)?.replica))
@@ -229,6 +233,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     let mut labels = label_names(repository)?;
     let members = repository.member_names();
     let mut names = HashMap::new();
+
     let mut entries = Vec::new();
     for batch in repository.store.batches() {
         let Some(changes) = changes.remove(&batch.replica()) else {
@@ -251,6 +256,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
         };
         entries.push((version, entry));
     }
+
     for (version, labels) in labels.into_iter().filter(|_| selected.is_none()) {
         let entry = LogEntry {
             version: version.id().to_string(),
@@ -259,6 +265,7 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
         };
         entries.push((version, entry));
     }
+
     entries.sort_by_key(|(version, _)| Reverse((version.last().copied(), version.len())));
     let entries = entries.into_iter().map(|(_, entry)| entry).collect();
     Ok(Log { entries })
@@ -342,6 +349,7 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionRep
         [op] => store.batch(op.replica),
         _ => None,
     };
+
     // Choose the version to compare with. For a single recording, that is the version on which it was made.
     // For a merge, it is the common ancestor of the merged versions.
     let mut heads = version.iter().map(|&op| Frontier::from(op));
@@ -351,6 +359,7 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionRep
     };
     let author = batch.map(|batch| batch.author().to_owned());
     let time = batch.map(|batch| batch.time().to_string());
+
     let before = repository.tree(&parent)?.projection();
     let after = repository.tree(&version)?.projection();
     Ok(VersionReport {

@@ -41,6 +41,7 @@ pub(super) async fn leave(
     let folder = flags.open()?;
     let account = folder.account().clone();
     let client = Client::new(folder);
+
     // Check the URL first, so that an unknown host fails before any transfer.
     client.hosts().check_known(departure.url)?;
     match Box::pin(hand_over(session, client, location, departure)).await {
@@ -51,7 +52,9 @@ pub(super) async fn leave(
         }
         result => result?,
     }
+
     member::run(args, &mut stdout()).await?;
+
     // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device that
     // recovers the account from one of them would get the old list, and connect to the host that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
@@ -70,6 +73,7 @@ async fn hand_over(
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
     let outcomes = Box::pin(sync_records(&client, session)).await?;
+
     let (node, mut spaces) = client
         .hosts()
         .carried_spaces(departure.url, departure.addresses)?;
@@ -80,12 +84,14 @@ async fn hand_over(
             spaces.retain(|entry| entry.space.id() != outcome.space);
         }
     }
+
     let login = match location {
         Some(location) => {
             Login::with_account(location, client.folder().account().clone(), console)?
         }
         None => None,
     };
+
     let mut is_complete = true;
     for entry in &spaces {
         let result = match &login {
@@ -100,6 +106,7 @@ async fn hand_over(
             is_complete = false;
         }
     }
+
     if !is_complete && !departure.is_forced {
         bail!(
             "the host was not left, because it may have the only copy of some contents. Add a host that has room for \

@@ -162,8 +162,10 @@ fn summarize_kind<R: Row>(rows: &[&R], limit: usize) -> Vec<String> {
     if rows.len() <= limit {
         return rows.iter().map(ToString::to_string).collect();
     }
+
     let parents: HashSet<&str> = rows.iter().map(|row| split(row.path()).0).collect();
     let directories: HashSet<&str> = parents.into_iter().flat_map(ancestors).collect();
+
     let group_at = |depth: usize| {
         let mut groups: BTreeMap<&str, Vec<&R>> = BTreeMap::new();
         for &row in rows {
@@ -178,16 +180,19 @@ fn summarize_kind<R: Row>(rows: &[&R], limit: usize) -> Vec<String> {
         }
         groups
     };
+
     let depths = directories.iter().map(|path| path.matches('/').count());
     let deeper = (1..=depths.max().unwrap_or(0)).map(group_at);
     let fitting = deeper.take_while(|groups| groups.len() <= limit).last();
     let mut groups: Vec<_> = fitting.unwrap_or_else(|| group_at(0)).into_iter().collect();
+
     groups.sort_by_key(|(_, rows)| Reverse(rows.len()));
     let others = if groups.len() > limit {
         groups.split_off(limit - 1)
     } else {
         Vec::new()
     };
+
     let describe = |count: usize, place: &str| {
         let count = format_grouped(count as u64);
         rows[0].describe(&format!("{count} paths in {place}"))
@@ -200,6 +205,7 @@ fn summarize_kind<R: Row>(rows: &[&R], limit: usize) -> Vec<String> {
             _ => describe(rows.len(), &format!("{directory}/")),
         });
     }
+
     if !others.is_empty() {
         let count = others.iter().map(|(_, rows)| rows.len()).sum();
         let place = format!("{} other directories", others.len());

@@ -33,6 +33,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             .count();
         arguments.insert(end_of_flags, "--json".into());
     }
+
     let flags = session.account;
     let mut args = MemberCli::parse_from(arguments).args.or(FolderArgs::new(
         flags.folder.clone(),
@@ -40,6 +41,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         flags.account.clone(),
         flags.passphrase_file.clone(),
     ));
+
     let location = if args.has_folder() {
         None
     } else {
@@ -59,6 +61,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             None,
         ));
     }
+
     if let Some(location) = &location {
         let own_login = || {
             session.login_with(args.folder(), location)?.context(
@@ -71,12 +74,14 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         if let Some(command) = args.mirror_command() {
             return Box::pin(mirrors::run(session, &own_login()?, command)).await;
         }
+
         if let Some(command) = args.verify_args() {
             // Only the working directory's own device knows its mirrors, and what the hosts have confirmed.
             let verify =
                 async |client: &Client| member::verify(client, command, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&own_login()?, verify)).await;
         }
+
         // The embedded client is another device, which does not know the folder's drives.
         if args.reads_mirrors_to_reduce(&location.config()?.space)
             && let Some(login) = session.login_with(args.folder(), location)?
@@ -88,10 +93,12 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
                 async |client: &Client| member::run_reduction(client, &args, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&login, reduce)).await;
         }
+
         if let Some(HostChange::Use { url }) = args.host_change() {
             return Box::pin(hosts::add(session, args, location, &url)).await;
         }
     }
+
     if let Some(MirrorCommand::Add { directory }) = args.mirror_command() {
         Location::check_outside(directory, None)?;
     }
@@ -108,6 +115,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         };
         return Box::pin(hosts::leave(session, args, location, &departure)).await;
     }
+
     member::run(args, &mut stdout()).await
 }
 

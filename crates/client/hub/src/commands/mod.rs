@@ -44,6 +44,7 @@ pub fn run(cli: &Cli) -> ExitCode {
         console: Console::new(cli.json),
         account: &cli.account,
     };
+
     let result = (|| {
         if let Some(directory) = &cli.directory {
             let changed = std::env::set_current_dir(directory);
@@ -53,12 +54,14 @@ pub fn run(cli: &Cli) -> ExitCode {
         let command = Box::pin(dispatch(&cli.command, &session));
         runtime.enable_all().build()?.block_on(command)
     })();
+
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
     if error.downcast_ref::<io::Error>().map(io::Error::kind) == Some(ErrorKind::BrokenPipe) {
         return ExitCode::SUCCESS;
     }
+
     if let Some(IncompleteError(problems)) = error.downcast_ref() {
         // Print the problems to standard error, and add no JSON error object to standard output. The
         // command has already printed its report there, and the JSON output must remain one object.
@@ -67,6 +70,7 @@ pub fn run(cli: &Cli) -> ExitCode {
             .for_each(|problem| session.console.notify(&format!("hub: {problem}")));
         return ExitCode::FAILURE;
     }
+
     let message = session.console.explain(error);
     session.console.notify(&format!("hub: {message}"));
     if cli.json {
@@ -138,6 +142,7 @@ async fn finish<T>(
 async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
     let console = &session.console;
     let relative = |path: &Path| Location::discover()?.relative(path);
+
     let finish_with = |report: changes::RecordReport| {
         console.print(&report).context("cannot write the output")?;
         fail_for(report.problems.errors())
@@ -156,12 +161,14 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
                 .await?,
         )
     };
+
     // This is a macro and not a closure, because each command's report has a different type.
     macro_rules! print_locked {
         ($command:expr) => {
             console.print(&session.with_repository($command).await?)
         };
     }
+
     let printed = match command {
         Command::Init(args) => console.print(&Box::pin(setup::init(session, args)).await?),
         Command::Folders => console.print(&Box::pin(folders::list(session)).await?),
@@ -304,5 +311,6 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Publish { name } => print_locked!(|repository| labels::publish(repository, name)),
         Command::Ref(args) => print_locked!(|repository| labels::refs(repository, args)),
     };
+
     printed.context("cannot write the output")
 }

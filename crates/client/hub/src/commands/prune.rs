@@ -62,6 +62,7 @@ pub(super) fn describe_sizes(sizes: Sizes) -> String {
 pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<PruneReport> {
     let login = session.login()?;
     let (mut repository, mut step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
+
     if let PruneStep::Confirm(plan) = &step {
         session.console.notify(&describe_plan(plan));
         if consent == Consent::Ask {
@@ -77,6 +78,7 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
             );
         }
     }
+
     let pruned = !matches!(step, PruneStep::Nothing);
     if pruned {
         match step {
@@ -85,6 +87,7 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
         }
         repository = Box::pin(finish_prune(&login)).await?;
     }
+
     let summary = repository.save_caches()?;
     Ok(PruneReport {
         pruned,
@@ -140,6 +143,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
             "This directory will move to the folder's new space, with its changes.".to_owned()
         }
     }];
+
     lines.push("These stay behind, and are deleted from this device:".to_owned());
     lines.push(format!(
         "  the history of {} ({}), including deleted files",
@@ -167,6 +171,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
             plural(plan.withdrawn_elsewhere, "withdrawn change")
         ));
     }
+
     for (verb, paths) in [
         ("deletes", &plan.preview.deleted),
         ("replaces", &plan.preview.replaced),
@@ -179,6 +184,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
             lines.extend(describe_paths(paths));
         }
     }
+
     let deleted_work = plan.preview.deleted_work.iter();
     let deleted_work: Vec<String> = deleted_work.map(|(path, _)| path.clone()).collect();
     if !deleted_work.is_empty() {
@@ -188,6 +194,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
         ));
         lines.extend(describe_paths(&deleted_work));
     }
+
     for path in &plan.full_mirrors {
         lines.push(format!(
             "The mirror {path:?} is too full to keep the old space, so the old contents are deleted from it."
@@ -203,6 +210,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
             list_files(&plan.unavailable)
         ));
     }
+
     if plan.role == Role::Founder {
         if plan.has_host {
             lines.push("The host deletes the old space after its retention period.".to_owned());
@@ -222,6 +230,7 @@ fn describe_plan(plan: &PrunePlan) -> String {
                 .to_owned(),
         );
     }
+
     if plan.exceeds_quota {
         lines.push(
             "warning: the current files alone exceed the quota, so the host cannot store them all. Delete \

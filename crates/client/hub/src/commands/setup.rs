@@ -92,6 +92,7 @@ impl fmt::Display for SetupReport {
 pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<SetupReport> {
     let mirror = args.mirror.as_deref();
     let host = super::sync::fetch_host(args.host.as_deref()).await?;
+
     let location = Location::open(create_directory(args.dir.as_deref())?)?;
     if location.known_space().is_some() {
         location.config()?;
@@ -104,6 +105,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
         location.check_new_mirror(mirror)?;
     }
     warn_if_nested(&location, &session.console);
+
     let (mut login, recovery_code) = Login::for_new_directory(
         location,
         session.account,
@@ -114,6 +116,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
         Ok(client.found(SPACE_NAME, Visibility::Private)?.id())
     })
     .await?;
+
     let mut repository = Repository::open(&login).await?;
     let default_name = login.location().root().file_name().unwrap_or_default();
     let default_name = default_name.to_string_lossy();
@@ -122,6 +125,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
         args.name.as_deref().unwrap_or(&default_name),
     )?;
     repository.save_caches()?;
+
     repository = use_mirror(repository, mirror)
         .await
         .context("initialized, but without the mirror (retry with `hub sync --mirror DIR`)")?;
@@ -132,6 +136,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
     {
         session.console.warn(problem);
     }
+
     if let Some(host) = &host {
         let origin = &host.origin;
         let failure;
@@ -143,6 +148,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
             return Err(failure.context(context));
         }
     }
+
     Ok(SetupReport {
         hosts: repository.account_hosts()?,
         mirrors: repository.mirrors().to_vec(),
@@ -155,6 +161,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
     let directory = args.dir.as_deref();
     let mirror = args.mirror.as_deref();
     let excluded = folder_paths(&args.exclude)?;
+
     // Resolve the source first, so that a bad invite leaves no directory or account behind.
     let (space, invite) = match ContentId::parse(source) {
         Ok(space) => (space, None),
@@ -174,6 +181,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
             Err(error) => bail!("{error}"),
         },
     };
+
     if let Some(mirror) = mirror {
         check_mirror_is_local(mirror)?;
         ensure!(
@@ -193,6 +201,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
             "this invite names no host: add `--mirror DIR`, with the directory that the inviter synced with"
         );
     }
+
     let location = Location::open(create_directory(directory)?)?;
     if let Some(mirror) = mirror {
         location.check_new_mirror(mirror)?;
@@ -212,6 +221,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         ),
     }
     warn_if_nested(&location, &session.console);
+
     let if_no_account = if invite.is_some() {
         IfNoAccount::Create
     } else {
@@ -223,6 +233,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         if_no_account,
         &session.console,
     )?;
+
     Repository::create(&mut login, |client| {
         match invite {
             Some(entry) => _ = client.manual().add_space(entry)?,
@@ -231,6 +242,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
                  `hub member recover HOST_URL` or `hub member recover MIRROR`)",
             )?),
         }
+
         // Saved before the configuration, so that any command that finishes this clone applies it.
         if !excluded.is_empty() {
             let mut exclusions = Exclusions::load(&location)?;
@@ -241,11 +253,13 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         Ok(space)
     })
     .await?;
+
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     let repository = Box::pin(check_clone(repository, &excluded)).await?;
     let synced = Box::pin(sync(repository, SyncOptions::default())).await;
     let (mut repository, synced) =
         synced.context("the clone is incomplete (finish it with `hub sync`)")?;
+
     if synced.summary.head.is_empty() && synced.summary.waiting.is_empty() {
         // `hub init` names the folder first, so even an empty folder has a name once it is synced.
         if folder_name(&repository.replica).is_none() {
@@ -266,6 +280,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
              with `hub sync --host URL`, or ask for a new invite after losing this device",
         );
     }
+
     let version = synced.summary.target.version.id().to_string();
     Ok(SetupReport {
         conflicts: synced.summary.conflicts().cloned().collect(),

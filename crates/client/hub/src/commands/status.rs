@@ -121,6 +121,7 @@ impl Display for Status {
             }
             _ => writeln!(f, "At head ({version}).")?,
         }
+
         list_mirrors(f, &self.mirrors)?;
         if !self.has_host && self.mirrors.is_empty() {
             writeln!(
@@ -134,6 +135,7 @@ impl Display for Status {
                 plural(self.unsynced, "record")
             )?;
         }
+
         // A summary that 0.2.0 has saved has no sizes.
         if self.sizes != Sizes::default() {
             writeln!(f, "{}", describe_sizes(self.sizes))?;
@@ -141,6 +143,7 @@ impl Display for Status {
         if self.changes.is_empty() {
             writeln!(f, "Nothing to record.")?;
         }
+
         let mut sections = Sections::new(f, self.detail);
         sections.paths("Unrecorded changes", &self.changes)?;
         sections.paths("Contents not on the host yet", &self.unsent)?;
@@ -170,6 +173,7 @@ impl Display for Status {
             "Still ignored on this device (see the warnings)",
             &self.still_ignored,
         )?;
+
         let ignored: Vec<_> = self
             .ignored
             .iter()
@@ -182,6 +186,7 @@ impl Display for Status {
                 "{files} ignored by default: see `hub status --ignored`."
             ))?;
         }
+
         sections.warnings(&self.warnings)?;
         sections.conflicts(&self.conflicts)?;
         sections.finish()
@@ -198,6 +203,7 @@ pub(super) async fn status(
     let location = Location::discover()?;
     let disks = location.disks(&location.config()?);
     location.note_account_mirrors(&session.console);
+
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location.state_directory()) {
@@ -219,6 +225,7 @@ pub(super) async fn status(
             summary
         }
     };
+
     let scan = worktree.scan(&index)?;
     let mut warnings: Vec<String> = summary.sibling_warning.iter().cloned().collect();
     warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
@@ -231,12 +238,15 @@ pub(super) async fn status(
         ));
     }
     warnings.extend(describe_set_aside(&location));
+
     let mut ignored_deletions = worktree.ignored_deletions(&index)?;
     ignored_deletions.extend(scan.spared(Reason::IgnoredAndDeleted));
     warnings.extend(describe_ignored_deletions(&ignored_deletions));
+
     warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
+
     if Adoption::is_pending(&location) {
         let warning = "a clone or repair has not finished, so old files may appear as changes: run `hub sync`";
         warnings.push(warning.to_owned());
@@ -245,6 +255,7 @@ pub(super) async fn status(
             "a checkout has not finished, and some changes may be its own: run `hub checkout`";
         warnings.push(warning.to_owned());
     }
+
     let collisions = scan.blocked().into_iter().map(|blocked| {
         let path = blocked.path;
         let others = blocked.unmaterialized;
@@ -258,6 +269,7 @@ pub(super) async fn status(
     ];
     // Each of the other warnings is of its own kind.
     kinds.extend(warnings.into_iter().map(|warning| vec![warning]));
+
     let unmaterialized = index.unmaterialized();
     let skipped = scan.skipped().iter();
     let ignored = scan.ignored().iter();
@@ -269,6 +281,7 @@ pub(super) async fn status(
     let has_withheld_edit = skipped
         .clone()
         .any(|skipped| matches!(skipped.reason, SkipReason::Withheld | SkipReason::Excluded));
+
     Ok(Status {
         is_held_back: has_withheld_edit
             || !ignored_deletions.is_empty()
@@ -329,6 +342,7 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     warnings.extend(summary.sibling_warning);
     let unrestored = describe_withdrawn(repository).into_iter();
     warnings.extend(unrestored.map(|(warning, _)| warning));
+
     // List the withdrawn folder versions here and not in the cached summary. A command loads another
     // account's withdrawn changes only while something refers to them, so a cached list could name versions
     // that `hub show` no longer finds.
@@ -346,5 +360,6 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
             "`hub show` displays the withdrawn versions on this device: {listed}"
         ));
     }
+
     Ok(Warnings { warnings })
 }

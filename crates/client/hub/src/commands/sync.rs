@@ -56,6 +56,7 @@ impl fmt::Display for SyncReport {
         } else {
             "Partly synced"
         };
+
         if self.pinned {
             writeln!(
                 f,
@@ -71,6 +72,7 @@ impl fmt::Display for SyncReport {
                 "{outcome} at {version}: recorded {recorded}{merged}, updated {updated}."
             )?
         }
+
         write!(f, "{}", self.problems)?;
         if is_alone {
             writeln!(
@@ -127,15 +129,18 @@ pub(super) async fn sync(
         host: fetch_host(host).await?,
         ..options
     };
+
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     repository.client.set_timeout(timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;
     login.location().note_account_mirrors(&session.console);
+
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
     if let Some(warning) = &summary.sibling_warning {
         session.console.warn(warning);
     }
+
     Ok(SyncReport {
         synced: synced.is_complete && !(synced.hosts.is_empty() && mirrors.is_empty()),
         version: summary.target.version.id().to_string(),
@@ -178,9 +183,11 @@ pub(super) async fn invite(
     let console = &session.console;
     let space = login.space()?;
     let role = (!view_only).then_some(EDITOR);
+
     let repository = Repository::open(&login).await?;
     let (repository, synced) =
         Box::pin(crate::sync::sync(repository, SyncOptions::default())).await?;
+
     let has_host = !synced.hosts.is_empty();
     if !has_host {
         ensure!(
@@ -195,6 +202,7 @@ pub(super) async fn invite(
         );
         require_current_mirror(&repository)?;
     }
+
     // A host that this device knows only from someone else's invite is not in the space's entry.
     let has_own_host = !repository.client.folder().space(space)?.nodes.is_empty();
     ensure!(
@@ -202,11 +210,13 @@ pub(super) async fn invite(
         "an invite can name only a host that this account subscribes to: add one with `hub sync --host \
          URL`, or ask the folder's founder for an invite"
     );
+
     // Standard output has only the invite.
     console.notify(&synced.problems.to_string());
     for problem in synced.problems.errors() {
         console.warn(problem);
     }
+
     let lifetime = expires.unwrap_or(DEFAULT_LINK_LIFETIME);
     let create = async |client: &Client| {
         let handle = client.space(space)?;
@@ -233,6 +243,7 @@ pub(super) async fn invite(
         "this account may not invite editors: ask the folder's founder for an invite"
     );
     let (invite, is_link) = created?;
+
     let mut failure = None;
     if !is_link {
         // A long (self-contained) invite works only once a host or a mirror has the record that authorizes it, so
@@ -243,11 +254,13 @@ pub(super) async fn invite(
     if let Some(failure) = failure {
         return Err(failure);
     }
+
     let mut command = "hub clone INVITE DIR";
     if !has_host {
         require_current_mirror(&repository)?;
         command = "hub clone INVITE DIR --mirror MIRROR";
     }
+
     let power = if view_only { "read" } else { "read and change" };
     let validity = if is_link {
         format!("It expires in {}", units::describe_duration(lifetime))
@@ -257,6 +270,7 @@ pub(super) async fn invite(
     console.notify(&format!(
         "Keep this secret: anyone can {power} the folder with `{command}`. {validity}."
     ));
+
     Ok(Invite {
         invite: invite.text,
         role,

@@ -95,6 +95,7 @@ pub(super) fn merge_file<'a>(
         replaces: vec![winner],
         overlapping: Vec::new(),
     };
+
     for conflict in conflicts {
         // Several losers can include the same edit, which must be applied only once.
         let patches = tree.patches(node, &merge.replaces, conflict.loser);
@@ -123,11 +124,13 @@ fn merge_conflict(
         content: ours.clone(),
         has_overlap: false,
     };
+
     for &[before, after] in patches {
         let patched = apply_patch(store, result.content, before, after)?;
         result.content = patched.content;
         result.has_overlap |= patched.has_overlap;
     }
+
     if result.has_overlap
         && path == IGNORE_FILE
         && let Some(our_rules) = ours.read(store)
@@ -157,6 +160,7 @@ fn apply_patch(
         content,
         has_overlap: true,
     };
+
     let our_id = ours.id();
     if theirs == our_id || theirs == base {
         return Some(clean(ours));
@@ -164,6 +168,7 @@ fn apply_patch(
     if our_id == base {
         return Some(clean(Content::Recorded(theirs)));
     }
+
     if [our_id, theirs, base]
         .iter()
         .any(|blob| store.is_too_large(blob))
@@ -179,6 +184,7 @@ fn apply_patch(
     if !text::is_text(&our_bytes) || !text::is_text(&base_bytes) {
         return Some(overlap(ours));
     }
+
     let merged = text::merge(&base_bytes, &our_bytes, &their_bytes);
     Some(Merged {
         content: Content::New(merged.content),

@@ -106,6 +106,7 @@ impl<'a> Merger<'a> {
         for &sibling in redundant {
             draft.delete(sibling)?;
         }
+
         let open = self.conflicts(tree)?;
         let mut taken_paths = None;
         let mut count = 0;
@@ -113,6 +114,7 @@ impl<'a> Merger<'a> {
             let ContentConflict { node, winner, .. } = of_file[0];
             let path = tree.path(node).unwrap_or_default();
             let merge = merge_file(self.repository, tree, of_file);
+
             if merge.content.id() == winner && merge.overlapping.len() + 1 == merge.replaces.len() {
                 // Nothing was merged. An edit that repeats the winning content would conflict with later
                 // edits, and would revive the file if another device deletes it meanwhile.
@@ -131,6 +133,7 @@ impl<'a> Merger<'a> {
                 draft.derive_content(node, blob, merge.replaces)?;
                 count += 1;
             }
+
             let (directory, name) = split(&path);
             for conflict in merge.overlapping {
                 let taken = taken_paths.get_or_insert_with(|| suffixed_paths(tree));
@@ -139,6 +142,7 @@ impl<'a> Merger<'a> {
                 draft.create_sibling(node, &sibling, conflict.losing_op, conflict.loser)?;
             }
         }
+
         let committed = self.repository.commit(batch, draft.finish())?;
         let records = committed.map(|(_, records)| records).unwrap_or_default();
         Ok((count, records))

@@ -219,6 +219,7 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
         ledger.is_founded(),
         "cannot write to the new space: run `hub sync`, and repeat the command"
     );
+
     let correspondence = Correspondence::new(&repository.ledger(), &ledger);
     let old = repository.base_tree()?;
     let theirs = new.head_tree()?;
@@ -226,6 +227,7 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
         version: theirs.version().clone(),
         pinned: false,
     };
+
     let translate = |id: NodeId| {
         let origins = correspondence.origins(&old, id);
         let node = old.node(id);
@@ -239,6 +241,7 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
             .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
         (!is_untracked).then_some(id)
     };
+
     Ok(repository
         .index()
         .translate(target, &theirs.projection(), translate))
@@ -299,6 +302,7 @@ fn versions_to_transfer(
     let account = new.device().account().did().to_string();
     let members = new.keys().readers();
     let members: HashSet<String> = members.iter().map(ToString::to_string).collect();
+
     let is_included =
         |batch: &Batch| ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())));
     // This device may have missed the removal of a member. The removal withdraws that member's changes that
@@ -309,6 +313,7 @@ fn versions_to_transfer(
                 || batch.author() == account
                 || members.contains(batch.author()))
     };
+
     let mut included: Vec<OpId> = Vec::new();
     let mut wanted: Vec<OpId> = Vec::new();
     for batch in old.batches() {
@@ -318,6 +323,7 @@ fn versions_to_transfer(
             wanted.extend(batch.frontier().iter());
         }
     }
+
     let base = history.canonical(&included)?;
     let ours = history.merge(&base, &Frontier::from(wanted))?;
     let ops = history.difference(&ours, &base)?;

@@ -454,9 +454,11 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
                 .found_successor(&repository.replica)?,
         )?,
     };
+
     keep_contents(&mut repository, &plan.preview.deleted_work)?;
     let announced = &plan.unavailable_blobs;
     Box::pin(transfer(&mut repository, &mut new, plan.role, announced)).await?;
+
     let space = new.replica.space().id();
     // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
     if account_is_founder(&repository) {
@@ -468,6 +470,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
                 .inheritance()
                 .name_successor(UnixTime::now())?;
         }
+
         let failure;
         (repository, failure) = Box::pin(exchange_with_old_space(repository)).await?;
         // For a follower, the old space may already be offline.
@@ -476,6 +479,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         {
             return Err(failure.context("cannot tell the members of the new space"));
         }
+
         new = Destination::open(repository.client.manual().replica(space)?)?;
         Box::pin(transfer_late_changes(
             &mut repository,
@@ -485,15 +489,18 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
         ))
         .await?;
     }
+
     let index = index_for(&mut repository, &new)?;
     exclusions_for(&mut repository, &new)?.save(repository.location())?;
     drop(new);
+
     if !plan.full_mirrors.is_empty() {
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
         // Reopening the old space writes the record that names its successor, which may not have fitted.
         let reopen = async |_: &Client| ();
         (repository, ()) = repository.with_client(reopen).await?;
     }
+
     begin_switch(repository.login(), space, &index)
 }
 
@@ -502,6 +509,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 async fn complete_new_space(mut repository: Repository) -> Result<(Repository, Option<Error>)> {
     let mut failure;
     (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
+
     if !repository.index().is_pinned() {
         let head = repository.store.head().clone();
         let on_failure = |_: &Repository, error| _ = failure.get_or_insert(error);
@@ -518,15 +526,18 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
         )
         .await?;
     }
+
     if failure.is_none() {
         // This exchanges records with each host, and so also uploads the merges.
         let checked = check_hosts(&mut repository, ExchangeOutcome::Nothing, &Repair::NoHost);
         failure = checked.await.err();
     }
+
     repository.flush_mirrors();
     let supplied = supply_mirrors(&mut repository, &Repair::NoHost).await;
     failure = failure.or(supplied.err());
     repository.flush_mirrors();
+
     let has_host = repository.save_caches()?.has_host;
     let mut problems = describe_unreceived(&repository);
     problems.extend_from_slice(ProblemReport::for_folder(&repository).errors());
@@ -538,6 +549,7 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
     if has_host {
         problems.extend(unsent_report(&mut repository)?.problems());
     }
+
     let incomplete = || (!problems.is_empty()).then(|| anyhow!(problems.join(". ")));
     Ok((repository, failure.or_else(incomplete)))
 }
@@ -551,6 +563,7 @@ fn account_is_founder(repository: &Repository) -> bool {
 pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
     const KEPT: &str = "this directory now uses the new space, but the prune is unfinished and the old \
         space is still on this device (repeat `hub prune`)";
+
     let mut repository = Repository::open(login).await?;
     let mut deadline = None;
     let mut is_retired = false;
@@ -561,11 +574,13 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
             is_retired = true;
             deadline = Some(Instant::now() + QUOTA_TIMEOUT);
         }
+
         let failure;
         (repository, failure) = Box::pin(complete_new_space(repository)).await?;
         let Some(failure) = failure else {
             break;
         };
+
         if !may_lack_room(&repository, &failure) {
             return Err(failure.context(KEPT));
         }
@@ -577,12 +592,14 @@ pub(crate) async fn finish_prune(login: &Login) -> Result<Repository> {
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+
     retire_earlier_spaces(&mut repository)?;
     let failure;
     (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
     if let Some(failure) = failure {
         return Err(failure.context(KEPT));
     }
+
     for space in earlier_spaces(repository.login())? {
         room::discard_history(&repository, space)?;
     }

@@ -133,6 +133,7 @@ fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String,
     let since = UnixTime::now()
         .seconds()
         .saturating_sub(RECENT_DELETION_SECONDS);
+
     let mut written = HashSet::new();
     let mut deleted = HashSet::new();
     for op in store.history().closure(head.version())? {
@@ -148,6 +149,7 @@ fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String,
             _ => {}
         }
     }
+
     let mut present = contents_of(head);
     present.insert(BlobId::EMPTY);
     present.extend(repository.index().files().map(|(_, blob)| blob));
@@ -164,6 +166,7 @@ fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String,
             files.push((path, node.blob));
         }
     }
+
     let mut reader = store.reader(&mut repository.replica);
     files.retain(|(_, blob)| reader.read(blob, &mut io::sink()).is_ok());
     files.sort();

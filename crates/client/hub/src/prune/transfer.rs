@@ -113,6 +113,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             revived: HashMap::new(),
             drafted: Drafted::default(),
         };
+
         let mut progress = Progress::files("Moving");
         // Parents precede their children, so each directory is in its final place before anything moves into it.
         for (done, (path, entry)) in trees.paths.iter().enumerate() {
@@ -122,6 +123,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 transferred.with_context(|| format!("cannot move {path:?}"))?;
             }
         }
+
         let transferred = hidden_files(trees.base);
         let transferred: HashSet<_> = transferred
             .iter()
@@ -136,6 +138,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 transfer.transfer(&path, &file)?;
             }
         }
+
         transfer.remove_deleted()?;
         Ok(transfer.drafted)
     }
@@ -170,10 +173,12 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if node.executable != base.executable && node.executable != target.executable {
             self.draft.set_executable(target.id, node.executable)?;
         }
+
         let was_merged = base.id != node.id && base.name == node.name;
         if was_merged || (node.parent == base.parent && node.name == base.name) {
             return Ok(());
         }
+
         let (parent, name) = split(path);
         let parent = self.directory(parent)?;
         if self.parents.get(&target.id) == Some(&parent) && target.name == name {
@@ -204,6 +209,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if base == Some(node.blob) {
             return Ok(());
         }
+
         let is_present = target.is_some_and(|target| target.live && target.blob == node.blob);
         if !is_present {
             let Some(content) = self.old.open(node.blob)? else {
@@ -215,6 +221,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             };
             self.write(path, node, content, base, target)?;
         }
+
         if let Some(blob) = recorded_base.filter(|blob| base != Some(*blob)) {
             let supplied = origins
                 .iter()
@@ -245,6 +252,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 Some(fallback)
             };
         }
+
         let blob = node.blob;
         let omitted = origins
             .iter()
@@ -264,6 +272,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         target: Option<Node<'_>>,
     ) -> Result<()> {
         let blob = content.id();
+
         // Two old files can have one deleted target, which only the first of them restores.
         let target = target.filter(|target| target.live || !self.parents.contains_key(&target.id));
         let Some(target) = target else {
@@ -278,6 +287,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             self.drafted.written.insert(node.id, (created, blob));
             return Ok(());
         };
+
         if !target.live {
             self.restore(path, node, &target)?;
             // A file that returned in the old space has no base, but its earlier content needs no merge.
@@ -288,12 +298,14 @@ impl<'a, 'b> Transfer<'a, 'b> {
         if target.blob == blob {
             return Ok(());
         }
+
         let base = base.unwrap_or(BlobId::EMPTY);
         if target.blob == base {
             self.new.add(content)?;
             self.drafted.written.insert(node.id, (target.id, blob));
             return Ok(self.draft.set_content(target.id, blob)?);
         }
+
         // The new space's history may lack the base, so a later merge could not use it.
         let merged = match self.old.open(base)? {
             Some(mut base) => self.new.add_merged(&mut base, &mut content, target.blob)?,
@@ -305,6 +317,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             }
             return Ok(());
         }
+
         // Record both sides as concurrent edits. The next merge then writes the losing one as a sibling.
         self.new.add(content)?;
         self.draft.derive_content(target.id, blob, vec![base])?;
@@ -374,18 +387,21 @@ impl<'a, 'b> Transfer<'a, 'b> {
         for parent in self.parents.values() {
             *child_counts.entry(*parent).or_default() += 1;
         }
+
         let base_paths = trees.base.projection();
         let nodes = base_paths.iter().rev();
         for node in nodes.filter_map(|(_, entry)| trees.base.node(entry.node)) {
             if trees.ours.node(node.id).is_some_and(|ours| ours.live) {
                 continue;
             }
+
             let origins = trees.correspondence.origins(trees.base, node.id);
             let target = trees.correspondence.target(trees.theirs, &node, &origins);
             let Some(target) = target.filter(|target| target.live && !kept.contains(&target.id))
             else {
                 continue;
             };
+
             let is_unchanged = match node.kind {
                 Kind::File => {
                     trees.correspondence.transferred(&origins, node.blob) == Some(target.blob)
@@ -396,6 +412,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             if !is_untracked && !is_unchanged {
                 continue;
             }
+
             // Two old nodes can have one target, which must be removed only once.
             let Some(parent) = self.parents.remove(&target.id) else {
                 continue;
@@ -407,6 +424,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
                 self.draft.delete(target.id)?;
             }
         }
+
         Ok(())
     }
 }

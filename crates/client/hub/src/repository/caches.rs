@@ -72,6 +72,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         let tree = repository.tree(&head)?;
         repository.store.sizes(&repository.replica, &tree)
     };
+
     // Open conflicts are described again even in the same version, because a member's name may have changed.
     let is_cached = last.target.version == target.version
         && !last.is_outdated
@@ -85,6 +86,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             describe_many_siblings(&tree),
         )
     };
+
     let previous = last.target.version;
     let is_withdrawn = repository.store.history().includes(&head, &previous) == Ok(false);
     let merge = (head.len() > 1).then(|| head.clone());
@@ -95,6 +97,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         }
     }
     past_versions.drain(..past_versions.len().saturating_sub(MAX_PAST_VERSIONS));
+
     let mut record_warnings: Vec<_> = repository
         .store
         .warnings()
@@ -117,6 +120,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             format!("ignoring a move of the ref {name:?} by {peer}: {reason}")
         }));
     }
+
     let mut warnings = Vec::new();
     if repository.is_removed() {
         warnings.push(REMOVED.to_owned());
@@ -127,6 +131,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     } else if repository.standing.is_denied() {
         warnings.push(format!("the host refused the last sync. {NOT_ADMITTED}"));
     }
+
     let has_host = !repository.nodes()?.is_empty() || !repository.account_hosts()?.is_empty();
     let unsynced = usize::from(has_host) * repository.replica.unconfirmed_writes().len();
     let unsent = if has_host {
@@ -134,6 +139,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     } else {
         UnsentReport::default()
     };
+
     let is_shut_out =
         repository.is_removed() || repository.standing.is_denied() || repository.has_moved();
     if !is_shut_out {
@@ -144,8 +150,10 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
             warnings.extend(describe_unchecked_hosts(repository)?);
         }
     }
+
     // These come last, because `hub status` shortens a long list from its end.
     warnings.extend(record_warnings);
+
     Ok(Summary {
         space: repository.login.space()?.to_string(),
         target,
@@ -186,6 +194,7 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
             store.depends_on(blob, &status.missing_files)
         });
     }
+
     let lacks_only_earlier_contents = !status.missing_files.is_empty()
         && missing_files.is_empty()
         && status.missing_versions == 0;
@@ -201,6 +210,7 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
              writable and has room, and sync again. If the history takes too much room, the founder can delete it with `hub prune`"
         )),
     };
+
     Ok(MirrorReport {
         path: path.clone(),
         connected: is_connected(status),

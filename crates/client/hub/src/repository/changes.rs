@@ -198,6 +198,7 @@ impl Recording {
             ),
             _ => format!("{path:?} is not recorded: {reason}"),
         });
+
         let still_ignored = (!self.still_ignored.is_empty()).then(|| {
             format!(
                 "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
@@ -205,6 +206,7 @@ impl Recording {
                 list_files(&self.still_ignored)
             )
         });
+
         self.withheld
             .iter()
             .map(ToString::to_string)
@@ -265,12 +267,14 @@ impl Repository {
              `hub checkout`, and move them back. `hub restore --at VERSION` then brings back old files",
             short_id(self.index.base())
         );
+
         self.leave_stopped_changes()?;
         let tree = self.base_tree()?;
         // A repeated clone or an interrupted `exclude` has yet to apply its exclusions.
         if self.excluded(&tree)?.is_ahead_of(&self.index) {
             self.apply(&self.target(), LocalChanges::Keep)?;
         }
+
         let worktree = self.login.location.worktree();
         let accepted = options.confirm_deletions.then(|| {
             let mut index = self.index.clone();
@@ -286,12 +290,14 @@ impl Repository {
                 .read(&blob, &mut content);
             read.ok().map(|_| content)
         })?;
+
         let still_ignored = scan.formerly_ignored().map(str::to_owned).collect();
         let withheld = scan.mass_deletion(options.recent_deletions);
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {
             scan.withhold_deletions();
         }
+
         if let Some(deferral) = options.deferral {
             scan.defer(deferral);
         }
@@ -306,12 +312,14 @@ impl Repository {
         if options.untracked.is_some() {
             scan.postpone_contents(is_untracked);
         }
+
         let deleted_files = scan.deleted_files();
         let spared = scan.spared(Reason::Missing);
         let mut changes = scan.changes();
         if !changes.is_empty() {
             check_writable(&mut self.replica)?;
         }
+
         if changes.iter().any(|change| has_rules(&change.path)) {
             let mut tracked = scan.tracked_despite_rules();
             tracked.retain(|path| !is_untracked(path));
@@ -325,9 +333,11 @@ impl Repository {
                 ));
             }
         }
+
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
         batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
+
         let mut progress = Progress::files("Recording");
         let mut done = 0;
         let mut recorded = scan.record(&mut draft, |file, size| {
@@ -345,6 +355,7 @@ impl Repository {
         })?;
         let ops = draft.finish();
         drop((scan, tree, progress));
+
         for skipped in &recorded.skipped {
             if ops.is_empty() && skipped.reason == SkipReason::Unstable {
                 self.replica.files_mut().remove_unreferenced_files()?;
@@ -356,6 +367,7 @@ impl Repository {
                 changes.retain(|change| change.path != skipped.path);
             }
         }
+
         if !spared.is_empty() {
             self.login.console.warn(format!(
                 "kept {} in the folder, which has files or changes there that are ignored or not on this device. \
@@ -363,6 +375,7 @@ impl Repository {
                 list_files(&outermost(&spared))
             ));
         }
+
         let mut reasons = recorded.skipped.iter().map(|skipped| skipped.reason);
         let is_disk_full = reasons.any(|reason| reason == SkipReason::NoSpace);
         let mut recording = Recording {
@@ -373,6 +386,7 @@ impl Repository {
             ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
             ..Recording::default()
         };
+
         if ops.is_empty() {
             if recorded.index != self.index {
                 worktree.save_index(&recorded.index)?;
@@ -380,6 +394,7 @@ impl Repository {
             }
             return Ok(recording);
         }
+
         batch.set_times(recorded.times);
         let provisional = batch.provisional_id();
         let batch = self.store.seal(&mut self.replica, batch, ops)?;
@@ -387,14 +402,17 @@ impl Repository {
             .index
             .replace_replica(provisional, batch.replica_id());
         worktree.prepare_index(&recorded.index)?;
+
         recording.records = self
             .store
             .commit(&mut self.replica, batch, UnixTime::now())?;
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
+
         // Files with colliding names are told apart by a suffix. The recorded changes may have altered
         // those suffixes, so update the files on disk to match.
         self.apply(&self.target(), LocalChanges::Keep)?;
+
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
@@ -481,6 +499,7 @@ impl Repository {
         // changes. A checkout of head would undo those changes on disk.
         let follows_head = version.is_none() && !self.index.is_pinned();
         ensure!(!(follows_head && self.is_removed()), REMOVED);
+
         let history = self.store.history();
         let head = self.store.head();
         let base = self.index.base();
@@ -488,12 +507,14 @@ impl Repository {
         let pinned = version != *head;
         let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;
         let previous = short_id(base);
+
         if is_shrinking {
             // The checkout will remove withdrawn changes from the files. Add a checkpoint of the current
             // version first, because withdrawn changes survive a rebuild of the caches only if a checkpoint
             // or ref refers to them.
             add_checkpoint(self, "before changes were withdrawn")?;
         }
+
         let updated = self.apply(&Target { version, pinned }, local_changes)?;
         if is_shrinking {
             self.login.console.warn(format!(
@@ -557,6 +578,7 @@ impl Repository {
         if exclusions.resolve(&tree) {
             exclusions.save(self.location())?;
         }
+
         let omissions = match local_changes {
             LocalChanges::Discard => self.excluded(&tree)?,
             _ => self.omissions(&tree)?,
@@ -564,7 +586,9 @@ impl Repository {
         self.set_old_files_aside(&tree, &omissions)?;
         let leaving = self.omitted_files(&tree, &omissions);
         keep_omitted_files(self, &leaving)?;
+
         let updated = self.update_files(target, &omissions, local_changes, new_file_time)?;
+
         let paths = leaving.iter().map(|(path, _)| path);
         let removed: Vec<&String> = paths
             .filter(|path| self.index.node_at(path).is_none())
@@ -626,6 +650,7 @@ impl Repository {
         if has_unfinished_prune(&self.login) {
             keep_displaced_files(&self.login, &self.index, &projection)?;
         }
+
         let follows_head = local_changes == LocalChanges::Keep && !target.pinned;
         let files = self.index.files();
         let mut unmerged: HashSet<_> = files
@@ -635,6 +660,7 @@ impl Repository {
         if !unmerged.is_empty() && check_writable(&mut self.replica).is_err() {
             unmerged.clear();
         }
+
         let mut blobs = Blobs {
             unmerged,
             tree: &tree,
@@ -654,6 +680,7 @@ impl Repository {
             &mut blobs,
         )?;
         drop(blobs);
+
         let console = &self.login.console;
         for path in &checkout.set_aside {
             console.warn(format!("kept an unrecorded edit as {path:?}"));
@@ -665,6 +692,7 @@ impl Repository {
                 "this device keeps ignoring some paths that the folder would now sync: see `hub status`",
             ),
         }
+
         let kept = checkout.index.kept_directories();
         let known = self.index.kept_directories();
         for path in kept.iter().filter(|path| !known.contains(path)) {
@@ -672,6 +700,7 @@ impl Repository {
                 console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
             }
         }
+
         self.index = checkout.index;
         Ok(checkout.written + checkout.moved + checkout.removed)
     }

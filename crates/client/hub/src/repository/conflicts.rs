@@ -99,6 +99,7 @@ pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
             siblings.entry(file).or_default().insert(path);
         }
     }
+
     let mut counts: Vec<_> = siblings
         .iter()
         .map(|(file, siblings)| (file, siblings.len()))
@@ -109,6 +110,7 @@ pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
         .iter()
         .map(|(file, count)| format!("{file} ({count})"))
         .collect();
+
     (!files.is_empty()).then(|| {
         format!(
             "these files have more than {MAX_SIBLINGS} siblings: {}. hub deletes none, because each may be an \
@@ -154,6 +156,7 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
             _ => has_path(conflict.node),
         })
         .partition(|conflict| live_node(tree, conflict).is_some());
+
     for conflict in if live.is_empty() { deleted } else { live } {
         match (
             &conflict.kind,
@@ -196,6 +199,7 @@ impl Describer<'_> {
     fn describe(&self, conflict: &Conflict) -> ConflictReport {
         let path = self.tree.last_path(conflict.node).unwrap_or_default();
         let is_live = live_node(self.tree, conflict).is_some();
+
         let word = path_word(&path);
         let keep = match settling_path(&path) {
             "" => "hub resolve .".to_owned(),
@@ -205,11 +209,13 @@ impl Describer<'_> {
         let remove = step("delete it", format!("hub rm {word}"));
         let restore = (!is_live && !path.contains('\0'))
             .then(|| step("restore it", format!("hub restore {word}")));
+
         let show_op = |op: OpId| format!("hub show {}", short_id(&op.into()));
         let sides = ["current side", "other side"].into_iter();
         let mut show: Vec<_> = (sides.zip(conflict.kind.ops()))
             .map(|(side, op)| step(side, show_op(op)))
             .collect();
+
         let sibling_description;
         let description = match conflict.kind {
             ConflictKind::Content { loser, .. } => {
@@ -282,12 +288,14 @@ impl Describer<'_> {
             }
             ConflictKind::InvalidOp { .. } => "an invalid change was ignored",
         };
+
         let loser = conflict.kind.ops().get(1).copied();
         let description = match (loser.and_then(|op| self.origin(op)), &conflict.kind) {
             (Some(origin), ConflictKind::Sibling { .. }) => format!("{description}, {origin}"),
             (Some(origin), _) => format!("{description}. The other side was {origin}"),
             (None, _) => description.to_owned(),
         };
+
         ConflictReport {
             kind: conflict.kind.label().to_owned(),
             path,

@@ -21,11 +21,13 @@ pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Fro
     if name == HEAD {
         return Ok(repository.store.head().clone());
     }
+
     let labels = all_labels(repository)?;
     let history = repository.store.history();
     if let Some(version) = labels.resolve_ref(history, name) {
         return Ok(version);
     }
+
     let checkpoints = labels.checkpoints(history).into_iter();
     let mut named: BTreeSet<_> = checkpoints
         .filter(|(checkpoint, _)| checkpoint.message == name)
@@ -41,6 +43,7 @@ pub(crate) fn resolve_version(repository: &Repository, name: &str) -> Result<Fro
     if let Some(version) = named.pop_first() {
         return Ok(version.clone());
     }
+
     let past = repository
         .summary
         .iter()
@@ -141,6 +144,7 @@ pub(crate) fn publish_label(
         set_ref(repository, &format!("{PUBLISHED}{name}"), Some(target))?;
         return Ok(("ref", target.clone()));
     }
+
     let version = resolve_version(repository, name)?;
     let checkpoints = labels.checkpoints(repository.store.history()).into_iter();
     let (named, others): (Vec<_>, Vec<_>) = checkpoints
@@ -152,6 +156,7 @@ pub(crate) fn publish_label(
         (None, []) => bail!("{name:?} has no checkpoint: create one with `hub commit -m`"),
         _ => bail!("{name:?} has several checkpoints: name one by its message"),
     };
+
     repository
         .store
         .publish_checkpoint(&mut repository.replica, checkpoint)?;

@@ -110,6 +110,7 @@ impl Location {
         };
         let target = fs::metadata(&directory);
         let target = target.with_context(|| format!("cannot read {directory:?}"))?;
+
         let user = rustix::process::geteuid().as_raw();
         let is_shared =
             |metadata: &fs::Metadata| metadata.uid() != user || metadata.mode() & 0o022 != 0;
@@ -127,6 +128,7 @@ impl Location {
         } else {
             return Ok(());
         };
+
         let listed = env::var_os(SAFE_DIRECTORY).unwrap_or_default();
         let is_listed = env::split_paths(&listed)
             .filter(|path| path.is_absolute())
@@ -352,6 +354,7 @@ impl Login {
         let account = args.account.clone().or_else(|| Some(old.clone()?.account));
         let state = args.state.clone().or_else(|| old.clone()?.state);
         let state = state.or_else(state_from_environment);
+
         let mut config = Config {
             folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
             state: optional_path(state.as_deref())?,
@@ -360,6 +363,7 @@ impl Login {
         };
         location.check_account_is_outside(&config)?;
         let data = DataFolder::new(&config.folder, &location.state_path("state"))?;
+
         if let Some(old) = &old {
             let selected = data.select(account.as_deref());
             ensure!(
@@ -372,6 +376,7 @@ impl Login {
                 old.folder
             );
         }
+
         console.set_disks(location.disks(&config));
         let flags = folder_args(&config, account, args, console);
         let is_new = if_no_account == IfNoAccount::Create && data.accounts()?.is_empty();
@@ -382,6 +387,7 @@ impl Login {
         } else {
             unlock(&flags, console)?
         };
+
         config.account = account.did().to_string();
         let recovery_code = is_new.then(|| account.recovery_code());
         let login = Login {

@@ -37,6 +37,7 @@ pub(super) fn keep_displaced_files(
         })
         .map(|(path, _, blob)| (path, blob))
         .collect();
+
     let worktree = login.location().worktree();
     let kept = worktree.keep_copies(index, &label("prune"), &displaced)?;
     if !kept.is_empty() {
@@ -119,6 +120,7 @@ impl OldFiles {
                 && (tree.node(node).is_some_and(|node| !node.live)
                     || tree.ancestors(node).any(|id| moved.contains(&id)))
         };
+
         let mut past_nodes: HashMap<BlobId, Vec<NodeId>> = HashMap::new();
         for op in ops {
             if let Payload::SetContent { node, blob, .. } = op.payload
@@ -129,6 +131,7 @@ impl OldFiles {
         }
         let sizes = past_nodes.keys().filter_map(|blob| store.blob_size(blob));
         let sizes: HashSet<u64> = sizes.collect();
+
         let worktree = login.location().worktree();
         let scan = worktree.scan(index)?;
         let mut found = OldFiles::default();
@@ -147,6 +150,7 @@ impl OldFiles {
                 found.leftovers.insert(path.to_owned(), blob);
             }
         }
+
         Ok(found)
     }
 

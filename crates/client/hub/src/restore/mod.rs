@@ -56,6 +56,7 @@ pub(crate) async fn restore(
         RestoreSource::AllDeletions => restore_deleted(repository, paths, Selection::All).await?,
         RestoreSource::Version(version) => restore_version(repository, paths, &version).await?,
     };
+
     for root in repository.index().excluded() {
         let changed = restoration.changes.iter().map(Change::path);
         if changed
@@ -81,18 +82,21 @@ async fn restore_deleted(
         let nodes = tree.nodes();
         nodes.filter_map(|node| tree.last_path(node.id)).collect()
     })?;
+
     let undone = undo_unrecorded_deletions(repository, &scope).await?;
     if selection == Selection::Latest && !undone.is_empty() {
         selection = Selection::Ongoing;
     }
     let mut changes = restored_changes(&undone);
     changes.extend(repository.record_with_warnings(RecordOptions::default())?);
+
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let (batch, mut draft) = repository.begin(&tree)?;
     let mut outcome = undelete(&mut draft, &before, &repository.store, &scope, selection)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
+
     let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
     problems.add_errors(describe_taken(repository, &outcome));
     problems.add_errors(describe_unaffected(repository, paths, &scope, &outcome));
@@ -119,18 +123,22 @@ async fn restore_version(
             "that version has no {path:?}: `hub ls VERSION` lists its paths"
         );
     }
+
     let mut changes = restored_changes(&undo_unrecorded_deletions(repository, &scope).await?);
     changes.extend(repository.record_with_warnings(RecordOptions::default())?);
+
     let tree = repository.base_tree()?;
     let before = tree.projection();
     let mut entries: Vec<_> = source
         .iter()
         .filter(|(path, _)| scope.contains(path))
         .collect();
+
     let present: HashSet<_> = before.iter().map(|(_, entry)| entry.blob).collect();
     let blobs = entries.iter().map(|(_, entry)| entry.blob);
     let needed = blobs.filter(|blob| !present.contains(blob)).collect();
     let unavailable = download_available(repository, needed).await?;
+
     let mut space = DiskSpace::measure(&repository.login().disks(), repository.index());
     let mut sizes = unavailable
         .iter()
@@ -140,9 +148,11 @@ async fn restore_version(
         .extract_if(.., |(_, entry)| unavailable.contains(&entry.blob))
         .map(|(path, _)| path)
         .collect();
+
     let (batch, mut draft) = repository.begin(&tree)?;
     restore_entries(&mut draft, &before, &entries, &scope)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
+
     let problem = describe_paths(&left).map(|left| {
         let cause = if lacks_space {
             format!("{}. Then", repository.login().disks().advice())
@@ -352,10 +362,12 @@ fn restore_entries(
         .map(|(_, entry)| entry.node)
         .collect();
     let restored: HashSet<_> = entries.iter().map(|(_, entry)| entry.node).collect();
+
     let mut placement = Placement::new(current);
     for &(path, entry) in entries {
         let (parent, name) = split(path);
         let parent = placement.make_directories(draft, parent)?;
+
         let occupant = occupants
             .get(&(parent, name))
             .filter(|occupant| occupant.kind == entry.kind)
@@ -371,6 +383,7 @@ fn restore_entries(
             }
             _ => draft.create(parent, name, entry.kind)?,
         };
+
         let old = tree.node(node);
         if entry.kind == Kind::Directory {
             placement.add(path, node, Kind::Directory);
@@ -381,5 +394,6 @@ fn restore_entries(
             draft.set_executable(node, entry.executable)?;
         }
     }
+
     Ok(())
 }

@@ -107,6 +107,7 @@ impl Store {
         let mut reader = self.reader(replica);
         let mut missing = Vec::new();
         let mut has_chunk = HashMap::new();
+
         for id in blobs {
             let mut missing_bytes = 0;
             for block in index.locations(&id).flatten() {
@@ -122,6 +123,7 @@ impl Store {
                 }
                 missing_bytes += u64::from(!is_local) * u64::from(block.stored_length);
             }
+
             // If a file content is stored more than once, this device may have one complete copy although
             // it lacks blocks of another. That copy may be invalid, so read and hash it before skipping the
             // download.
@@ -135,6 +137,7 @@ impl Store {
                 });
             }
         }
+
         missing.sort_by_key(|blob| (blob.size, blob.id));
         missing.dedup();
         Ok(missing)
@@ -175,6 +178,7 @@ impl Store {
             let (_, chunks) = wanted.entry((size, id)).or_insert((file, BTreeSet::new()));
             chunks.extend(file.chunks_of(block));
         }
+
         let mut ranges = Ranges::new();
         for (file, chunks) in wanted.into_values() {
             let count = all_chunks(file.reference()).end;
@@ -184,6 +188,7 @@ impl Store {
                 ranges.push_back((file.reference(), 0..count));
                 continue;
             }
+
             let mut missing = Vec::new();
             for chunk in chunks {
                 missing.extend((!file.has_chunk(replica, chunk)?).then_some(chunk));
@@ -372,6 +377,7 @@ async fn wait_for_fetch(
     let node = connection.node();
     let packs: Vec<_> = ranges.iter().map(|(pack, _)| pack.id).collect();
     let fetched = |replica: &Replica| fetched_bytes(node, replica, ranges);
+
     loop {
         let before = fetched(replica);
         let report = |replica: &Replica| {

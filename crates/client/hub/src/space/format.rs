@@ -254,6 +254,7 @@ impl Manifest {
             }
             Payload::Resolve { node, loser } => CompactOp::Resolve(compact(node), compact(loser)),
         });
+
         self.ops = ops.collect();
         self.replicas = replicas.values;
         blobs.values
@@ -277,10 +278,12 @@ impl Manifest {
             let is_valid = self.base.is_empty();
             return is_valid.then(Vec::new).ok_or(Defect::Malformed);
         }
+
         let expand = |&(counter, index): &CompactId| match self.replicas.get(index as usize) {
             Some(&replica) => Ok(OpId { counter, replica }),
             None => Err(Defect::Malformed),
         };
+
         let mut ops = Vec::with_capacity(self.ops.len());
         let mut deps = self.base.clone();
         for (offset, op) in self.ops.iter().enumerate() {
@@ -315,6 +318,7 @@ impl Manifest {
                     loser: expand(loser)?,
                 },
             };
+
             let counter = self.first_counter.checked_add(offset as u64);
             let counter = counter.ok_or(Defect::CounterTooHigh)?;
             let id = OpId { counter, replica };
@@ -326,6 +330,7 @@ impl Manifest {
             })?;
             ops.push(op);
         }
+
         Ok(ops)
     }
 
@@ -342,6 +347,7 @@ impl Manifest {
         if leading.any(|block| (block.length as usize) < MIN_BLOCK_SIZE) {
             return Err(Defect::InvalidBlob);
         }
+
         let capacities = self.packs.iter().map(PackFile::capacity);
         let capacities: Vec<u64> = capacities.chain([inline_length as u64]).collect();
         for block in self.blobs.iter().flat_map(|(_, blocks)| blocks) {
@@ -355,6 +361,7 @@ impl Manifest {
                 return Err(Defect::InvalidBlob);
             }
         }
+
         let distinct: HashSet<&PackFile> = self.packs.iter().collect();
         if distinct.len() == self.packs.len() {
             Ok(())

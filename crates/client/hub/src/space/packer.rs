@@ -101,6 +101,7 @@ impl Packer {
         if head.len() > MAX_BLOCK_SIZE {
             return self.add_large(reader, &mut head.chain(content), size);
         }
+
         let id = BlobId::of(&head);
         if !head.is_empty() && !self.blobs.contains_key(&id) {
             let reused = match reader.intact_location(&id) {
@@ -153,6 +154,7 @@ impl Packer {
         if self.shared.bytes.len() >= INLINE_LIMIT {
             flush(replica, &mut self.packs, &mut self.shared)?;
         }
+
         let mut files = Interner::default();
         for id in blobs {
             let mut blocks = self.blobs.remove(id).unwrap_or_default();
@@ -162,6 +164,7 @@ impl Packer {
             }
             manifest.blobs.push((*id, blocks));
         }
+
         // Blocks of the inline pack have the placeholder index `u32::MAX` so far. Replace it with the real
         // index, which is the number of pack files.
         for block in manifest.blobs.iter_mut().flat_map(|(_, blocks)| blocks) {
@@ -179,9 +182,11 @@ impl Packer {
     ) -> Result<BlobId, SpaceError> {
         let threshold = (self.stored_bytes / OWN_PACK_BATCH_RATIO).min(self.pack_size as u64);
         let mut own = (size >= threshold.max(OWN_PACK_SIZE)).then(OpenPack::default);
+
         let first_pack = self.packs.len() as u32;
         let stored_before = self.stored_bytes;
         let mut new_packs = Vec::new();
+
         let add_blocks = || {
             let mut hasher = Sha256::new();
             let mut blocks = Vec::new();
@@ -189,6 +194,7 @@ impl Packer {
             let average = AVERAGE_BLOCK_SIZE;
             let max = MAX_BLOCK_SIZE;
             let level = Normalization::Level1;
+
             for chunk in
                 StreamCDC::with_level_and_seed(content, min, average, max, level, self.seed)
             {
@@ -197,11 +203,13 @@ impl Packer {
                 blocks.push(self.add_block(reader, own.as_mut(), &bytes)?);
                 new_packs.extend(own.as_ref().and_then(|own| own.number));
             }
+
             if let Some(own) = &mut own {
                 flush(reader.replica, &mut self.packs, own)?;
             }
             Ok::<_, SpaceError>((BlobId::from_bytes(hasher.finalize().into()), blocks))
         };
+
         let error = match add_blocks() {
             Ok((id, blocks)) => {
                 self.blobs.insert(id, blocks);
@@ -209,6 +217,7 @@ impl Packer {
             }
             Err(error) => error,
         };
+
         // The disk may be full, so remove this content's own packs to make space for the other contents.
         if own.is_some() {
             self.new_blocks.retain(|_, block| block.pack < first_pack);
@@ -233,6 +242,7 @@ impl Packer {
         if let Some(block) = self.new_blocks.get(&hash) {
             return Ok(*block);
         }
+
         let fingerprint = first_bytes(hash.as_bytes());
         let index = reader.index;
         let known = self.known_blocks.get_or_insert_with(|| {
@@ -246,6 +256,7 @@ impl Packer {
                 .map(|block| (block.fingerprint, *block))
                 .collect::<HashMap<_, _>>()
         });
+
         // Read the known block and compare its bytes before reusing it. A matching fingerprint is not
         // enough, because this device may not have downloaded the block, or the block's author may have
         // stated a false fingerprint.
@@ -258,6 +269,7 @@ impl Packer {
         if let Some(block) = known.and_then(|block| self.reuse(index, &block)) {
             return Ok(block);
         }
+
         if self.stored_bytes + bytes.len() as u64 > self.max_stored_bytes {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
@@ -287,6 +299,7 @@ impl Packer {
     ) -> Result<Block, SpaceError> {
         let compressed = compress(bytes);
         let stored = compressed.as_deref().unwrap_or(bytes);
+
         let open = own.unwrap_or(&mut self.shared);
         if open.bytes.len() + stored.len() > self.pack_size {
             flush(replica, &mut self.packs, open)?;
@@ -295,6 +308,7 @@ impl Packer {
             self.packs.push(None);
             self.packs.len() as u32 - 1
         });
+
         let block = Block {
             pack,
             offset: open.bytes.len() as u32,

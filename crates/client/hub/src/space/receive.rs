@@ -86,6 +86,7 @@ impl Store {
                 blocked.insert(id, MissingInput::Upgrade);
                 continue;
             }
+
             let result = match Record::load(replica, id) {
                 Ok(None) => {
                     blocked.insert(id, MissingInput::Key);
@@ -99,6 +100,7 @@ impl Store {
                 Ok(Some(record)) => assemble(replica, &version, record),
                 Err(defect) => Err(defect),
             };
+
             match result {
                 Ok(Some(batch)) if batch.is_standing || is_from_account(replica, id) => {
                     self.pending.insert(id, batch);
@@ -216,6 +218,7 @@ impl Store {
         // excluded, so that those are not checked again.
         let mut queue: Vec<(RecordId, usize)> = self.pending.keys().map(|id| (*id, 0)).collect();
         let mut dependents: HashMap<RecordId, Vec<(RecordId, usize)>> = HashMap::new();
+
         while let Some((id, settled)) = queue.pop() {
             let candidate = &self.pending[&id];
             let mut deps = candidate.manifest.deps.iter().enumerate().skip(settled);
@@ -224,6 +227,7 @@ impl Store {
                 blocked.insert(id, MissingInput::Dependency);
                 continue;
             }
+
             match self.check_deps(&candidate.manifest) {
                 Ok(()) => self.apply(replica, id)?,
                 Err(defect) => {
@@ -260,12 +264,14 @@ impl Store {
             return Ok(());
         };
         let PendingBatch { manifest, ops, .. } = candidate;
+
         let files = manifest.packs.iter().copied().map(Pack::File);
         let packs = files.chain([Pack::Inline(id)]).collect();
         let version = replica.store().get(&id.version());
         let blocks = manifest.blobs.iter().map(|(_, blocks)| blocks.len() as u64);
         self.add_unsaved_work(blocks.sum());
         self.state.index.extend(packs, manifest.blobs);
+
         let batch = Batch {
             id,
             parts: candidate.parts,
@@ -282,12 +288,14 @@ impl Store {
             is_in_head: false,
         };
         self.add_unsaved_work(WORK_PER_RECORD + ops.len() as u64);
+
         self.history.reserve(ops.len());
         for op in ops {
             // This insertion should not fail, because `decode_ops` and `check_deps` have ruled out every
             // reason for which the history rejects an operation.
             self.history.insert(op).map_err(|_| Defect::Malformed)?;
         }
+
         self.state.by_replica.insert(batch.replica, id);
         self.state.batches.insert(id, batch);
         Ok(())
@@ -299,6 +307,7 @@ impl Store {
         let in_head = closure(standing.map(Batch::id).collect(), |id| {
             batches.get(id).map_or(&[], |batch| &batch.deps)
         });
+
         let mut last_ops = Vec::new();
         let mut bases = HashSet::<OpId>::new();
         self.labels = Labels::default();
@@ -320,6 +329,7 @@ impl Store {
                 None => {}
             }
         }
+
         // The folder's latest version consists of each batch's last operation, unless another batch builds
         // on that operation. Checking the batches' bases is enough, because only a batch's first operation
         // can depend on another batch.
@@ -402,13 +412,16 @@ fn assemble(
         chunks.push(part.data);
         attached.extend(file_refs(&version));
     }
+
     chunks.reverse();
     let data = chunks.concat();
     drop(chunks);
     let mut manifest: Manifest = decode(&data)?;
+
     let provisional = provisional_id(last.author().as_str().unwrap_or_default(), &record.salt);
     let replica_id = derive_replica_id(provisional, &data, &record.inline);
     manifest.resolve(provisional, replica_id);
+
     let ops = manifest.decode_ops(replica_id)?;
     manifest.check_blocks(record.inline.len())?;
     if !(manifest.packs.iter()).all(|pack| attached.contains(&pack.reference())) {
@@ -417,6 +430,7 @@ fn assemble(
     if matches!(&manifest.label, Some(Label::Move(record)) if record.stamp.replica != replica_id) {
         return Err(Defect::ForeignReplicaId);
     }
+
     Ok(Some(PendingBatch {
         replica: replica_id,
         parts,

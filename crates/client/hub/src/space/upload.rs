@@ -102,6 +102,7 @@ impl Store {
         let mut batch = self.begin(replica, &Frontier::default())?;
         batch.packer.avoided.clone_from(avoided);
         let mut manifest = Manifest::default();
+
         let mut wanted: Vec<&BlobId> = blobs.iter().collect();
         wanted.retain(|blob| self.depends_on(blob, avoided));
         // Read the blobs in the order of their packs, so that each chunk is decrypted only once.
@@ -109,6 +110,7 @@ impl Store {
             let first = self.state.index.locations(blob).flatten().next();
             first.map(|block| (block.pack, block.offset))
         });
+
         let mut undownloaded = Vec::new();
         let mut reader = self.reader(replica);
         for blob in wanted {
@@ -118,6 +120,7 @@ impl Store {
                 undownloaded.push(blob);
             }
         }
+
         for blob in undownloaded {
             let path = working_files.get(blob);
             let Some((mut file, size)) = path.and_then(|path| open_if_equal(path, blob)) else {
@@ -127,6 +130,7 @@ impl Store {
                 manifest.blobs.push((*blob, Vec::new()));
             }
         }
+
         if manifest.blobs.is_empty() {
             return Ok(Vec::new());
         }

@@ -30,6 +30,7 @@ fn needed_contents(
 ) -> Result<Vec<MissingBlob>> {
     let tree = repository.tree(version)?;
     let mut wanted = Merger::new(repository).contents_to_merge(&tree)?;
+
     let index = repository.index();
     let is_partial = index.unmaterialized().next().is_some() || index.excluded().next().is_some();
     if version != index.base() || is_partial {
@@ -49,6 +50,7 @@ fn needed_contents(
             changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id && !is_omitted(node.id));
         wanted.extend(shown.map(|node| node.blob));
     }
+
     if local_changes == LocalChanges::Discard {
         let scan = repository.location().worktree().scan(repository.index())?;
         let intact: HashSet<_> = scan
@@ -62,6 +64,7 @@ fn needed_contents(
         });
         wanted.extend(changed.map(|(_, entry)| entry.blob));
     }
+
     let store = &repository.store;
     Ok(store.missing_blobs(&mut repository.replica, wanted)?)
 }

@@ -40,12 +40,14 @@ pub(crate) async fn exchange(
         None => with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await,
     };
     let (mut repository, outcomes) = repository.with_client(call).await?;
+
     // Only the outcomes of this folder count, and callers need the error of each host.
     let outcomes = outcomes.or_else(ClientError::into_outcomes);
     // One source of the history is enough, because another host may be gone for good.
     let has_read_host = outcomes.iter().flatten().any(|outcome| {
         outcome.space == space && matches!(outcome.result, Ok(_) | Err(ClientError::FilesNotStored))
     });
+
     let host_error = |outcome: SyncOutcome| match outcome.result {
         // A notice says why the account's host was not reached.
         Err(ClientError::NoHost | ClientError::NotYetHosted) => None,
@@ -59,6 +61,7 @@ pub(crate) async fn exchange(
             .filter_map(host_error)
             .min_by_key(is_refusal)
     });
+
     repository.standing.note_exchange(error.as_ref());
     if (error.is_some() || repository.nodes()?.is_empty())
         && let Some(notice) = maintain_through_mirrors(&mut repository)?
@@ -68,12 +71,15 @@ pub(crate) async fn exchange(
     if has_read_host || has_history_without_host(&repository)? {
         repository.note_history_received()?;
     }
+
     let succession = repository.client.manual().succession();
     let successor = succession.find_successor(&repository.replica, admission(error.as_ref()));
     let is_found = Box::pin(successor).await?.is_some();
     repository.standing.note_search(is_found, error.as_ref());
+
     let is_incomplete = repository.client.has_failure_notice();
     error.take_if(|error| is_incomplete && is_refusal(error));
+
     // Skip the messages that only repeat the returned error. They arise because an unreachable host
     // fails the sync of the account as well as the sync of the space.
     let cause = error.as_ref().map(ToString::to_string);
@@ -83,6 +89,7 @@ pub(crate) async fn exchange(
             console.notify(&console.add_disk_advice(message));
         }
     }
+
     let incomplete = || is_incomplete.then(|| anyhow!("see the messages above"));
     Ok((repository, error.map(Error::from).or_else(incomplete)))
 }

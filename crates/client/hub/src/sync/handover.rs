@@ -111,10 +111,12 @@ impl Hosts<'_> {
         if !is_subscriber && is_guest_at(&entry, self.replica, leaving) {
             return Ok(None);
         }
+
         let name = folder_name(self.replica).unwrap_or_else(|| entry.space.id().to_string());
         let tree = self.store.history().tree(self.store.head())?;
         let blobs = contents_of(&tree);
         let mut exclusive = self.exclusive(leaving, &tree, files).await?;
+
         if exclusive.reached.is_empty() {
             console.notify(&format!("No other host stores the folder {name:?}."));
         } else if exclusive.packs.is_empty() {
@@ -126,6 +128,7 @@ impl Hosts<'_> {
             let description = exclusive.describe(leaving, &name);
             console.notify(&format!("{description}. Copying to the other hosts."));
         }
+
         // Give the other hosts the current files that they lack. This includes files that the old host has
         // lost but this device still has.
         for node in &exclusive.reached {
@@ -135,6 +138,7 @@ impl Hosts<'_> {
         for node in &exclusive.reached {
             self.resend(node, &blobs, &packs, &HashSet::new()).await?;
         }
+
         if let Some(node) = exclusive.reached.first().cloned()
             && !exclusive.packs.is_empty()
         {
@@ -145,6 +149,7 @@ impl Hosts<'_> {
             }
             exclusive = self.exclusive(leaving, &tree, files).await?;
         }
+
         Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
     }
 
@@ -160,6 +165,7 @@ impl Hosts<'_> {
         packs.extend(self.replica.files().absent_files());
         // If the old host does not answer, assume that it has lost no pack.
         let lost = self.missing(leaving, &packs).await.unwrap_or_default();
+
         let mut only_there: HashSet<FileId> = ids(&packs);
         let mut reached = Vec::new();
         let mut failure = Ok(());
@@ -175,6 +181,7 @@ impl Hosts<'_> {
                 }
             }
         }
+
         let mut on_device: HashSet<BlobId> = HashSet::new();
         if reached.is_empty() {
             failure?;
@@ -186,6 +193,7 @@ impl Hosts<'_> {
             }
             on_device.extend(working_files.keys());
         }
+
         let files = files_where(tree, self.store, |blob| {
             self.store.depends_on(blob, &only_there)
                 && !self.store.depends_on(blob, &lost)

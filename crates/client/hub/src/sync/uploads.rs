@@ -73,6 +73,7 @@ pub(crate) async fn check_hosts(
     if nodes.is_empty() {
         return Ok(());
     }
+
     let blobs = repository.head_contents()?;
     let known = repository.replica.store().len();
     let mut result = Ok(());
@@ -89,6 +90,7 @@ pub(crate) async fn check_hosts(
             result = result.and(repaired.context(context));
         }
     }
+
     let mut packs = repository.store.packs_of(&blobs);
     // After a sync, a host is known to have all of this device's records only if it is the sole host
     // and the repair above added no record. Several hosts are synced one after another, so the first
@@ -103,6 +105,7 @@ pub(crate) async fn check_hosts(
         }
         ExchangeOutcome::Refused(packs) => refused = packs,
     }
+
     for node in &nodes {
         let missing = if is_level && packs.is_empty() {
             Ok(HashSet::new())
@@ -114,6 +117,7 @@ pub(crate) async fn check_hosts(
         let context = format!("cannot check which files {} has", address(node));
         result = result.and(noted.context(context));
     }
+
     result
 }
 

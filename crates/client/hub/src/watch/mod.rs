@@ -259,6 +259,7 @@ impl<'a> Watcher<'a> {
             repository.correct_times();
             self.downloader.find_missing(repository)?;
         }
+
         // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the host. A
         // failure reopens the repository. Each step therefore backs off after a failure, so that the next pass
         // skips the step and connects to the host.
@@ -270,6 +271,7 @@ impl<'a> Watcher<'a> {
             records.extend(self.maintain(repository)?);
             self.maintenance_backoff.reset();
         }
+
         let base = repository.target();
         let has_history = !repository.awaits_history()?;
         if has_history
@@ -279,6 +281,7 @@ impl<'a> Watcher<'a> {
             repository.resume_checkout()?;
             self.resume_backoff.reset();
         }
+
         // Skip recording and updating while an interrupted checkout cannot be resumed. Both would try to resume
         // it too, and would fail before the missing contents can be downloaded.
         if has_history && !self.resume_backoff.has_failed() {
@@ -295,12 +298,15 @@ impl<'a> Watcher<'a> {
                 )?);
             }
         }
+
         let problems = self.recorder.monitor_problem().into_iter().collect();
         self.reporter.set_problems(Task::Monitor, problems);
+
         if !records.is_empty() {
             self.session.send(&mut repository.replica, &records);
             self.uploader.note_write();
         }
+
         if is_changed || base != repository.target() {
             let summary = repository.save_caches()?;
             let open = summary.conflicts().cloned().collect();
@@ -308,6 +314,7 @@ impl<'a> Watcher<'a> {
             let warnings = summary.sibling_warning.into_iter().collect();
             self.reporter.set_problems(Task::Merge, warnings);
         }
+
         if is_changed || !records.is_empty() {
             self.uploader.note_change();
         }
@@ -315,6 +322,7 @@ impl<'a> Watcher<'a> {
             let problems = describe_missing(repository);
             self.reporter.set_problems(Task::Receive, problems);
         }
+
         Ok(!records.is_empty())
     }
 
@@ -500,10 +508,12 @@ impl<'a> Watcher<'a> {
         let mirrors = repository.mirrors();
         let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
         self.reporter.set_mirror_failures(failures.collect());
+
         // The advice for a missing content is wrong, and harmful, while that content arrives.
         if self.downloader.is_running() && self.is_connected(repository) {
             return None;
         }
+
         let mut upload_problems = if self.is_connected(repository) {
             self.uploader.problems()?.to_vec()
         } else if self.session.host_count() == 0 && mirrors.iter().any(|mirror| mirror.connected) {
@@ -515,11 +525,13 @@ impl<'a> Watcher<'a> {
         } else {
             return None;
         };
+
         // No disconnection reports the prune while a host or a mirror still has the old space.
         if repository.has_moved() {
             self.reporter.error_message(MOVED.to_owned());
         }
         upload_problems.extend(mirrors.iter().filter_map(MirrorReport::describe_missing));
+
         let other_hosts = if self.session.host_count() > 1 {
             self.exchanges.update_other_hosts(repository)
         } else {
@@ -528,6 +540,7 @@ impl<'a> Watcher<'a> {
         if other_hosts == OtherHosts::Scheduled {
             return None;
         }
+
         let recording = self.recorder.state();
         let is_complete = upload_problems.is_empty()
             && mirrors.iter().all(MirrorReport::is_current)
@@ -539,12 +552,14 @@ impl<'a> Watcher<'a> {
         if !is_complete && self.uploader.has_recent_change() {
             return None;
         }
+
         self.reporter.set_problems(Task::Upload, upload_problems);
         if recording == RecordState::Pending {
             return None;
         }
         self.reporter
             .set_problems(Task::Receive, describe_missing(repository));
+
         let head = repository.store.head().clone();
         Some(if is_complete {
             Outcome::Synced(head)

@@ -61,6 +61,7 @@ impl Monitor {
         let later_failure = failure.clone();
         let signal = Arc::new(Notify::new());
         let handler_signal = signal.clone();
+
         let handler = move |event: notify::Result<Event>| {
             let is_own = event.as_ref().is_ok_and(|event| {
                 !event.need_rescan() && event.paths.iter().all(|path| path.starts_with(&own))
@@ -68,6 +69,7 @@ impl Monitor {
             if is_own {
                 return;
             }
+
             if let Err(
                 error @ notify::Error {
                     kind: ErrorKind::MaxFilesWatch,
@@ -77,6 +79,7 @@ impl Monitor {
             {
                 later_failure.get_or_init(|| error.to_string());
             }
+
             let is_queued = event.is_ok_and(|event| {
                 let needs_rescan = event.need_rescan();
                 let mut paths = event.paths.into_iter();
@@ -86,6 +89,7 @@ impl Monitor {
             lost.fetch_or(!is_queued, Ordering::Relaxed);
             handler_signal.notify_one();
         };
+
         // Do not subscribe to access events, so that merely reading a file triggers no scan.
         let config = Config::default()
             .with_event_kinds(EventKindMask::CORE)
@@ -97,6 +101,7 @@ impl Monitor {
         if let Err(error) = &watcher {
             failure.get_or_init(|| error.to_string());
         }
+
         let now = Instant::now();
         Monitor {
             _watcher: watcher.ok(),

@@ -136,6 +136,7 @@ impl Recorder {
         if !self.backoff.start() {
             return Ok(Vec::new());
         }
+
         let started = Instant::now();
         let base = repository.index().base().clone();
         let recent_deletions = self.deletion_guard.recent_files(started);
@@ -147,6 +148,7 @@ impl Recorder {
         let mut options = RecordOptions::default();
         options.recent_deletions = recent_deletions;
         options.deferral = Some(&mut deferral);
+
         repository.adopt_files()?;
         let recording = match repository.record(options) {
             Ok(recording) => recording,
@@ -170,6 +172,7 @@ impl Recorder {
             }
         };
         self.backoff.reset();
+
         for skipped in &recording.skipped {
             if skipped.reason == SkipReason::Unstable {
                 self.pacer.retry(
@@ -181,6 +184,7 @@ impl Recorder {
             }
         }
         self.pacer.note_recording(decisions, Instant::now());
+
         let files = repository.index().files().count();
         self.monitor.scanned(files, self.pacer.due_at());
         self.last_scan = if self.pacer.due_at().is_some() {
@@ -190,11 +194,13 @@ impl Recorder {
         } else {
             RecordState::Incomplete
         };
+
         let deletions = Deletions {
             recorded: recording.deleted_files,
             is_withheld: recording.withheld.is_some(),
         };
         self.deletion_guard.observe(deletions, base, Instant::now());
+
         let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
@@ -211,6 +217,7 @@ impl Recorder {
         problems.extend(recording.describe_excluded_files());
         problems.extend(lasting);
         reporter.set_problems(Task::Record, problems);
+
         if !recording.records.is_empty() {
             reporter.recorded(repository.index().base(), &recording);
         }

@@ -275,11 +275,13 @@ impl Updater {
         if recorder.release_outdated(repository)? || !self.backoff.start() {
             return Ok(Vec::new());
         }
+
         let (_, records) = Merger::new(repository).merge()?;
         self.merged_head.note_merge(repository);
         let updated = repository.checkout(None, LocalChanges::Keep)?;
         self.backoff.reset();
         downloader.has_new_contents = false;
+
         if is_behind || updated > 0 {
             self.outdated_paths_backoff.reset();
             if recorder.state() != RecordState::Failing {
@@ -287,6 +289,7 @@ impl Updater {
             }
             reporter.updated(repository.index().base(), updated);
         }
+
         self.outdated_paths_backoff.start();
         self.lock_check_at = Instant::now() + LOCK_CHECK_INTERVAL;
         self.has_skipped_edit = repository
@@ -298,9 +301,11 @@ impl Updater {
             // Request a scan, so that the edit is recorded without waiting for that event.
             recorder.request_scan();
         }
+
         // Recompute the list of contents to download. The checkout may have freed disk space for more
         // downloads, or removed a damaged download that must be repeated.
         downloader.find_missing(repository)?;
+
         // `watch` resolves the other reasons itself, or reports them in another task.
         let needs_user = |reason: Reason| {
             reason.is_failure() || !reason.is_temporary() || reason == Reason::Obstructed

@@ -212,6 +212,7 @@ pub(super) fn drop_second_spellings(root: &Path, index: &mut Index) {
                 .push(name);
         }
     }
+
     let mut listings: HashMap<&str, HashSet<String>> = HashMap::new();
     let mut aliases = HashSet::new();
     for ((parent, _), names) in spellings {
@@ -232,6 +233,7 @@ pub(super) fn drop_second_spellings(root: &Path, index: &mut Index) {
             }
         }
     }
+
     if !aliases.is_empty() {
         let dropped = index.entries.extract_if(.., |entry| {
             ancestors(&entry.path).any(|path| aliases.contains(path))

@@ -65,6 +65,7 @@ pub(super) fn apply(
         index,
         ..Checkout::default()
     };
+
     if resumed || !steps.is_empty() {
         let staging = Staging::new(worktree).map_err(Error::io(".hub/tmp"))?;
         let times = blobs.modification_times(created_files(&steps, saved, &checkout.index));
@@ -83,8 +84,10 @@ pub(super) fn apply(
                 SyncBatch::for_paths(steps.len())
             },
         };
+
         applier.find_originals(&old, blobs.sibling_originals());
         applier.stage(&mut steps, blobs)?;
+
         for step in &steps {
             before_change(NextChange::Tree)?;
             if let Err(reason) = applier.run(step) {
@@ -96,16 +99,20 @@ pub(super) fn apply(
                 applier.failed.entry(path).or_insert(reason);
             }
         }
+
         applier.flush(&steps).map_err(Error::io("."))?;
         outdated.extend(applier.remove_failed_entries());
     }
+
     keep_old_entries(&mut checkout, &old, &outdated);
     checkout.index.remember_modes(&old);
+
     before_change(NextChange::StateFile)?;
     rules.finish_checkout(&checkout.index)?;
     if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;
     }
+
     before_change(NextChange::StateFile)?;
     crate::fs::remove(&worktree.state_path(MARKER))?;
     Ok(checkout)
@@ -230,6 +237,7 @@ impl Applier<'_, '_> {
             }
             result.is_ok()
         });
+
         if !steps.is_empty() {
             self.flush(&[]).map_err(Error::io(".hub/tmp"))?;
         }
@@ -264,6 +272,7 @@ impl Applier<'_, '_> {
         {
             return Err(reason);
         }
+
         match step {
             Step::RemoveFile(old) => {
                 if let Some(stat) = self.verify(old)? {
@@ -313,6 +322,7 @@ impl Applier<'_, '_> {
         let entry = &self.checkout.index.entries[position];
         let path = entry.path.clone();
         let name = position.to_string();
+
         let old = replaces.and_then(|old| {
             self.cursor
                 .metadata(&old.path)
@@ -337,10 +347,12 @@ impl Applier<'_, '_> {
             inherit_permissions(staged, old, executable)?;
             self.checkout.index.entries[position].stat = Stat::of(&staged.metadata()?);
         }
+
         let replaced = replaces.map_or(Ok(None), |old| self.verify(old))?;
         if replaced.is_none() {
             self.cursor.check_new(&path)?;
         }
+
         let (directory, final_name) = self.cursor.parent(&path)?;
         let renamed = match replaced {
             Some(_) => renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE),
@@ -358,12 +370,14 @@ impl Applier<'_, '_> {
             Err(Errno::XDEV) => {}
             result => return Ok(result?),
         }
+
         // The destination is on another file system than the staging directory, so the staged file cannot
         // be renamed there. Copy it to the destination directory under a temporary name, and rename the
         // copy.
         let mut staged = staged.take().map_or_else(open_staged, Ok)?;
         let directory = rustix::io::fcntl_dupfd_cloexec(directory, 0)?;
         unlinkat(&directory, COPY_NAME, AtFlags::empty()).ok();
+
         let mut copy_file = || {
             let mut copy = File::from(openat(&directory, COPY_NAME, CREATE, Mode::from(0o600))?);
             io::copy(&mut staged, &mut copy)?;
@@ -371,6 +385,7 @@ impl Applier<'_, '_> {
             inherit_permissions(&copy, &metadata, None).ok();
             FileTime::of(&metadata).set_on(&copy).ok();
             durable_fs::sync_file(&copy)?;
+
             // The user may have edited the destination file during the copy, so check it again before
             // replacing it.
             match replaces.map_or(Ok(None), |old| self.verify(old))? {

@@ -315,6 +315,7 @@ impl Index {
                 });
             }
         }
+
         let current: HashSet<&str> = entries
             .iter()
             .filter(|entry| {
@@ -337,6 +338,7 @@ impl Index {
                     .map(|path| (path.to_owned(), Reason::Excluded)),
             )
             .collect();
+
         Index {
             target,
             entries,

@@ -45,6 +45,7 @@ impl Matching {
                 matching.pair(position, entry);
             }
         }
+
         matching.pair_by_inode(index, items, &hash);
         matching.pair_by_position(index, items);
         if matching.entry_of.contains(&None) && matching.item_of.contains(&None) {
@@ -116,6 +117,7 @@ impl Matching {
                 self.pair(position, entry);
             }
         }
+
         let mut missing: HashMap<_, _> = unpaired(&self.item_of)
             .map(|position| (&index.entries[position], position))
             .map(|(entry, position)| ((entry.stat.identity, entry.is_directory()), position))
@@ -135,6 +137,7 @@ impl Matching {
                 && has_content_of(item, entry)
                 && item.tracked.is_none_or(|own| !has_content_of(item, own))
         };
+
         for (position, item) in items.iter().enumerate() {
             let key = (item.stat.identity, item.is_directory);
             if self.entry_of[position].is_none()

@@ -49,6 +49,7 @@ impl<'a> Findings<'a, '_> {
         if entries.is_empty() {
             return missing;
         }
+
         let skipped = self.listing.skipped.iter();
         let skipped: HashSet<&str> = skipped.map(|skipped| skipped.path.as_str()).collect();
         let taken: HashSet<&str> = self
@@ -58,6 +59,7 @@ impl<'a> Findings<'a, '_> {
             .map(|item| item.path.as_str())
             .collect();
         let protected = self.protected_paths(&entries);
+
         let mut unseen = HashSet::new();
         let mut deleted = HashSet::new();
         for entry in entries {
@@ -68,6 +70,7 @@ impl<'a> Findings<'a, '_> {
             let is_postponed = (withholds_deletions && !is_ignored)
                 || self.moved_to_excluded.contains(&entry.node);
             let is_hidden = skipped.contains(&*path) || skipped.contains(split(&path).0);
+
             // Two entries cannot have one path, so a replaced entry leaves the index.
             let can_stay =
                 has_parent && !(taken.contains(&*path) && protected.contains(&*entry.path));
@@ -89,6 +92,7 @@ impl<'a> Findings<'a, '_> {
                 }
             }
         }
+
         missing
     }
 
@@ -133,6 +137,7 @@ pub(super) fn skip_excluded_names(
     matching: &Matching,
 ) -> Option<HashSet<NodeId>> {
     index.excluded().next()?;
+
     let folds_case = probes::folds_case(worktree);
     let key = |path: &str| {
         if folds_case {
@@ -142,6 +147,7 @@ pub(super) fn skip_excluded_names(
         }
     };
     let excluded: HashSet<String> = index.excluded().map(key).collect();
+
     let mut is_visible: Vec<bool> = Vec::new();
     let mut moved = HashSet::new();
     let mut skipped = Vec::new();
@@ -158,6 +164,7 @@ pub(super) fn skip_excluded_names(
         };
         let is_excluded = item.parent.is_some_and(|parent| !is_visible[parent])
             || (has_arrived && has_excluded_name());
+
         is_visible.push(!is_excluded);
         if is_excluded {
             moved.extend(entry.map(|entry| index.entries[entry].node));
@@ -166,6 +173,7 @@ pub(super) fn skip_excluded_names(
             }
         }
     }
+
     if !is_visible.contains(&false) {
         return None;
     }

@@ -252,8 +252,10 @@ impl Worktree {
         let Ok(mut cursor) = Cursor::new(&self.root) else {
             return false;
         };
+
         let mut relaxations = rules.relaxations().into_iter();
         let has_former_rule = relaxations.any(|relaxation| !relaxation.is_tracked_file(index));
+
         paths.iter().all(|&path| {
             // Only a scan finds out which files a former rule holds back after a change.
             if has_rules(path) || (has_former_rule && !rules.ignores_currently(path, true)) {
@@ -268,6 +270,7 @@ impl Worktree {
                     Err(error) => error.kind() == std::io::ErrorKind::NotFound,
                 };
             };
+
             match Occupant::of(&mut cursor, path, Some(entry)) {
                 Ok(Occupant::File { blob, stat }) => {
                     entry.blob == Some(blob) && stat.executable == entry.stat.executable
@@ -386,9 +389,11 @@ impl Worktree {
         if interrupted.is_some_and(|marker| marker.version != wanted.target.version) {
             return Err(Error::CheckoutInterrupted);
         }
+
         let mut rules = IgnoreRules::load(self, index)?;
         rules.save()?;
         let earlier_relaxations = rules.relaxations();
+
         if local_changes == LocalChanges::Refuse && !is_resumed {
             let unmoved = RenamedTree::none(index, projection);
             let refused =
@@ -397,6 +402,7 @@ impl Worktree {
                 return Err(Error::UnrecordedChanges(refused));
             }
         }
+
         let mut has_marker = is_resumed;
         let mut before_change = |change: NextChange| {
             if change == NextChange::Tree && !std::mem::replace(&mut has_marker, true) {
@@ -405,6 +411,7 @@ impl Worktree {
             }
             between_steps()
         };
+
         let moved = RenamedTree::none(index, projection).apply(
             self,
             &mut rules,
@@ -414,8 +421,10 @@ impl Worktree {
         )?;
         let renames = moved.count;
         rules.follow_checkout(index, &moved.index, wanted)?;
+
         let plan = Plan::new(self, &rules, moved, wanted, local_changes, is_resumed)?;
         let checkout = apply::apply(self, &mut rules, index, plan, blobs, &mut before_change)?;
+
         let mut relaxations = rules.relaxations();
         relaxations.retain(|relaxation| {
             earlier_relaxations.binary_search(relaxation).is_err()

@@ -59,6 +59,7 @@ impl RenamedTree {
         before_change: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<RenamedTree, Error> {
         let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
+
         let mut changed_paths = HashSet::new();
         let mut arriving = HashSet::new();
         for (entry, same) in wanted.paired_with(&self.index) {
@@ -70,15 +71,18 @@ impl RenamedTree {
         for (entry, same) in self.index.paired_with(wanted) {
             changed_paths.extend(same.is_none().then_some(entry.path.as_str()));
         }
+
         let nested_rules = nested_ignore_files(&mut cursor, &changed_paths);
         self.blocked = changed_mounts(worktree, &self.index, &mut cursor, changed_paths);
         self.blocked.extend(nested_rules);
+
         let is_moving = |(entry, same): (&Entry, Option<&Entry>)| {
             arriving.contains(&entry.node) && same.is_none_or(|same| same.node != entry.node)
         };
         if !self.index.paired_with(wanted).any(is_moving) {
             return Ok(self);
         }
+
         let entries = std::mem::take(&mut self.index.entries).into_iter();
         let entries: BTreeMap<_, _> = entries.map(|entry| (entry.path.clone(), entry)).collect();
         let folding = probes::folding(worktree);
@@ -109,11 +113,13 @@ impl RenamedTree {
             changed: Vec::new(),
             moved: self,
         };
+
         for target in &wanted.entries {
             mover.visit(target)?;
         }
         let changed: Vec<_> = mover.changed.iter().map(String::as_str).collect();
         mover.cursor.flush(&changed).map_err(Error::io("."))?;
+
         mover.moved.index.entries = mover.entries.into_values().collect();
         mover.moved.index.kept.sort();
         Ok(mover.moved)
@@ -184,6 +190,7 @@ impl Mover<'_, '_> {
         if from == Some(to) {
             return Ok(());
         }
+
         let mut result = self
             .blocked(to)
             .or(from.and_then(|path| self.blocked(path)))
@@ -197,6 +204,7 @@ impl Mover<'_, '_> {
         if !is_needed {
             return Ok(());
         }
+
         if result.is_ok() && occupant.is_some() {
             result = self.vacate(to)?;
         }
@@ -206,6 +214,7 @@ impl Mover<'_, '_> {
                 failure => failure,
             };
         }
+
         if let Err(reason) = result {
             let paths = self.paths.get(&target.node).into_iter().chain([to]);
             self.moved
@@ -255,10 +264,12 @@ impl Mover<'_, '_> {
             if !is_tracked && let Err(reason) = self.vacate(path)? {
                 return Ok(Err(reason));
             }
+
             let wanted = self.wanted.entry_at(path);
             let Some(wanted) = wanted.filter(|entry| entry.is_directory()) else {
                 continue;
             };
+
             (self.before_change)()?;
             let mode = self.moved.modes.get(&wanted.node).copied();
             let entry = match self.cursor.make_directory(path, mode, self.rules) {
@@ -288,6 +299,7 @@ impl Mover<'_, '_> {
             }
             from.clone_from(&self.paths[&target.node]);
         }
+
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
@@ -345,6 +357,7 @@ impl Mover<'_, '_> {
         if is_present && !is_directory && self.cursor.is_locked(from) {
             return Ok(Err(Errno::WOULDBLOCK));
         }
+
         if is_present {
             (self.before_change)()?;
             self.rules.follow_rename(from, to, is_directory)?;
@@ -353,6 +366,7 @@ impl Mover<'_, '_> {
                 return Ok(Err(error));
             }
             self.changed.extend([from.to_owned(), to.to_owned()]);
+
             // A rename changes the file's ctime, and a scan hashes every file whose stat differs from the
             // cached one. Update the cached stat, so that the next scan need not hash this file.
             if let (Some(entry), Ok(before), Ok(after)) =
@@ -363,6 +377,7 @@ impl Mover<'_, '_> {
                 entry.stat = entry.stat.renamed(Stat::of(&after), time);
             }
         }
+
         let prefix = join(from, "");
         let paths: Vec<_> = subtree(&self.entries, from)
             .map(|entry| entry.path.clone())
@@ -385,6 +400,7 @@ impl Mover<'_, '_> {
             self.paths.insert(entry.node, entry.path.clone());
             self.entries.insert(entry.path.clone(), entry);
         }
+
         let Index { kept, mounts, .. } = &mut self.moved.index;
         kept.iter_mut().chain(mounts).for_each(relocate);
         let blocked = self.moved.blocked.drain().map(|(mut path, reason)| {

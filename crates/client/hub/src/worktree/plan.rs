@@ -108,6 +108,7 @@ impl Plan {
                 modes: moved.modes,
             },
         };
+
         planner.plan_removals(wanted);
         planner.plan_additions(wanted);
         let mut plan = planner.plan;
@@ -142,6 +143,7 @@ pub(super) fn wanted_index(
     for (path, _) in projection.iter().filter(|_| folding.is_active()) {
         *spellings.entry(folding.key(path)).or_default() += 1;
     }
+
     let mut index = Index {
         target: target.clone(),
         ..Index::default()
@@ -169,6 +171,7 @@ pub(super) fn wanted_index(
             });
         }
     }
+
     index
 }
 
@@ -176,6 +179,7 @@ pub(super) fn wanted_index(
 /// starts from this index overwrites unrecorded changes.
 fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     let scan = worktree.scan(index)?;
+
     let mut entries = Vec::new();
     for (position, item) in scan.listing.items.iter().enumerate() {
         let Some(tracked) = item.tracked else {
@@ -194,6 +198,7 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
             stat,
         });
     }
+
     entries.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(Index {
         entries,
@@ -215,9 +220,11 @@ pub(super) fn rebuild_index(
         projection,
         probes::folding(worktree),
     );
+
     let mut rules = IgnoreRules::load(worktree, &index)?;
     // The caller removes the marker of an interrupted checkout, which may have changed `.hubignore`.
     rules.save()?;
+
     let listing = walk(worktree.root(), &index, &rules)?;
     let mut stats = vec![None; index.entries.len()];
     for item in listing.items {
@@ -225,6 +232,7 @@ pub(super) fn rebuild_index(
             stats[entry] = Some(item.stat.untrusted());
         }
     }
+
     for (entry, stat) in std::mem::take(&mut index.entries).into_iter().zip(stats) {
         match stat {
             Some(stat) => index.entries.push(Entry { stat, ..entry }),
@@ -255,6 +263,7 @@ impl Occupant {
             Some(FileType::RegularFile | FileType::Directory) => {}
             Some(_) => return Ok(Self::Other),
         }
+
         let time = SystemTime::now();
         let file = cursor.open(path)?;
         let metadata = file.metadata()?;
@@ -266,6 +275,7 @@ impl Occupant {
                 Self::Other
             });
         }
+
         let blob = match entry
             .filter(|entry| entry.stat == stat)
             .and_then(|entry| entry.blob)
@@ -315,6 +325,7 @@ impl Planner<'_> {
             .chain(kept.map(|path| (path, None)))
             .collect();
         unwanted.sort_by_key(|(path, _)| *path);
+
         for (path, file) in unwanted.into_iter().rev() {
             if let Some(reason) = self.blocked(path) {
                 self.skip(path, reason);
@@ -356,6 +367,7 @@ impl Planner<'_> {
                 }
             }
         }
+
         self.plan.index.entries.reserve(wanted.entries.len());
         let mut created = HashSet::new();
         let mut skipped = HashMap::new();
@@ -376,6 +388,7 @@ impl Planner<'_> {
                 _ if created.contains(parent) => Action::Create,
                 (old, _) => self.action(entry, old),
             };
+
             let position = self.plan.index.entries.len();
             let mut entry = entry.clone();
             match action {
@@ -409,6 +422,7 @@ impl Planner<'_> {
                     continue;
                 }
             }
+
             self.plan.index.entries.push(entry);
         }
     }
@@ -459,6 +473,7 @@ impl Planner<'_> {
             Err(_) if old.is_none() && self.rules.ignores(path, false) => return obstructed,
             Err(error) => return Action::Skip(error.into()),
         };
+
         match old.filter(|old| old.is_directory() == blob.is_none()) {
             None if self.removed.contains(&self.folding.key(path)) => Action::Create,
             _ if self.cursor.is_respelled(path) && self.rules.ignores(path, blob.is_none()) => {

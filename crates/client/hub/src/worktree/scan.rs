@@ -133,6 +133,7 @@ impl<'a> Scan<'a> {
         let started = SystemTime::now();
         let rules = IgnoreRules::load(worktree, index)?;
         let mut listing = walk(worktree.root(), index, &rules)?;
+
         let pair = |items: &[Item]| {
             Matching::new(index, items, &proven_moves, |item| {
                 hash(worktree, item).ok()
@@ -143,6 +144,7 @@ impl<'a> Scan<'a> {
         if moved_to_excluded.is_some() {
             matching = pair(&listing.items);
         }
+
         let mut scan = Self {
             worktree,
             index,
@@ -158,6 +160,7 @@ impl<'a> Scan<'a> {
             withholds_deletions: false,
             needs_confirmation: false,
         };
+
         scan.compare_contents();
         scan.skip_withheld_contents();
         scan.skip_open_journals()?;
@@ -178,6 +181,7 @@ impl<'a> Scan<'a> {
         let departed: Vec<(usize, &Entry)> = entries
             .filter(|&(position, _)| self.matching.item_of[position].is_none_or(is_changed))
             .collect();
+
         let mut by_identity = HashMap::new();
         let mut by_content = HashMap::new();
         let mut sizes = HashSet::new();
@@ -186,6 +190,7 @@ impl<'a> Scan<'a> {
             by_content.insert(entry.blob, position);
             sizes.insert(entry.stat.size);
         }
+
         let mut moves = ProvenMoves::new();
         for (position, item) in self.listing.items.iter().enumerate() {
             if !is_changed(position) || self.matching.is_inode_conclusive(item) {
@@ -217,6 +222,7 @@ impl<'a> Scan<'a> {
                 }
             }
         }
+
         if !moves.is_empty() {
             *self = Scan::new(self.worktree, self.index, moves)?;
         }
@@ -245,11 +251,13 @@ impl<'a> Scan<'a> {
                 is_directory: item.is_directory,
             })
         });
+
         let deleted = self.missing.deleted.iter().map(|entry| Change {
             path: entry.path.clone(),
             kind: ChangeKind::Deleted,
             is_directory: entry.is_directory(),
         });
+
         let mut changes: Vec<_> = present.chain(deleted).collect();
         changes.sort();
         changes
@@ -396,11 +404,13 @@ impl<'a> Scan<'a> {
             .map(|entry| entry.node)
             .filter(|node| !unseen.contains(node))
             .collect();
+
         let mut index = self.index.clone();
         let removed = index
             .entries
             .extract_if(.., |entry| gone.contains(&entry.node));
         let mut paths: Vec<String> = removed.map(|entry| entry.path).collect();
+
         let ignored = self
             .index
             .unmaterialized()
@@ -410,6 +420,7 @@ impl<'a> Scan<'a> {
             *reason == Reason::IgnoredAndDeleted && needed.contains(path.as_str())
         });
         paths.extend(released.map(|(path, _)| path));
+
         index
             .unmaterialized
             .extend(paths.iter().map(|path| (path.clone(), Reason::Missing)));
@@ -525,6 +536,7 @@ impl<'a> Scan<'a> {
                 .or_default()
                 .push(path.to_owned());
         }
+
         let untracked = self
             .listing
             .items
@@ -662,6 +674,7 @@ impl<'a> Scan<'a> {
             };
             self.contents.push(content);
         }
+
         let hashes = parallel::map(&uncertain, |&(item, _)| {
             hash(self.worktree, &self.listing.items[item])
         });

@@ -137,6 +137,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             .map(|entry| (entry.stat.identity, entry.path.as_str()))
             .collect(),
     };
+
     let mut all = Listing::default();
     walker.list(None, &mut all).map_err(Error::io("."))?;
     let mut level_start = 0;
@@ -145,6 +146,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             .filter(|&item| all.items[item].is_directory)
             .collect();
         level_start = all.items.len();
+
         let listings = parallel::map(&level, |&position| {
             let directory = &all.items[position];
             let mut listing = Listing::default();
@@ -153,6 +155,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             }
             listing
         });
+
         for listing in listings {
             all.items.extend(listing.items);
             all.ignored.extend(listing.ignored);
@@ -160,6 +163,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             all.withheld.extend(listing.withheld);
         }
     }
+
     if !index.kept.is_empty() {
         all.hide_kept_directories(index);
     }
@@ -217,6 +221,7 @@ impl Walker<'_> {
         let old_directory = directory.and_then(|(_, item)| self.old_path(item));
         let children = fs::read_dir(self.root.join(directory_path))?;
         let children: Vec<DirEntry> = children.collect::<io::Result<_>>()?;
+
         // A tracked marker does not count, or any member could stop the others from syncing a directory.
         if children.iter().any(|child| child.file_name() == MARKER)
             && self.index.node_at(&join(directory_path, MARKER)).is_none()
@@ -225,6 +230,7 @@ impl Walker<'_> {
             listing.skip(directory_path.to_owned(), SkipReason::Mirror);
             return Ok(());
         }
+
         for child in children {
             if let Err(error) =
                 self.visit(directory, old_directory, entries.clone(), &child, listing)
@@ -275,9 +281,11 @@ impl Walker<'_> {
         if path == STATE_DIRECTORY {
             return Ok(());
         }
+
         let file_type = child.file_type()?;
         let is_directory = file_type.is_dir();
         let tracked = self.index.find_in(entries, &path, is_directory);
+
         // A file stays tracked, or ignored, when its directory is renamed.
         let old_path = || Some(join(old_directory?, name.to_str()?));
         let was_tracked = || {
@@ -291,6 +299,7 @@ impl Walker<'_> {
             tracked.or_else(was_tracked).is_none()
                 && old_path().is_some_and(|old| self.rules.ignores(&old, is_directory))
         };
+
         // A former rule of the directory does not hold back a file that a current rule ignores.
         let inherited = directory.and_then(|item| item.rule);
         let mut rule = inherited
@@ -301,6 +310,7 @@ impl Walker<'_> {
             rule = Some(Rule::Former);
             listing.withheld.push(path.clone());
         }
+
         if rule.is_some() && tracked.or_else(was_tracked).is_none() {
             listing.ignored.push(IgnoredPath {
                 path,

@@ -155,6 +155,7 @@ fn renames_keep_nodes() {
             "-a +a b>a/b",
         ),
     ];
+
     for (edit, status) in cases {
         let mut tree = Fixture::new("a=1 b=2 d/x=same d/s/y=same d/s/empty=");
         edit(&tree);

@@ -170,12 +170,14 @@ impl Session {
         let directories = paths(false);
         let all = [&files[..], &directories[..]].concat();
         let parent = [&directories[..], std::slice::from_ref(&device.root)].concat();
+
         let free = parent
             .choose(&mut self.random)
             .unwrap()
             .join(NAMES.choose(&mut self.random).unwrap());
         let [first, second] = [(); 2].map(|()| all.choose(&mut self.random).cloned());
         let file = files.choose(&mut self.random);
+
         let step = match (kind, file, first, second) {
             (0..=2, ..) if !free.exists() => {
                 let first = self.new_line(None);
@@ -204,6 +206,7 @@ impl Session {
                     self.wanted.remove(&lines.remove(at));
                 }
                 lines.insert(at, new);
+
                 if kind < 9 {
                     fs::write(file, lines.join("\n") + "\n").unwrap();
                     self.note_edit_in_place(user, file);
@@ -252,6 +255,7 @@ impl Session {
             }
             _ => return,
         };
+
         self.steps
             .push(step.replace(device.home.parent().unwrap().to_str().unwrap(), ""));
     }
@@ -426,11 +430,13 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         successors: BTreeSet::new(),
         steps: vec![format!("seed {seed}")],
     };
+
     let first = host.init(&format!("{seed}/0"));
     (0..12).for_each(|_| session.act(0, &first));
     (session.unsynced, session.replacements) = Default::default();
     session.ambiguous.clear();
     session.successors.clear();
+
     let [second, third] = [1, 2].map(|user| host.join(&format!("{seed}/{user}"), &first));
     let devices = [first, second, third];
     let watchers: Vec<_> = devices
@@ -439,10 +445,12 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         .map(Device::watch)
         .collect();
     let has_exclusions = !is_live && seed % 2 == 1;
+
     for _ in 0..STEPS {
         let user = session.random.random_range(0..3);
         let device = &devices[user];
         let is_pause = session.random.random_ratio(1, 3);
+
         if session.random.random_ratio(1, 20) {
             // A user's mistake just before the prune must not destroy the other users' copies.
             if !is_live && session.random.random() {
@@ -453,6 +461,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         if has_exclusions && session.random.random_ratio(1, 4) {
             session.change_selection(user, device);
         }
+
         match watchers.get(user) {
             #[expect(clippy::disallowed_methods, reason = "the users are synchronous")]
             Some(_) if is_pause => {
@@ -468,11 +477,13 @@ fn run(host: &Host, seed: u64, is_live: bool) {
             None => session.act(user, device),
         }
     }
+
     drop(watchers);
     for device in devices.iter().filter(|_| has_exclusions) {
         session.sync(device);
         device.run(&["include", "."]);
     }
+
     let mut versions = Vec::new();
     while versions.len() < 3
         || versions[versions.len() - 3..]
@@ -482,6 +493,7 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         assert!(versions.len() < 15, "seed {seed} does not converge");
         versions.push(session.sync(&devices[versions.len() % 3]));
     }
+
     session.check(&devices);
     fs::remove_dir_all(host.path(&seed.to_string())).unwrap();
 }
