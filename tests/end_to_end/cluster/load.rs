@@ -53,6 +53,7 @@ impl Load {
         let (_, writers) = Box::pin(prepare(&args, &mut std::io::sink()))
             .await
             .unwrap();
+
         let (sender, progress) = watch::channel(Progress::default());
         let report = move |second: IntervalReport| {
             sender.send_modify(|progress| {
@@ -68,6 +69,7 @@ impl Load {
             });
             Ok(())
         };
+
         let stop = CancellationToken::new();
         let duration = Duration::from_secs(seconds);
         let running = runner::run(
@@ -78,6 +80,7 @@ impl Load {
             report,
         );
         log("load started");
+
         Load {
             progress,
             stop,

@@ -345,10 +345,12 @@ async fn isolate(
         }
         _ => Fault::Reset(Route::Bucket),
     };
+
     inject(cluster, partition, victim).await;
     if fault == Fault::DuringFailover {
         Box::pin(DatabaseFault::Failover.run(cluster, load)).await;
     }
+
     let flap = async {
         while let Fault::Intermittent(route) = fault {
             tokio::time::sleep(Duration::from_secs(4)).await;
@@ -369,6 +371,7 @@ async fn isolate(
         () = flap => {}
         () = served => {}
     }
+
     heal(cluster, partition, victim);
     workers
         .iter()

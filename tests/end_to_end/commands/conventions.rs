@@ -8,6 +8,7 @@ use crate::support::{BINARY, expect_failure, expect_success, holdfast};
 fn config_check_refuses_what_serve_refuses() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
+
     for (flags, expected) in [
         (
             "--free-tier-enabled=true",
@@ -38,9 +39,11 @@ fn config_check_refuses_what_serve_refuses() {
             );
         }
     }
+
     let data = folder.path().join("unused");
     expect_success(&mut holdfast(&data, "config check"));
     assert!(!data.exists());
+
     for (flag, expected) in [
         ("--listen=192.0.2.1:4440", "cannot listen on 192.0.2.1"),
         ("--bucket-folder=/dev/null", "not a folder"),

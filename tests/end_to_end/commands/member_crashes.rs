@@ -216,6 +216,7 @@ async fn kill_at_changes(
     let complete = prepare().await;
     let points = complete.trace(arguments, None).kill_points();
     check(&complete, true).await;
+
     let rounds = points
         .iter()
         .flat_map(|point| [(point, false), (point, true)]);
@@ -223,6 +224,7 @@ async fn kill_at_changes(
     let mut rounds: Vec<_> = (0_u32..).zip(rounds).collect();
     // Fibonacci hashing spreads the first rounds evenly over the command.
     rounds.sort_by_key(|(index, _)| index.wrapping_mul(0x9e37_79b9));
+
     let mut kills = 0;
     let mut torn_writes = 0;
     for &(_, (point, is_torn)) in &rounds {
@@ -230,17 +232,20 @@ async fn kill_at_changes(
         let device = prepare().await;
         // A command that uses the network may make fewer calls this time.
         let trace = device.trace(arguments, Some(point));
+
         if let Some((path, bytes)) = trace.interrupted_write().filter(|_| is_torn) {
             let mut file = OpenOptions::new().append(true).open(path).unwrap();
             file.write_all(&bytes[..bytes.len() / 2]).unwrap();
             torn_writes += 1;
         }
+
         check(&device, trace.has_output()).await;
         kills += usize::from(trace.is_killed_at_change());
         if kills == limit {
             break;
         }
     }
+
     println!(
         "{kills} kills of {} possible, {torn_writes} torn writes",
         rounds.len()

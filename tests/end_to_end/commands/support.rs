@@ -346,6 +346,7 @@ async fn a_takedown_refuses_uploads_and_survives_until_it_is_lifted() {
     let mut host = Fixture::start(&[]).await;
     let ann = host.subscriber("ann").await;
     back_up(&host.kit).await;
+
     let takedown = [
         "takedown", &ann.space, "--reason", "ticket 7", "--erase", "--yes",
     ];
@@ -356,12 +357,14 @@ async fn a_takedown_refuses_uploads_and_survives_until_it_is_lifted() {
     );
     host.admin(&takedown).await;
     host.admin(&["suspend", "192.0.2.1"]).await;
+
     for step in 0..3 {
         match step {
             0 => {}
             1 => host.roll_back().await,
             _ => host.restore().await,
         }
+
         assert!(
             try_member(&ann.folder, &["sync", "--space", &ann.space])
                 .await
@@ -373,6 +376,7 @@ async fn a_takedown_refuses_uploads_and_survives_until_it_is_lifted() {
                 && !status.contains("ticket"),
             "{status}"
         );
+
         eventually_eq!(host.state(&ann.space).await["state"], "taken down");
         let state = host.state(&ann.space).await;
         assert_eq!(
@@ -385,9 +389,11 @@ async fn a_takedown_refuses_uploads_and_survives_until_it_is_lifted() {
         }));
         assert_eq!(host.admin(&["suspended"]).await.lines().count(), 2);
     }
+
     // A rollback does not bring back a takedown that was lifted.
     std::fs::remove_file(host.kit.config().data.join("backup")).unwrap();
     back_up(&host.kit).await;
+
     host.admin(&["resume", &ann.space]).await;
     host.roll_back().await;
     member(&ann.folder, &["sync"]).await;

@@ -220,6 +220,7 @@ fn corrupt_column(column: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn database_damage_is_detected_and_repaired_from_the_bucket() {
     let populated = populate_and_stop(Visibility::Private, 40).await;
+
     let damaged = ("damaged", "bucket");
     let sum = ("sum", "bucket");
     let cases: [(String, &[(&str, &str)]); 12] = [
@@ -275,6 +276,7 @@ async fn database_damage_is_detected_and_repaired_from_the_bucket() {
             &[("totals", "bucket")],
         ),
     ];
+
     for (sql, expected) in cases {
         let (folder, config) = copy_data(&populated);
         tamper(folder.path(), &sql).await;

@@ -42,6 +42,7 @@ fn compare(server: &Server, cases: &[(&str, Outcome)]) {
             .replace("$DIR", directory.to_str().unwrap());
         let mut parts = expanded.split(" | ");
         let url = parts.next().unwrap();
+
         let run = |mut command: Command| {
             command
                 .env_clear()
@@ -53,10 +54,12 @@ fn compare(server: &Server, cases: &[(&str, Outcome)]) {
             if !output.status.success() {
                 return Err(String::from_utf8(output.stderr).unwrap());
             }
+
             let log = server.log();
             let (_, login) = log.rsplit_once("connection authorized:").unwrap();
             Ok(login.split(['(', '\n']).next().unwrap().to_owned())
         };
+
         let ours = run(holdfast(directory, "migrate"));
         let psql = || run(server.psql(url, "SELECT"));
         match outcome {
@@ -80,6 +83,7 @@ fn tls_parameters_match_libpq() {
     let other = std::fs::read_to_string(server.directory().join("other.crt")).unwrap();
     server.write_secret("home/.postgresql/root.crt", &other);
     server.write_secret("crl/.postgresql/root.crl", "");
+
     compare(&server, &[
         ("?sslmode=require&sslrootcert=other.crt", UNTRUSTED),
         ("?sslmode=require | PGSSLROOTCERT=other.crt", UNTRUSTED),
@@ -116,11 +120,13 @@ fn tls_parameters_match_libpq() {
         ("? | PGSSLCRL=s3cret", Refused("`PGSSLCRL`")),
         ("?sslrootcert=ca.crt | HOME=$DIR/crl", Refused("root.crl")),
     ]);
+
     server.restart_with_certificate("expired");
     compare(&server, &[
         ("?sslmode=require", Connects),
         ("?sslmode=require&sslrootcert=ca.crt", Fails("has expired")),
     ]);
+
     server.restart_with_certificate("other");
     compare(&server, &[
         ("?sslmode=verify-full&sslrootcert=other.crt", Connects),

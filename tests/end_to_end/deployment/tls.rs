@@ -218,12 +218,15 @@ async fn doctor_and_a_metric_report_when_the_certificate_expires() {
             &params.self_signed(&key).unwrap().pem(),
             &key.serialize_pem(),
         );
+
         testkit::signal::send(host.pid(), "-HUP");
         let series = format!("{EXPIRY}{{source=\"files\"}} {end}\n");
         eventually!(metrics(&host).await.contains(&series));
+
         let mut doctor = holdfast(&secret.path("data"), "doctor");
         let output = run_command(doctor.args(secret.flags()), days_left > 0);
         assert!(output.contains(expected), "{output}");
+
         for (name, is_covered) in [("localhost", true), ("host.example", false)] {
             let mut doctor = holdfast(&secret.path("data"), "doctor");
             doctor
@@ -237,6 +240,7 @@ async fn doctor_and_a_metric_report_when_the_certificate_expires() {
             );
         }
     }
+
     assert!(host.stop());
 }
 

@@ -89,15 +89,18 @@ impl Fixture {
         let flags = [&common_flags[..], &storage.flags].concat();
         let borrowed: Vec<&str> = flags.iter().map(String::as_str).collect();
         let mut kit = Kit::start_with(&borrowed).await;
+
         let device = tempfile::tempdir().unwrap();
         let folder = device.path().join("device");
         let field = async |line: &[&str], name: &str| {
             let output: Value = serde_json::from_str(&member(&folder, line).await).unwrap();
             output[name].as_str().unwrap().to_owned()
         };
+
         let recovery_code = field(&["init", "--json"], "recoveryCode").await;
         let space = field(&["found", "notes", "--json"], "id").await;
         member(&folder, &["write", "app.note", "\"first note\""]).await;
+
         let url = kit.http_url();
         let unpaid = try_member(&folder, &["host", "use", &url]).await;
         let unpaid = format!("{:#}", unpaid.unwrap_err());
@@ -105,10 +108,12 @@ impl Fixture {
             .split_whitespace()
             .find(|word| word.starts_with("did:key:"));
         let subscription = subscription.unwrap().to_owned();
+
         let credit = ["credit", &subscription, "25", "--key", "first-credit"];
         Operator::new(&kit).run(&credit).await.unwrap();
         member(&folder, &["host", "use", &url]).await;
         member(&folder, &["sync"]).await;
+
         kit.stop().await;
         Fixture {
             kit,

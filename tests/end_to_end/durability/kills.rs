@@ -138,6 +138,7 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     const MEBIBYTE: usize = 1 << 20;
     /// Four parts of 5 MiB.
     const CHUNKS_IN_FLIGHT: usize = 4 * 20;
+
     let folder = tempfile::tempdir().unwrap();
     let (account, space) = new_account_with_space(Visibility::Private);
     add_space(holdfast(folder.path(), "carry add"), &space);
@@ -145,6 +146,7 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
     let film = content(100 * MEBIBYTE);
     let (_, film) = write_file_record(&mut device, "app.file", "a film", &mut &film[..], now());
     let chunks = film.reference.size.div_ceil(CHUNK_SIZE) as usize;
+
     let mut served = 0;
     let mut is_stored = false;
     let mut killed = 0;
@@ -154,6 +156,7 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
         let options = Options::default();
         let mut connection = Connection::open(&url, &mut device, options).await.unwrap();
         let node = connection.node();
+
         // Varies the position of the kill within a part.
         let kill_after = 101 + 7 * killed;
         let mut served_here = 0;
@@ -167,6 +170,7 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
                 killed += 1;
             }
         };
+
         let stored = connection.serve_until_stored(
             &mut device,
             std::slice::from_ref(&film.reference),
@@ -175,10 +179,12 @@ async fn a_kill_during_an_upload_refetches_only_the_parts_in_flight() {
         );
         is_stored = stored.await.is_ok();
         served += served_here;
+
         if let Some(host) = host.take() {
             host.kill();
         }
     }
+
     assert!(killed > 2);
     let refetched = served - chunks;
     assert!(

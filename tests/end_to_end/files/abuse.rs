@@ -65,6 +65,7 @@ async fn assert_others_make_progress(fixture: &mut FileFixture, text: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn devices_that_serve_files_badly_do_not_block_others() {
     let mut fixture = FileFixture::start(&[]).await;
+
     let mut serving = Vec::new();
     let mut corrupted = None;
     for behavior in [ServeMode::Trickle, ServeMode::Silent, ServeMode::Corrupt] {
@@ -90,7 +91,9 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
         }
         serving.push(serve_in_background(device, connection));
     }
+
     assert_others_make_progress(&mut fixture, "despite bad sources").await;
+
     // A file that one source corrupts is fetched from another source.
     let file: SealedFile = corrupted.unwrap();
     let connection = &mut fixture.connection;
@@ -104,6 +107,7 @@ async fn devices_that_serve_files_badly_do_not_block_others() {
     );
     stored.await.unwrap();
     assert!(fixture.download(&file).await == content(700_000));
+
     serving.iter().for_each(JoinHandle::abort);
     fixture.kit.finish().await;
 }

@@ -202,6 +202,7 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
     let file = fixture.upload(&content(300_000)).await;
     fixture.upload(&content(6 << 20)).await;
     assert_eq!(fixture.bucket_files().len(), 2);
+
     let records = fixture.device.records(None);
     let record = records.iter().find(|record| {
         fixture
@@ -224,6 +225,7 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
         .push(&mut fixture.device, &edit)
         .await
         .unwrap();
+
     let host = fixture.kit.host().did();
     let is_stored = |device: &Replica| {
         device
@@ -235,6 +237,7 @@ async fn an_unreferenced_file_is_deleted_from_the_bucket() {
         .connection
         .drive(&mut fixture.device, WAIT, is_stored);
     stored.await.unwrap();
+
     let twelve_hours_later = "UPDATE files SET since = since - 43200;
         UPDATE spaces SET files_to_delete_since = files_to_delete_since - 43200";
     restart_after_sql(&mut fixture.kit, twelve_hours_later).await;

@@ -140,6 +140,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
     let (account, space) = new_account_with_space(Visibility::Public);
     kit.host_space(&space).await;
     let device = account.new_device(&mut SystemRandomness).unwrap();
+
     let id = space.id().to_string();
     let upgrade = UpgradeRequest::for_space(&id);
     let mut socket = RawSocket::open(kit.host().address(), &upgrade, WAIT)
@@ -155,6 +156,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
         )
     };
     socket.handshake(WAIT, hello).await.unwrap();
+
     socket
         .send_text(r#"{"type":"sync","payload":{"v":8,"type":"want","id":1,"ids":[]}}"#)
         .await
@@ -163,6 +165,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
     for frame in RawFrame::fragments(2, want, 1) {
         socket.send(&frame).await.unwrap();
     }
+
     loop {
         let SocketEvent::Binary(response) = socket.recv(WAIT).await.expect("a response").event
         else {
@@ -177,6 +180,7 @@ async fn text_after_the_handshake_is_ignored_and_fragments_are_reassembled() {
             break;
         }
     }
+
     kit.finish().await;
 }
 
@@ -315,6 +319,7 @@ async fn a_peer_that_never_reads_does_not_block_others() {
     let mut silent = kit.device(&account, &space, Initiator::Device);
     let mut connection = kit.connect(&mut writer).await;
     let mut never_read = kit.connect(&mut silent).await;
+
     for n in 0..40 {
         let long = format!("{n}{}", "x".repeat(100_000));
         let version = writer.create("app.note", body(&long), now()).unwrap();
@@ -324,6 +329,7 @@ async fn a_peer_that_never_reads_does_not_block_others() {
         .sync_until_level(&mut writer, WAIT)
         .await
         .unwrap();
+
     let want = |n: usize| {
         let ids: Vec<String> = writer
             .store()
@@ -341,10 +347,12 @@ async fn a_peer_that_never_reads_does_not_block_others() {
             .await
             .unwrap();
     }
+
     let mut late = kit.device(&account, &space, Initiator::Host);
     let mut to_late = kit.connect(&mut late).await;
     to_late.sync_until_level(&mut late, WAIT).await.unwrap();
     assert_eq!(late.store().len(), 40);
+
     to_late.close(&mut late).await;
     connection.close(&mut writer).await;
     never_read.abort(&mut silent);

@@ -34,6 +34,7 @@ async fn traces(cluster: &Cluster, ids: &[String]) -> Vec<String> {
         .iter()
         .flat_map(|id| [id.clone(), hex::encode(id.as_bytes())]);
     let pattern = encoded.chain(digests).collect::<Vec<_>>().join("|");
+
     let mut database = PgConnection::connect(&cluster.database_url())
         .await
         .unwrap();
@@ -54,6 +55,7 @@ async fn traces(cluster: &Cluster, ids: &[String]) -> Vec<String> {
             .unwrap();
         found.extend(is_found.then_some(table));
     }
+
     let keys = cluster
         .bucket()
         .list(None)
@@ -63,6 +65,7 @@ async fn traces(cluster: &Cluster, ids: &[String]) -> Vec<String> {
         keys.into_iter()
             .filter(|key| ids.iter().any(|id| key.contains(id))),
     );
+
     found
 }
 

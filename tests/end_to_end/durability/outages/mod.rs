@@ -244,11 +244,13 @@ async fn writes_resume_after_the_wal_disk_was_full_as_root() {
 async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
     const MESSAGES: usize = 60;
     const BYTES: usize = 100_000;
+
     let mut fixture = OutageFixture::start(&[]).await;
     let mut device = fixture
         .kit
         .device(&fixture.account, &fixture.space, Initiator::Device);
     let did = device.device().did();
+
     let mut pushed = Vec::new();
     let mut messages = Vec::new();
     for _ in 0..MESSAGES {
@@ -257,6 +259,7 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
         pushed.push(version.id());
         messages.push(live_push(&did, &version.canonical()));
     }
+
     let id = fixture.space.id().to_string();
     let params = DialParams {
         space: &id,
@@ -268,6 +271,7 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
     let (mut pusher, mut responses) = push_only::open(&fixture.kit.url(), &params, None)
         .await
         .unwrap();
+
     fixture.proxy.freeze();
     let before = fixture.bytes_in().await;
     let longest = messages.iter().map(Vec::len).max().unwrap();
@@ -277,6 +281,7 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
         }
         pusher
     });
+
     let mut received = 0;
     while !captured_logs().contains(OUTAGE_LOG) || received < INBOUND_WINDOW / 2 {
         received = fixture.bytes_in().await - before;
@@ -284,6 +289,7 @@ async fn inbound_buffering_is_bounded_while_the_database_is_frozen() {
         assert!(received <= INBOUND_WINDOW + 2 * longest, "{received}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     fixture.proxy.thaw();
     let mut stored = HashSet::new();
     while stored.len() < MESSAGES {

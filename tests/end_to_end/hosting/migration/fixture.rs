@@ -53,28 +53,34 @@ impl ReferenceHost {
     pub async fn build(server: Option<S3Server>) -> ReferenceHost {
         let mut kit = Kit::start_with(FREE_HOSTING).await;
         let url = kit.http_url();
+
         let devices = tempfile::tempdir().unwrap();
         let path = |name: &str| devices.path().join(name);
         let text = |name: &str| path(name).to_str().unwrap().to_owned();
         let payer = path("payer");
         let free = path("free");
         let club = path("club");
+
         for device in [&payer, &free, &club] {
             member(device, &["init"]).await;
             member(device, &["found", "Notes"]).await;
             member(device, &["write", "app.note", "\"first\""]).await;
         }
+
         member(&club, &["host", "keep-space", &url]).await;
         member(&club, &["sync"]).await;
         member(&free, &["host", "use", &url]).await;
         member(&payer, &["write", "app.note", "\"second\""]).await;
         member(&payer, &["host", "use", &url]).await;
+
         std::fs::write(path("file"), content(FILE_BYTES)).unwrap();
         let put = member(&payer, &["file", "put", &text("file"), "--json"]).await;
         let put: Value = serde_json::from_str(&put).unwrap();
+
         for name in ["payer", "free", "club"] {
             member(&path(name), &["card", &text(&format!("{name}.card"))]).await;
         }
+
         let known = space_ids(&payer);
         member(&payer, &["found", "Removed"]).await;
         let removed = space_ids(&payer).into_iter().find(|id| !known.contains(id));
@@ -83,17 +89,21 @@ impl ReferenceHost {
         member(&payer, &write).await;
         member(&payer, &["host", "use", &url]).await;
         kit.host().control().flush().await.unwrap();
+
         edit_carry_space(&kit, &payer, |carry| {
             let deleted = carry.write_if_changed(PASSES, &pass_key(&removed), None, now());
             deleted.unwrap();
         })
         .await;
+
         for device in [&payer, &free, &club] {
             register_secrets(&mut kit, device);
         }
+
         let payer = status(&kit, &payer).await.subscription;
         let stripe = StripeServer::start().await;
         let checkout = stripe.create_session(1_000, false, ("minca_fund", &payer.to_string()));
+
         let mut host = ReferenceHost {
             payer,
             payment: stripe.complete(&checkout),
@@ -105,6 +115,7 @@ impl ReferenceHost {
             devices,
             server,
         };
+
         host.kit.stop().await;
         delete_database(&host.kit);
         host.replace_bucket();
@@ -120,9 +131,11 @@ impl ReferenceHost {
             Some((key, std::fs::read(file).unwrap()))
         });
         let objects: Vec<_> = objects.collect();
+
         std::fs::remove_dir_all(&root).unwrap();
         self.kit.set_flags(self.flags());
         let secret = read_bucket_secret(&self.kit.config().host_key_file()).unwrap();
+
         // The reference host stopped three days ago.
         let at = clock::unix_seconds() - 3 * DAY;
         for (key, bytes) in objects {
@@ -145,11 +158,13 @@ impl ReferenceHost {
                 self.put(&key, document.to_string());
             }
         }
+
         let paid = json!({ "balance": 7_249_999.6, "at": at, "spent": {}, "bytes": 0 });
         self.put_fund(&self.payer, &paid);
         let ran = json!({ "at": at - 2 * DAY, "lent": 5_000_000 });
         let owing = json!({ "balance": -1_000_000, "at": at, "spent": {}, "ran": ran });
         self.put_fund(&SubscriptionId::Space(self.club), &owing);
+
         let spent = format!("host/wallet/spent/card:{}", self.payment.id);
         self.put(&spent, self.payer.to_string());
     }

@@ -41,6 +41,7 @@ pub(super) async fn abuse_account(mut tenant: Tenant) {
     let origin = tenant.origin;
     let account = tenant.key.clone();
     let spaces = tenant.spaces.clone();
+
     let kinds = [
         Records,
         WaitingVersions,
@@ -63,6 +64,7 @@ pub(super) async fn abuse_account(mut tenant: Tenant) {
                 sleep(PAUSE).await;
             }
         });
+
     let churn = async {
         let mut number = 0;
         loop {
@@ -74,6 +76,7 @@ pub(super) async fn abuse_account(mut tenant: Tenant) {
             sleep(PAUSE).await;
         }
     };
+
     tokio::join!(join_all(uploads), churn);
 }
 
@@ -82,6 +85,7 @@ async fn upload(kind: Upload, peer: &mut Peer, signer: &mut VersionSigner, numbe
     let text = || "x".repeat(300_000);
     let content = (number as u32).to_be_bytes();
     let list = ChunkList::from_file(&content).unwrap();
+
     let version = match kind {
         Upload::Records => signer.write(&Draft::first(&name, &text())),
         Upload::WaitingVersions => {
@@ -112,6 +116,7 @@ async fn upload(kind: Upload, peer: &mut Peer, signer: &mut VersionSigner, numbe
             })
         }
     };
+
     peer.push(&version).await?;
     while let Some(message) = peer.receive(PAUSE).await? {
         let Message::WantFile(want) = message else {
@@ -152,6 +157,7 @@ async fn churn_passes(tenant: &mut Tenant, peer: &mut Peer, number: u64) -> Outc
 pub(super) async fn abuse_address(origin: Origin, baits: Arc<[Bait]>, sockets: u64) {
     let bait = |number: u64| &baits[(origin.number + number) as usize % baits.len()];
     let session = |number: u64| key(origin.number << 32 | number);
+
     // An address opens about six sockets a second.
     let period = PAUSE / 3 * sockets as u32;
     let idle = (0..sockets).map(async |number| {
@@ -163,6 +169,7 @@ pub(super) async fn abuse_address(origin: Origin, baits: Arc<[Bait]>, sockets: u
             sleep(period).await;
         }
     });
+
     let body = vec![b' '; (1 << 20) - 1];
     let bodies = (0..50).map(async |_| {
         loop {
@@ -175,6 +182,7 @@ pub(super) async fn abuse_address(origin: Origin, baits: Arc<[Bait]>, sockets: u
             sleep(period).await;
         }
     });
+
     let downloads = async {
         loop {
             if let Ok(mut peer) = origin.dial(&bait(0).0, &session(sockets), None).await {
@@ -190,11 +198,13 @@ pub(super) async fn abuse_address(origin: Origin, baits: Arc<[Bait]>, sockets: u
             sleep(PAUSE).await;
         }
     };
+
     let statuses = async {
         for number in sockets + 1.. {
             let _ = origin.call(&session(number), "GET", "", b"").await;
             sleep(PAUSE).await;
         }
     };
+
     tokio::join!(join_all(idle), join_all(bodies), downloads, statuses);
 }

@@ -105,6 +105,7 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
                 problems.push(format!("{query} does not offer {JOB}"));
             }
         }
+
         for target in dashboard.targets() {
             let complete = query_of(target);
             // This checks the syntax, which is all that can be checked for alerts and past faults.
@@ -113,12 +114,14 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
             if complete.contains("ALERTS") || ["Failing", "Degraded", "Waiting"].contains(&legend) {
                 continue;
             }
+
             // A graph's second line hides the series that stay at zero.
             let query = complete.lines().next().unwrap();
             assert!(
                 !query.contains("vector("),
                 "a default hides missing data: {query}"
             );
+
             let has_data = prometheus.query(query).await.iter().any(|series| {
                 number(series).is_finite()
                     && between(legend, "{{", "}}").all(|label| series["metric"][label].is_string())
@@ -129,6 +132,7 @@ async fn dashboard_problems(prometheus: &Prometheus) -> Vec<String> {
             queries += 1;
         }
     }
+
     assert!(queries > 0);
     problems
 }
@@ -145,6 +149,7 @@ async fn rule_problems(prometheus: &Prometheus) -> Vec<String> {
                 rule["name"], rule["lastError"]
             ));
         }
+
         let selectors: Vec<_> = selectors(text(&rule["query"])).collect();
         for (metric, matchers) in &selectors {
             probes.insert(format!("{metric}{{{matchers}}}"));
@@ -157,15 +162,18 @@ async fn rule_problems(prometheus: &Prometheus) -> Vec<String> {
                 }
             }
         }
+
         let description = rule["annotations"]["description"].as_str();
         for label in between(description.unwrap_or_default(), "$labels.", " ") {
             probes.insert(format!(r#"{}{{{label}!=""}}"#, selectors[0].0));
         }
     }
+
     // This cluster has no TLS. `deployment::tls` checks that series.
     probes
         .retain(|probe| !probe.starts_with("minca_host_tls_certificate_expiry_timestamp_seconds{"));
     assert!(!probes.is_empty());
+
     for probe in probes {
         if prometheus.query(&probe).await.is_empty() {
             problems.push(format!(
@@ -173,6 +181,7 @@ async fn rule_problems(prometheus: &Prometheus) -> Vec<String> {
             ));
         }
     }
+
     for alert in prometheus.query(ACTIVE_ALERTS).await {
         problems.push(format!("active alert: {}", alert["metric"]));
     }

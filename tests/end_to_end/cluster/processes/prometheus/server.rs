@@ -33,14 +33,17 @@ impl Prometheus {
             "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
         });
         fs::write(folder.path().join("config.yaml"), config.to_string()).unwrap();
+
         let port = TcpSocket::new_v4().unwrap();
         port.set_reuseaddr(true).unwrap();
         port.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+
         testkit::services::require("prometheus");
         let version = std::process::Command::new("prometheus")
             .arg("--version")
             .output();
         version.expect("prometheus is on PATH");
+
         let process = Command::new("setpriv")
             .args([
                 "--pdeathsig",
@@ -58,6 +61,7 @@ impl Prometheus {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn();
+
         Prometheus {
             _process: process.unwrap(),
             port,
