@@ -217,19 +217,26 @@ fn a_new_account_and_space_lock_out_a_stolen_founder() {
     let host = Host::start(&[]);
     let desktop = host.init("desktop");
     desktop.write("photo", noise("photo", 50_000));
+    desktop.shell("echo '*.private' > .hubignore; echo secret > tax.private");
     desktop.sync();
     let [second, thief] = ["second", "thief"].map(|name| host.recover(name, &desktop));
     let old_space = desktop.space();
+    thief.shell("rm .hubignore; hub sync");
 
     follow_theft_guide(&host, &desktop, "backup");
+    let status = desktop.shell("hub sync >&2 || true; hub status 2>&1 || true");
+    assert!(status.contains("\"*.private\" is not in"), "{status}");
+    desktop.write(".hubignore", "*.private\n");
     for device in [&desktop, &second] {
-        follow_theft_guide(&host, device, "mv ");
+        follow_theft_guide(&host, device, "mv ~");
     }
     follow_theft_guide(&host, &desktop, "hub init");
     let new = directory(&desktop, "new");
     new.assert_tree(&desktop.tree());
     new.write("later", "secret");
     let bob = host.join("bob", &new);
+    assert_eq!(bob.read("tax.private"), None);
+    new.shell("rm tax.private");
 
     // Plain commands on either computer give the thief nothing.
     second.shell(&format!("cd ~; hub clone {} new", new.invite()));
@@ -243,6 +250,8 @@ fn a_new_account_and_space_lock_out_a_stolen_founder() {
         ));
         spaces.push(directory(device, "other").space());
         device.write("misplaced", "secret");
+        // A working directory would remember this folder.
+        device.shell("hub log --folder ~/stolen-account >&2 || true");
         failure(&mut device.command(&["sync"]));
     }
     assert_eq!(loot(&thief, &spaces), "photo\n");
@@ -265,7 +274,7 @@ fn a_removal_and_a_new_account_lock_out_a_stolen_member() {
     let thief = host.recover("thief", &desktop);
 
     founder.shell(&format!("hub member remove {}", desktop.account()));
-    follow_theft_guide(&host, &desktop, "mv ");
+    follow_theft_guide(&host, &desktop, "mv ~");
     desktop.shell(&format!(
         "cd ~; hub clone {} new; echo secret > new/later
         hub -C new sync --host {}; hub member sync",
