@@ -147,6 +147,9 @@ fn restore(
         match edit.restore() {
             Ok(()) => {
                 print_outcome("Restored", &record, json, out)?;
+                if record.body == OpenedBody::Deleted {
+                    warn("That edit deletes the record", json, out)?;
+                }
                 for file in missing {
                     warn(
                         &format!("Its file {file} is missing on this device"),

@@ -181,6 +181,23 @@ async fn restoring_all_names_and_keeps_an_edit_that_lost_to_several_edits() {
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
+async fn restoring_a_lost_delete_says_that_it_deletes_the_record() {
+    let group = group_with_editor().await;
+    let key = group.write_note(0, "old").await;
+    group.sync(&[0, 1]).await;
+    group.run(1, &["delete", &key]).await;
+    for text in ["\"first\"", "\"second\""] {
+        group.run(0, &["edit", &key, text]).await;
+    }
+    group.sync(&[0, 1]).await;
+
+    let output = group.run(1, &["lost", "restore", &key]).await;
+    assert!(output.contains("deletes the record"), "{output}");
+    assert!(group.texts(1).await.is_empty());
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn restoring_all_restores_an_edit_that_lost_to_a_single_edit() {
     let group = group_with_editor().await;
     let key = group.write_note(0, "old").await;
