@@ -170,7 +170,11 @@ impl Balancer {
         let monitor = Arc::clone(&self.monitor);
         let limit = self.table.ttl() / 3;
         let round = monitor.with_timeout(OperationKind::Lease, limit, self.round());
-        round.await.ok()
+        let round = round.await.ok();
+        if round.is_none() {
+            self.health.record_database_failure();
+        }
+        round
     }
 
     async fn wait(&mut self, round: Option<Round>) {

@@ -51,6 +51,12 @@ impl Health {
         self.faults[1].1.leave();
     }
 
+    /// Records that this worker could not use the database. The other workers may have the same
+    /// fault, so this only restarts the wait of a worker that is already out of service.
+    pub(super) fn record_database_failure(&mut self) {
+        self.faults[1].1.observe(Fault::Shared);
+    }
+
     /// Updates the fault states from `snapshot`, and returns the rank that this worker should
     /// publish. `own` is this worker's entry in the snapshot.
     pub(super) fn decide(&mut self, snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Rank {
@@ -227,6 +233,22 @@ mod tests {
         assert_eq!(cluster.run(15).await, [NoBucket, Healthy]);
         cluster.link(2, &[0]);
         assert_eq!(cluster.run(15).await, [NoBucket, NoSync]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_database_failure_restarts_a_wait_and_takes_no_worker_out_of_service() {
+        let mut cluster = Cluster::start(2, 1).await;
+        cluster.workers[0].record_takeover();
+        assert_eq!(cluster.run(5).await, [NoSync, Healthy]);
+
+        for _ in 0..20 {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            let workers = cluster.workers.iter_mut();
+            workers.for_each(Health::record_database_failure);
+        }
+
+        assert_eq!(cluster.run(14).await, [NoSync, Healthy]);
+        assert_eq!(cluster.run(1).await, [Healthy; 2]);
     }
 
     #[tokio::test(start_paused = true)]
