@@ -56,7 +56,8 @@ pub(crate) fn refuse_new(paths: &BTreeSet<String>) -> Result<(), ArgumentError> 
 ///
 /// The leading names of an argument are literal as far as they are in `known` or exist below `root`. If the rest
 /// has a `*`, it is a pattern. A pattern matches no directory, no file with ignore rules, and no file that
-/// `is_excluded` accepts.
+/// `is_excluded` accepts. If it fits the name of a directory, a new path at or below that directory is an error,
+/// unless that path is selected.
 pub(super) fn select(
     arguments: &[String],
     root: &Path,
@@ -66,6 +67,7 @@ pub(super) fn select(
     let exists =
         |path: &&str| known.contains_key(*path) || root.join(path).symlink_metadata().is_ok();
     let mut selected = BTreeMap::new();
+    let mut covered = BTreeSet::new();
     for argument in arguments {
         let literal = argument.trim_end_matches('/');
         let prefix = ancestors(literal).find(exists).unwrap_or_default();
@@ -80,20 +82,27 @@ pub(super) fn select(
             "" => ("", argument.as_str()),
             _ => argument.split_at(prefix.len() + 1),
         };
-        let matched: Vec<(String, ScannedPath)> = known
+        let (directories, files): (BTreeMap<_, _>, BTreeMap<_, _>) = known
             .iter()
             .filter(|(path, found)| {
                 let rest = path.strip_prefix(directory);
                 rest.is_some_and(|rest| matches_path(pattern, rest))
-                    && !(found.is_directory || has_rules(path) || is_excluded(found))
+                    && !(has_rules(path) || is_excluded(found))
             })
             .map(|(path, found)| (path.clone(), *found))
-            .collect();
-        if matched.is_empty() {
+            .partition(|(_, found)| found.is_directory);
+        if files.is_empty() {
             return Err(ArgumentError::NoMatch(argument.clone()));
         }
-        selected.extend(matched);
+        selected.extend(files);
+        covered.extend(directories.into_keys());
     }
+
+    let roots: BTreeSet<String> = selected.keys().cloned().collect();
+    let new = known.iter().filter(|(path, found)| {
+        found.node.is_none() && is_within(path, &covered) && !is_within(path, &roots)
+    });
+    refuse_new(&new.map(|(path, _)| path.clone()).collect())?;
     Ok(selected)
 }
 

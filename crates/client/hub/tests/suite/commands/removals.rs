@@ -132,6 +132,25 @@ fn a_wildcard_matches_only_plain_files_and_every_argument_must_match() {
 }
 
 #[test]
+#[ignore = "slow: ./test core"]
+fn a_wildcard_shares_no_new_path_in_a_directory_that_it_covers() {
+    let a = Directory::with_files(&["taxes/2023/return", "taxes/note"]);
+    let version = a.record();
+    a.shell("mkdir taxes/2024 && echo secret | tee taxes/2023/late taxes/2024/return");
+    for command in [&["rm", "taxes/*"][..], &["rm", "--cached", "taxes/*"]] {
+        assert_contains(&a.error(command), ": taxes/2023/late, taxes/2024. ");
+    }
+    assert_eq!(a.status()["version"], version);
+
+    a.run(&["rm", "--cached", "taxes/*", "taxes/2024", "taxes/*/late"]);
+    a.sync();
+    assert_eq!(
+        a.run(&["ls"]),
+        ".hubignore\ntaxes/\ntaxes/2023/\ntaxes/2023/return\n"
+    );
+}
+
+#[test]
 fn a_renamed_file_is_matched_by_its_new_name() {
     let a = Directory::with_files(&["moved", "kept"]);
     a.shell("mv moved there");
