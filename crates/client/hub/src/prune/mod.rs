@@ -491,7 +491,9 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     }
 
     let index = index_for(&mut repository, &new)?;
-    exclusions_for(&mut repository, &new)?.save(repository.location())?;
+    let exclusions = exclusions_for(&mut repository, &new)?;
+    exclusions.save(repository.location())?;
+    repository.withhold_excluded_files(&exclusions, &new.head_tree()?)?;
     drop(new);
 
     if !plan.full_mirrors.is_empty() {

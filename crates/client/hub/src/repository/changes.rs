@@ -584,6 +584,7 @@ impl Repository {
             _ => self.omissions(&tree)?,
         };
         self.set_old_files_aside(&tree, &omissions)?;
+        self.withhold_excluded_files(&exclusions, &tree)?;
         let leaving = self.omitted_files(&tree, &omissions);
         keep_omitted_files(self, &leaving)?;
 

@@ -6,9 +6,11 @@ use anyhow::{Result, bail};
 use hub_core::{Kind, NodeId, Tree};
 use serde::{Deserialize, Serialize};
 
+use super::files::list_files;
 use super::location::Location;
+use super::open::Repository;
 use crate::fs::{StateError, read_state, write_state};
-use crate::worktree::{Omissions, ancestors, is_at_or_below, split};
+use crate::worktree::{Index, Omissions, ancestors, is_at_or_below, split};
 
 /// The index is no place for the list, because it can be rebuilt.
 const FILE: &str = "excluded";
@@ -135,5 +137,53 @@ impl Exclusions {
         }
         paths.extend(self.nodes.iter().filter_map(|node| tree.path(*node)));
         Omissions::excluding(paths)
+    }
+}
+
+impl Repository {
+    /// Keeps the files that an exclusion holds back on this device, if a checkout of `tree` would end or move that
+    /// exclusion. Only `hub include` may share them, and it removes their directory from `exclusions` first.
+    pub(crate) fn withhold_excluded_files(
+        &mut self,
+        exclusions: &Exclusions,
+        tree: &Tree,
+    ) -> Result<()> {
+        let remaining = exclusions.locate(tree);
+        let is_ending = |index: &Index, root: &str| {
+            // The files on the disk move with a renamed parent.
+            let is_renamed = |at: &str| {
+                let path = index.node_at(at).and_then(|node| tree.path(node));
+                path.is_some_and(|path| path != at)
+            };
+            !remaining.contains(root) || ancestors(root).any(is_renamed)
+        };
+        if !self
+            .index
+            .excluded()
+            .any(|root| is_ending(&self.index, root))
+        {
+            return Ok(());
+        }
+
+        let listed = exclusions.locate(&*self.base_tree()?);
+        let ending: Vec<&str> = listed
+            .excluded()
+            .filter(|root| is_ending(&self.index, root))
+            .collect();
+        if ending.is_empty() {
+            return Ok(());
+        }
+
+        let worktree = self.worktree();
+        let withheld = worktree.withhold_excluded(&self.index, &ending, &tree.projection())?;
+        let withheld: Vec<String> = withheld.into_iter().collect();
+        if !withheld.is_empty() {
+            self.console().warn(format!(
+                "an excluded directory was deleted or moved, so this device now ignores what you had put there: \
+                 {}. Move it out of the folder, add it to .hubignore, or sync it with `hub unignore PATH`",
+                list_files(&withheld)
+            ));
+        }
+        Ok(())
     }
 }

@@ -14,7 +14,7 @@ use super::changes::{Change, RecordOptions};
 use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
-use crate::worktree::{IGNORE_FILE, MAX_RULES, Scan, ScannedPath, SkipReason, has_rules, split};
+use crate::worktree::{IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, split};
 
 /// The paths that a command's arguments select.
 type Selection = BTreeMap<String, ScannedPath>;
@@ -29,11 +29,6 @@ pub(super) fn remove(repository: &mut Repository, arguments: &[String]) -> Resul
         let mut new = added_paths(scan, |path| is_within(path, &roots));
         let untracked = selection.iter().filter(|(_, found)| found.node.is_none());
         new.extend(untracked.map(|(path, _)| path.clone()));
-        // The deletion ends an exclusion, so the next sync would record the files that the exclusion holds back.
-        let held_back = scan.skipped().iter().filter(|skipped| {
-            skipped.reason == SkipReason::Excluded && is_within(&skipped.path, &roots)
-        });
-        new.extend(held_back.map(|skipped| skipped.path.clone()));
         Ok(refuse_new(&new)?)
     };
     let mut changes = repository.record_with_warnings(RecordOptions::reviewed(&mut review))?;

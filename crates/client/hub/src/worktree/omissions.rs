@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use hub_core::{BlobId, Projection};
+use hub_core::{BlobId, Kind, Projection};
 
 use super::ignore_rules::IgnoreRules;
 use super::names::{ancestors, is_at_or_below};
-use super::{Error, Index, Reason, Worktree};
+use super::scan::{Content, hash};
+use super::{Error, Index, Reason, SkipReason, Worktree};
 
 /// The paths that this device does not write, each with everything below it.
 #[derive(Debug, Default)]
@@ -54,6 +55,11 @@ impl Omissions {
             .any(|path| index.node_at(path).is_some() && !is_applied(path))
     }
 
+    /// Returns the excluded directories, including those inside another one.
+    pub fn excluded(&self) -> impl Iterator<Item = &str> {
+        self.excluded.iter().map(String::as_str)
+    }
+
     /// Returns the outermost excluded directory at or above `path`.
     pub fn excluded_root<'p>(&self, path: &'p str) -> Option<&'p str> {
         ancestors(path)
@@ -95,6 +101,58 @@ impl Omissions {
 }
 
 impl Worktree {
+    /// Makes former ignore rules hold back the files that the exclusions of the `ending` directories hold back now.
+    /// Call this before the checkout of `projection` that ends those exclusions. Returns the withheld paths.
+    pub fn withhold_excluded(
+        &self,
+        index: &Index,
+        ending: &[&str],
+        projection: &Projection,
+    ) -> Result<BTreeSet<String>, Error> {
+        let unrestricted = index.without_exclusions();
+        let mut restricted = unrestricted.clone();
+        let roots = ending.iter().map(|path| (*path).to_owned());
+        let exclusions = roots.clone().map(|path| (path, Reason::Excluded));
+        restricted.unmaterialized.extend(exclusions);
+        let before = self.scan(&restricted)?;
+        let held_back: HashSet<&str> = before
+            .skipped()
+            .iter()
+            .filter(|skipped| skipped.reason == SkipReason::Excluded)
+            .map(|skipped| skipped.path.as_str())
+            .collect();
+
+        let after = self.scan(&unrestricted)?;
+        let items = after.listing.items.iter().enumerate();
+        let tracked = items.clone().filter(|(at, _)| after.entry(*at).is_some());
+        let shared: HashSet<&str> = tracked
+            .flat_map(|(_, item)| ancestors(&item.path))
+            .collect();
+        let is_private = |at: &&str| !shared.contains(at) && projection.directory(at).is_none();
+        let mut withheld = BTreeSet::new();
+        for (position, item) in items.filter(|(_, item)| held_back.contains(&*item.path)) {
+            let is_in_folder = projection.get(&item.path).is_some_and(|entry| {
+                entry.kind == Kind::File && hash(self, item).is_ok_and(|blob| blob == entry.blob)
+            });
+            let path = match after.entry(position) {
+                _ if is_in_folder || after.contents[position] == Content::Same => continue,
+                // A rule for the new path would turn the move of a tracked file into its deletion.
+                Some(entry) => Some(entry.path.as_str()),
+                // The names of new directories stay private too.
+                None => ancestors(&item.path).filter(is_private).last(),
+            };
+            withheld.insert(path.unwrap_or(&item.path).to_owned());
+        }
+
+        let mut rules = IgnoreRules::load(self, index)?;
+        // With unusable rules, a scan lists no new file.
+        if !rules.are_usable() {
+            withheld.extend(roots.filter(|path| self.root.join(path).symlink_metadata().is_ok()));
+        }
+        rules.withhold(&withheld)?;
+        Ok(withheld)
+    }
+
     /// Returns the paths that the user deleted while they were ignored, and that are still ignored and missing.
     pub fn ignored_deletions(&self, index: &Index) -> Result<Vec<String>, Error> {
         let listed = index

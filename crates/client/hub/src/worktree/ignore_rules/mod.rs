@@ -226,6 +226,14 @@ impl<'a> IgnoreRules<'a> {
         self.former.has_path(path)
     }
 
+    /// Keeps `paths` on this device until the user accepts their [`Relaxation`]s.
+    pub(super) fn withhold(&mut self, paths: &BTreeSet<String>) -> Result<(), Error> {
+        for path in paths {
+            self.former.add_path(path.clone());
+        }
+        self.save()
+    }
+
     /// Returns the changes that the user has not accepted, sorted.
     pub(super) fn relaxations(&self) -> Vec<Relaxation> {
         self.former.relaxations(|path| self.exists(path))

@@ -117,6 +117,61 @@ fn files_under_an_excluded_name_get_a_warning_and_wait_for_the_inclusion() {
 
 #[test]
 #[ignore = "slow: ./test core"]
+fn no_change_by_another_device_shares_a_file_under_an_excluded_name() {
+    for script in [
+        "hub rm media/videos",
+        "hub rm media",
+        "hub mv media/videos films",
+        "hub mv media library",
+        "hub mv media library && hub mkdir media && hub mv library/videos media",
+        "hub rm media/videos && mkdir media/videos && echo new > media/videos/new",
+        "hub rm media/videos && mkdir -p media/videos/private && echo new > media/videos/private/1",
+        "printf %070000d 0 > .hubignore; hub sync; hub -C ../second sync; hub rm media/videos
+        hub -C ../second sync; echo other > .hubignore",
+    ] {
+        let (full, small) = full_and_small();
+        small.write("media/videos/private/1", "secret");
+        full.shell(script);
+        let private_paths = || full.shell("hub sync >&2 && hub ls | sed -n /private/p");
+        let before = (private_paths(), full.files());
+        small.shell("hub sync; hub sync; true");
+        assert_eq!((private_paths(), full.files()), before, "{script}");
+        assert_contains(&small.files().concat(), "videos/private/1=secret");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_files_of_a_deleted_exclusion_wait_for_unignore() {
+    let (full, small) = Directory::pair(&ALBUMS);
+    small.shell("hub exclude photos && hub include photos/2024");
+    small.write("photos/2023/new", "secret");
+    small.shell("mv notes photos/2023 && echo secret > photos/2023/notes");
+    full.run(&["rm", "photos/2023"]);
+    small.shell("hub sync; ! hub sync");
+    full.sync();
+    assert!(!full.files().concat().contains("secret"));
+    assert_eq!(full.read("photos/2023/notes").unwrap(), "notes");
+
+    small.shell("hub unignore photos/2023/new photos/2023/notes && hub sync");
+    full.sync();
+    assert_eq!(full.files(), small.files());
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_recreated_directory_is_not_excluded() {
+    let (full, small) = full_and_small();
+    full.shell(
+        "hub rm media/videos && mkdir media/videos && echo 1 > media/videos/new && hub sync",
+    );
+    small.shell("mkdir media/videos && hub sync && echo 2 >> media/videos/new && hub sync");
+    full.sync();
+    assert_eq!(full.read("media/videos/new").unwrap(), "1\n2\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
 fn excluding_a_directory_that_was_deleted_for_room_records_no_deletion() {
     for script in [
         "rm -r media/videos; hub exclude media/videos",

@@ -60,7 +60,10 @@ fn removing_an_excluded_directory_releases_none_of_its_new_files() {
     a.run(&["exclude", "media/videos"]);
     a.write("media/videos/new", "secret");
     a.run(&["exclude", "media/videos"]);
-    assert_contains(&a.error(&["rm", "media"]), ": media/videos/new. ");
+    assert_contains(&a.shell("hub rm media 2>&1"), "hub unignore");
+    assert_contains(&a.error(&["sync"]), "media/videos");
+    assert_eq!(a.run(&["ls"]), "");
+    assert_eq!(a.files(), ["media/videos/new=secret"]);
 }
 
 #[test]

@@ -123,6 +123,20 @@ fn an_exclusion_covers_a_directory_that_merges_with_it_later() {
     assert_eq!(bob.run(&["status"])["excluded"], json!(["shows"]));
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_prune_that_ends_an_exclusion_shares_no_file_under_its_name() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let bob = join_without_videos(&host, &alice);
+    bob.write("videos/private", "secret");
+    alice.shell("hub rm videos; mkdir videos; printf new > videos/new; hub sync; hub prune --yes");
+    bob.shell("hub prune --yes && ! hub sync");
+    alice.sync();
+    assert_eq!(alice.shell("ls videos"), "new\n");
+    assert_eq!(bob.shell("ls videos"), "new\nprivate\n");
+}
+
 #[tokio::test]
 #[ignore = "slow"]
 async fn the_selection_changes_beside_watch() {
