@@ -14,7 +14,7 @@ use super::changes::{Change, RecordOptions};
 use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
-use crate::worktree::{IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, split};
+use crate::worktree::{ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, split};
 
 /// The paths that a command's arguments select.
 type Selection = BTreeMap<String, ScannedPath>;
@@ -52,6 +52,7 @@ pub(super) fn remove(repository: &mut Repository, arguments: &[String]) -> Resul
 pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Result<Vec<Change>> {
     let select_in = selector(repository, arguments)?;
     let mut selection = Selection::new();
+    let mut old_paths = Vec::new();
     // Renames must precede the rules, because a move to an ignored name counts as a deletion.
     let mut review = |scan: &mut Scan<'_>, base: &Tree| -> Result<()> {
         selection = select_in(scan, base)?;
@@ -59,6 +60,7 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
             bail!("{path} cannot be untracked");
         }
         let roots: BTreeSet<String> = selection.keys().cloned().collect();
+        old_paths = renamed_from(scan, &roots);
         scan.postpone_deletions();
         scan.postpone_contents(|_| true);
         Ok(refuse_new(&added_paths(scan, |path| {
@@ -78,13 +80,28 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
         "this device cannot keep the files that it excludes: {}. Run `hub include` first",
         list_files(&excluded)
     );
-    add_rules(repository, &tree, &roots)?;
+
+    // A checkout does not rename an untracked file, so the other devices keep it at its old path.
+    let root = repository.location().root();
+    old_paths.retain(|path| !has_rules(path) && root.join(path).symlink_metadata().is_err());
+    let ignored: BTreeSet<String> = roots.iter().cloned().chain(old_paths).collect();
+    add_rules(repository, &tree, &ignored)?;
 
     changes.extend(repository.record_with_warnings(RecordOptions::untracking(&roots))?);
     changes.extend(commit(repository, &selection, |draft, node| {
         draft.untrack(node)
     })?);
     Ok(changes)
+}
+
+/// Returns the old paths of the unrecorded renames that end at or below `roots`.
+fn renamed_from(scan: &Scan<'_>, roots: &BTreeSet<String>) -> Vec<String> {
+    let changes = scan.changes().into_iter();
+    let old_paths = changes.filter_map(|change| match change.kind {
+        ChangeKind::Renamed { from, .. } if is_within(&change.path, roots) => Some(from),
+        _ => None,
+    });
+    old_paths.collect()
 }
 
 /// Returns a function that matches `arguments` with a scan and its base.

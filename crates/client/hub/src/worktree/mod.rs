@@ -420,6 +420,7 @@ impl Worktree {
             &mut || before_change(NextChange::Tree),
         )?;
         let renames = moved.count;
+        rules.follow_untracking(index, projection);
         rules.follow_checkout(index, &moved.index, wanted)?;
 
         let plan = Plan::new(self, &rules, moved, wanted, local_changes, is_resumed)?;

@@ -11,6 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use hub_core::Projection;
 use ignore::Match;
 
 use self::clause::Clause;
@@ -80,6 +81,8 @@ pub(super) struct IgnoreRules<'a> {
     arrivals: Vec<String>,
     /// The old and new paths of the directories that the running checkout has renamed.
     renamed: Vec<(String, String)>,
+    /// The outermost paths that the running checkout stops tracking.
+    untracked: Vec<String>,
 }
 
 /// The compiled form of the former clauses that have the same base and exceptions.
@@ -114,6 +117,7 @@ impl<'a> IgnoreRules<'a> {
             former_patterns: Vec::new(),
             arrivals: Vec::new(),
             renamed: Vec::new(),
+            untracked: Vec::new(),
         };
         if index.is_pinned() && !is_first_use {
             rules.patterns = Patterns::compile(true, rules.former.seen().lines(), folds_case);
@@ -345,6 +349,36 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
+    /// Notes the paths of `old` that a checkout of `projection` stops tracking. Call this after its renames.
+    pub(super) fn follow_untracking(&mut self, old: &Index, projection: &Projection) {
+        for entry in &old.entries {
+            let parent = || old.node_at(split(&entry.path).0);
+            if !projection.is_untracked(entry.node)
+                || parent().is_some_and(|node| projection.is_untracked(node))
+            {
+                continue;
+            }
+            let mut path = entry.path.clone();
+            for (from, to) in &self.renamed {
+                if let Some(rest) = strip_directory(&path, from, self.folds_case) {
+                    path = join(to, rest);
+                }
+            }
+            self.untracked.push(path);
+        }
+    }
+
+    /// Withholds the untracked paths that no rule matches, because the next recording would track them again. The
+    /// rule of `hub rm --cached` misses a path whose rename this device had not checked out.
+    fn withhold_untracked(&mut self, index: &Index) {
+        for path in std::mem::take(&mut self.untracked) {
+            if index.node_at(&path).is_none() && !has_rules(&path) && !self.matches_a_pattern(&path)
+            {
+                self.former.add_path(path);
+            }
+        }
+    }
+
     /// Prepares for a checkout that writes and removes files. `old` is the index before the checkout, `renamed` is
     /// the index after its renames, and `wanted` is its goal.
     pub(super) fn follow_checkout(
@@ -383,6 +417,7 @@ impl<'a> IgnoreRules<'a> {
                 }
                 self.withhold_ignored_arrivals();
             }
+            self.withhold_untracked(index);
         }
         self.forget_vanished_paths(index);
         self.save()

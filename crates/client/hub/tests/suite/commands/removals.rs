@@ -90,6 +90,27 @@ fn untracking_records_no_new_path_or_content_of_its_arguments() {
 
 #[test]
 #[ignore = "slow: ./test core"]
+fn untracking_a_renamed_path_holds_on_a_device_that_has_its_old_name() {
+    for (rename, kept, has_rule) in [
+        ("mv notes mine", "notes", true),
+        ("mv d mine", "d/f", true),
+        ("hub mkdir mine && mv notes mine", "notes", true),
+        ("hub mv notes mine", "notes", false),
+        ("hub mv d mine", "d/f", false),
+        ("hub mv d/f mine && hub mv d e", "e/f", false),
+    ] {
+        let (a, b) = Directory::pair(&["d/f", "notes"]);
+        b.shell(&format!("{rename} && hub rm --cached mine"));
+        let version = b.sync();
+        a.run(&["checkout"]);
+        assert_eq!(a.output(&["sync"]).status.success(), has_rule, "{rename}");
+        assert_eq!(b.sync(), version, "{rename}");
+        assert!(a.read(kept).is_some() && b.read(kept).is_none(), "{rename}");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
 fn one_printed_command_records_the_deletions_under_a_late_rule() {
     let (a, b) = Directory::pair(&["m/x.py", "m/x.pyc", "n/deep/x.pyc", "x.pyc"]);
     a.shell("echo '*.pyc' > .hubignore && rm m/x.pyc n/deep/x.pyc x.pyc && echo ignored > y.pyc");
