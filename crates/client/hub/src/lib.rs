@@ -25,5 +25,6 @@ mod repository;
 mod restore;
 pub mod space;
 mod sync;
+mod text;
 mod watch;
 pub mod worktree;

@@ -10,13 +10,13 @@ use hub_core::{BlobId, Kind, Projection, Tree};
 use serde::Serialize;
 use units::{describe_size, plural};
 
-use crate::console::path_word;
 use crate::fs::files_below;
 use crate::repository::{
     ArgumentError, DiskSpace, Exclusions, ProblemReport, Repository, added_paths, is_within,
     list_files, refuse_new,
 };
 use crate::sync::{Hosts, complete_checkout, exchange_records};
+use crate::text::path_word;
 use crate::worktree::{ChangeKind, Omissions, Scan, ancestors, is_at_or_below, open_if_equal};
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";

@@ -11,13 +11,14 @@ use super::Session;
 use super::listing::{Detail, Row, Sections};
 use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
-use crate::console::{list_some, short, short_id};
+use crate::console::{short, short_id};
 use crate::repository::{
     Adoption, Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
     UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::sync::describe_withdrawn;
+use crate::text::list_some;
 use crate::watch::watch_problems;
 use crate::worktree::{Reason, SkipReason, split};
 

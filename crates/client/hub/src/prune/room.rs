@@ -7,10 +7,10 @@ use minca_client::advanced::replica::mirrors::{self, MirrorFailure};
 use minca_record::content_id::ContentId;
 use units::describe_size;
 
-use crate::console::path_word;
 use crate::disks::free_bytes;
 use crate::fs::bytes_below;
 use crate::repository::{DiskSpace, Repository, describe_set_aside, earlier_spaces};
+use crate::text::path_word;
 
 /// An allowance for the records of the new space, and for the overhead of its packs.
 const OVERHEAD_BYTES: u64 = 128 << 10;

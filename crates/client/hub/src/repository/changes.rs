@@ -23,9 +23,10 @@ use super::open::Repository;
 use super::set_aside::{keep_displaced_files, keep_omitted_files};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
-use crate::console::{Progress, path_word, short_id};
+use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, SpaceError, Store, check_writable};
+use crate::text::path_word;
 use crate::worktree::{
     self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, Scan, SkipReason,
     SkippedPath, Target, has_rules, split,

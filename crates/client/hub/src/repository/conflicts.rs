@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::dates::format_local;
 use super::open::Repository;
-use crate::console::{list_some, path_word, shell_word, short_id};
+use crate::console::short_id;
+use crate::text::{list_some, path_word, shell_word};
 use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.

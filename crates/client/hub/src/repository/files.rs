@@ -7,8 +7,8 @@ use hub_core::{BlobId, Tree};
 use serde::{Deserialize, Serialize};
 use units::describe_size;
 
-use crate::console::{list_some, path_word};
 use crate::space::Store;
+use crate::text::{list_some, path_word};
 use crate::worktree::split;
 
 /// The maximum number of files that a message names. `hub status --all` lists all files.

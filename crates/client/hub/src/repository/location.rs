@@ -13,8 +13,9 @@ use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
 use super::summary::Summary;
-use crate::console::{Console, path_word};
+use crate::console::Console;
 use crate::disks::Disks;
+use crate::text::path_word;
 use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";

@@ -10,8 +10,8 @@ use units::plural;
 
 use super::files::{UnsentFile, list_files};
 use super::location::Location;
-use crate::console::path_word;
 use crate::fs::{StateError, read_cache, update_cache};
+use crate::text::path_word;
 
 const FILE: &str = "mirror-status";
 const FORMAT: &str = "hub/mirror-status/1";

@@ -11,10 +11,11 @@ use anyhow::{Result, ensure};
 use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
-use crate::console::{path_word, short_id};
+use crate::console::short_id;
 use crate::repository::{Change, DiskSpace, ProblemReport, RecordOptions, Repository};
 use crate::space::BatchWriter;
 use crate::sync::{complete_checkout, download_and_write, download_available};
+use crate::text::path_word;
 use crate::worktree::{LocalChanges, is_at_or_below, split};
 use placement::Placement;
 use scope::{Scope, ancestors};

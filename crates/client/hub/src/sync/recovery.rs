@@ -7,9 +7,10 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use units::plural;
 
-use crate::console::{list_some, short_id};
+use crate::console::short_id;
 use crate::repository::Repository;
 use crate::space::{Batch, WithdrawalCause};
+use crate::text::list_some;
 
 const MAX_VERSIONS_LISTED: usize = 10;
 

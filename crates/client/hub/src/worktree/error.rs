@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::console::list_some;
 use crate::fs::StateError;
+use crate::text::list_some;
 
 /// An error from a caller's callback.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clause::Clause;
 use super::patterns::normalize;
-use crate::console::shell_word;
+use crate::text::shell_word;
 use crate::worktree::Index;
 
 /// What changed `.hubignore` since hub last read it.
