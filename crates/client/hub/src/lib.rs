@@ -1,19 +1,21 @@
 //! End-to-end encrypted, versioned folder sync through a Minca host.
-//!
-//! | Module | Purpose |
-//! | --- | --- |
-//! | [`worktree`] | The files: scan, ignore rules, index and checkout |
-//! | [`space`] | The log: batches, packs and published labels in a Minca space |
-//! | `repository` | Both together under one lock: trees, record, checkout, labels and caches |
-//! | `merge` | Merges concurrent edits in a repository |
-//! | `sync` | Exchanges records and contents with hosts and mirrors |
-//! | `restore` | Brings back deleted files and earlier contents |
-//! | `prune` | Continues a folder in a new space, without its history |
-//! | `watch` | Syncs continuously |
-//! | [`commands`] | The command line and its output |
-//!
-//! No module depends on one below it.
 
+// Each module depends only on those above it, and `tests/lint/imports` checks this list:
+//
+//   text        Lists and shell quoting for messages
+//   fs          The state files in `.hub`
+//   file_time   The modification times of files
+//   disks       Free space, and the advice for a full disk
+//   worktree    The files: scan, ignore rules, index and checkout
+//   space       The log: batches, packs and published labels in a Minca space
+//   console     Terminal output: results, notices, errors and progress bars
+//   repository  The files and the log under one lock: trees, record, checkout, labels and caches
+//   merge       Merges concurrent edits in a repository
+//   sync        Exchanges records and contents with hosts and mirrors
+//   restore     Brings back deleted files and earlier contents
+//   prune       Continues a folder in a new space, without its history
+//   watch       Syncs continuously
+//   commands    The command line and its output
 pub mod commands;
 mod console;
 mod disks;

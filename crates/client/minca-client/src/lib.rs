@@ -46,15 +46,16 @@
 
 // The implementation. Each group depends only on those above it, and `tests/lint/imports` checks this list:
 //
-//   model    Identities, a space's constitution and keys, and typed bodies
-//   storage  The database and the file cache
-//   replica  One space on this device: records, access changes, keys, mirrors and the protocol's state machine
-//   folder   The layout of the data folder and of the state directory
-//   network  The WebSocket connection and the hosting API of one host
-//   reports  Errors, notices and events
-//   account  The account's open spaces, its registry and its hosts' addresses
-//   sync     What to exchange with which host, and when
-//   api      The public types, and the procedures behind them
+//   model     Identities, a space's constitution and keys, and typed bodies
+//   storage   The database and the file cache
+//   replica   One space on this device: records, access changes, keys, mirrors and the protocol's state machine
+//   folder    The layout of the data folder and of the state directory
+//   network   The WebSocket connection and the hosting API of one host
+//   reports   Errors, notices and events
+//   account   The account's open spaces, its registry and its hosts' addresses
+//   sync      What to exchange with which host, and when
+//   api       The public types, and the procedures behind them
+//   advanced  Re-exports of the lower layers
 mod account;
 mod api;
 mod folder;
