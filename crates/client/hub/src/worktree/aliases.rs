@@ -9,24 +9,9 @@ use durable_fs::Directory;
 use rustix::fs::{AtFlags, Dir, Mode, fstat, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 
-use super::directory::{CREATE, Cursor};
-use super::ignore_rules::IgnoreRules;
+use super::files::CREATE;
 use super::names::{COPY_NAME, Folding, RESERVED, ancestors, fold_case, join, split};
-use super::{Error, IGNORE_FILE, Index, Reason, STATE_DIRECTORY, Worktree};
-
-impl Worktree {
-    /// Creates the directory `path` and its parents, and stops at the first one that is obstructed.
-    pub(crate) fn make_directories(&self, index: &Index, path: &str) -> Result<(), Error> {
-        let rules = IgnoreRules::load(self, index)?;
-        let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
-        for directory in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
-            if cursor.make_directory(directory, None, &rules).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
+use super::{IGNORE_FILE, Index, Reason, STATE_DIRECTORY};
 
 /// Detects aliases for one phase of a checkout. It caches listings, so the caller must report the names that it adds
 /// or removes.

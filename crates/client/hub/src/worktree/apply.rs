@@ -20,7 +20,8 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::directory::{CREATE, Cursor, READ, is_absent, rename_new};
+use super::directory::Cursor;
+use super::files::{CREATE, READ, is_absent, rename_new};
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};

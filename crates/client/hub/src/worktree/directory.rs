@@ -1,33 +1,35 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
 use std::fs::{File, Metadata, TryLockError};
-use std::io::{self, Read, Seek};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
 use durable_fs::{Directory, SyncBatch};
-use hub_core::BlobId;
-use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, mkdirat, openat, renameat, renameat_with, statat,
-};
+use rustix::fs::{AtFlags, FileType, Mode, mkdirat, openat, statat};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::aliases::AliasGuard;
+use super::files::{READ, is_absent, is_bad_name, rename_new};
 use super::ignore_rules::IgnoreRules;
 use super::names::{ancestors, split};
-use super::stat::{self, Stat};
-use super::{Reason, Worktree, probes};
+use super::stat::Stat;
+use super::{Error, Index, Reason, Worktree, probes};
 
-/// The flags for opening a file to read it. `NONBLOCK` keeps a FIFO from blocking the call.
-pub(super) const READ: OFlags = OFlags::RDONLY
-    .union(OFlags::NOFOLLOW)
-    .union(OFlags::NONBLOCK)
-    .union(OFlags::CLOEXEC);
-pub(super) const CREATE: OFlags = OFlags::WRONLY
-    .union(OFlags::CREATE)
-    .union(OFlags::EXCL)
-    .union(OFlags::CLOEXEC);
+impl Worktree {
+    /// Creates the directory `path` and its parents, and stops at the first one that is obstructed.
+    pub(crate) fn make_directories(&self, index: &Index, path: &str) -> Result<(), Error> {
+        let rules = IgnoreRules::load(self, index)?;
+        let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
+        for directory in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
+            if cursor.make_directory(directory, None, &rules).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
 
 /// Resolves paths below a root one name at a time, and keeps the last directory open.
 pub(super) struct Cursor {
@@ -240,83 +242,5 @@ impl Cursor {
             }
         }
         Ok(())
-    }
-}
-
-/// Whether a directory is the root of a mount, including a bind mount, or is on another device than its parent.
-pub(super) fn is_mount_point(path: &Path) -> bool {
-    #[cfg(target_os = "linux")]
-    {
-        use rustix::fs::{CWD, StatxAttributes, StatxFlags, statx};
-        let status = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty());
-        if status.is_ok_and(|status| status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT)) {
-            return true;
-        }
-    }
-    let device = |path: &Path| rustix::fs::lstat(path).map(|stat| stat.st_dev);
-    matches!((device(path), device(&path.join(".."))), (Ok(own), Ok(parent)) if own != parent)
-}
-
-/// Opens a regular file for reading. Fails if the last component of `path` is a symlink.
-pub(super) fn open_regular(path: &Path) -> io::Result<File> {
-    let file = File::from(rustix::fs::open(path, READ, Mode::empty())?);
-    if file.metadata()?.is_file() {
-        Ok(file)
-    } else {
-        Err(io::Error::other("not a regular file"))
-    }
-}
-
-/// Reads a regular file of at most `limit` bytes. A longer one fails with [`io::ErrorKind::FileTooLarge`].
-pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    open_regular(path)?
-        .take(limit + 1)
-        .read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > limit {
-        return Err(io::ErrorKind::FileTooLarge.into());
-    }
-    Ok(bytes)
-}
-
-/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
-/// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
-/// has not recorded.
-pub(crate) fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
-    let mut file = open_regular(path).ok()?;
-    let is_equal = stat::hash(&file).ok()? == *blob;
-    let size = file.stream_position().ok()?;
-    file.rewind().ok()?;
-    is_equal.then_some((file, size))
-}
-
-/// Whether the error means that the path is missing, or that an ancestor is a file or symlink.
-pub(super) fn is_absent(error: Errno) -> bool {
-    matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::LOOP)
-}
-
-/// Whether the error means that this file system does not allow the name.
-pub(super) fn is_bad_name(error: Errno) -> bool {
-    matches!(error, Errno::NAMETOOLONG | Errno::ILSEQ | Errno::INVAL)
-}
-
-/// Renames `from_name` in the directory `from` to `to_name` in the directory `to`. Fails with `EEXIST` if
-/// the destination exists.
-pub(super) fn rename_new(
-    from: BorrowedFd<'_>,
-    from_name: &str,
-    to: BorrowedFd<'_>,
-    to_name: &str,
-) -> Result<(), Errno> {
-    match renameat_with(from, from_name, to, to_name, RenameFlags::NOREPLACE) {
-        // Some file systems, such as NFS, do not support `NOREPLACE`.
-        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
-            match statat(to, to_name, AtFlags::SYMLINK_NOFOLLOW) {
-                Ok(_) => Err(Errno::EXIST),
-                Err(Errno::NOENT) => renameat(from, from_name, to, to_name),
-                Err(error) => Err(error),
-            }
-        }
-        result => result,
     }
 }

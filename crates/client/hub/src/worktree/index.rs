@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use super::directory::{is_absent, is_bad_name, is_mount_point};
+use super::files::{is_absent, is_bad_name, is_mount_point};
 use super::names::{ancestors, join};
 use super::stat::Stat;
 

@@ -15,6 +15,7 @@ mod aliases;
 mod apply;
 mod directory;
 mod error;
+mod files;
 mod ignore_rules;
 mod index;
 mod matching;
@@ -44,8 +45,8 @@ use serde::{Deserialize, Serialize};
 
 use self::apply::NextChange;
 use self::directory::Cursor;
-pub(crate) use self::directory::{open_if_equal, read_regular};
 pub use self::error::{BoxError, Error};
+pub(crate) use self::files::{open_if_equal, read_regular};
 use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, MAX_RULES, Relaxation, has_rules};
 pub use self::index::{Index, Reason};

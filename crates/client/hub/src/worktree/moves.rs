@@ -12,7 +12,8 @@ use std::os::unix::fs::MetadataExt;
 use hub_core::{NodeId, Projection};
 use rustix::io::Errno;
 
-use super::directory::{Cursor, is_absent};
+use super::directory::Cursor;
+use super::files::is_absent;
 use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
 use super::index::Entry;
 use super::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::directory::is_mount_point;
+use super::files::is_mount_point;
 use super::names::{Folding, split};
 use super::{INDEX, Index, STATE_DIRECTORY, Worktree};
 

@@ -8,7 +8,8 @@ use std::time::SystemTime;
 
 use hub_core::{BlobId, Draft, DraftError, Kind, NodeId, ROOT, Tree};
 
-use super::directory::{Cursor, is_mount_point};
+use super::directory::Cursor;
+use super::files::is_mount_point;
 use super::index::Entry;
 use super::names::split;
 use super::scan::Content;

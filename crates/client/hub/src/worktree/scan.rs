@@ -7,7 +7,8 @@ use std::{fmt, io};
 
 use hub_core::{BlobId, Kind, NodeId, Tree};
 
-use super::directory::{Cursor, open_regular, read_regular};
+use super::directory::Cursor;
+use super::files::{open_regular, read_regular};
 use super::ignore_rules::{IgnoreRules, Relaxation, Rule, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use hub_core::BlobId;
 use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
 
-use super::directory::{Cursor, open_regular};
+use super::directory::Cursor;
+use super::files::open_regular;
 use super::names::{ancestors, split};
 use super::plan::Occupant;
 use super::{Error, Index, Worktree, probes, stat};

@@ -18,7 +18,7 @@ use self::clause::Clause;
 pub use self::former::Relaxation;
 use self::former::{Cause, FormerRules};
 use self::patterns::{Patterns, strip_directory};
-use super::directory::read_regular;
+use super::files::read_regular;
 use super::names::{ancestors, join, split};
 use super::{Error, Index, Worktree, probes};
 use crate::fs::StateError;

@@ -404,7 +404,7 @@ fn a_symlink_or_an_unmounted_directory_hides_paths_without_deleting_them() {
     assert!(!tree.path("disk/b").exists());
     tree.switch("photos/a=1 disk/b=2 c=5").unwrap();
     assert_eq!((tree.disk(), tree.record()), (files("disk/ c=5"), vec![]));
-    assert!(directory::is_mount_point(Path::new("/dev")));
+    assert!(files::is_mount_point(Path::new("/dev")));
 }
 
 #[test]
