@@ -3,15 +3,14 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use client_cli::member::escape_control;
 use hub_core::{
     Conflict, ConflictKind, Draft, DraftError, Kind, Node, OpId, Payload, Projection, PublishedRef,
     Tree, sibling_original,
 };
-use serde::{Deserialize, Serialize};
 
+use super::conflict_report::{ConflictReport, step};
 use super::dates::format_local;
 use super::open::Repository;
 use crate::console::short_id;
@@ -20,55 +19,6 @@ use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.
 const MAX_SIBLINGS: usize = 10;
-
-/// An open conflict, as shown to the user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ConflictReport {
-    kind: String,
-    path: String,
-    description: String,
-    show: Vec<Step>,
-    /// The alternative ways to resolve the conflict. If the conflict concerns a file or directory and not a
-    /// ref, the first alternative keeps that file or directory as it is.
-    resolve: Vec<Step>,
-}
-
-/// A shell command to run in the root of the working directory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Step {
-    description: String,
-    command: String,
-}
-
-fn step(description: &str, command: String) -> Step {
-    Step {
-        description: description.to_owned(),
-        command,
-    }
-}
-
-impl ConflictReport {
-    pub(crate) fn path(&self) -> &str {
-        &self.path
-    }
-
-    /// Returns whether two reports have the same kind, path and description. Their commands are not compared,
-    /// because the commands for one conflict change when the file changes.
-    pub(crate) fn is_like(&self, other: &ConflictReport) -> bool {
-        self.kind == other.kind && self.path == other.path && self.description == other.description
-    }
-}
-
-impl fmt::Display for ConflictReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: {}", escape_control(&self.path), self.description)?;
-        for step in self.show.iter().chain(&self.resolve) {
-            let label = format!("{}:", step.description);
-            writeln!(f, "    {label:<24}{}", step.command)?;
-        }
-        Ok(())
-    }
-}
 
 /// Describes the open conflicts of a tree, sorted by path.
 pub(super) fn describe_tree(repository: &Repository, tree: &Tree) -> Vec<ConflictReport> {

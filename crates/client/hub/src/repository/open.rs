@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io::Write;
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use client_cli::member::take_messages;
 use clock::UnixTime;
 use hub_core::{BlobId, Draft, Fold, Frontier, Kind, Op, OpId, Tree};
@@ -12,10 +12,8 @@ use minca_client::Client;
 use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::replica::mirrors::MirrorStatus;
-use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 
-use super::adoption::Adoption;
 use super::exclusions::Exclusions;
 use super::files::contents_of;
 use super::location::{Location, Login};
@@ -64,67 +62,10 @@ struct TreeCache {
 }
 
 impl Repository {
-    /// Creates `.hub` for the space that `add_space` adds to the account, or completes an interrupted
-    /// attempt. The configuration is written last, so its presence marks a usable working directory.
-    pub(crate) async fn create(
-        login: &mut Login,
-        add_space: impl FnOnce(&Client) -> Result<ContentId>,
-    ) -> Result<()> {
-        let directory = login.location.state_directory();
-        let created = durable_fs::create_folder_if_missing(&directory);
-        created.with_context(|| format!("cannot create {directory:?}"))?;
-        login.location.check_owner()?;
-        login.location.hide_from_git();
-        let _lock = Lock::acquire(login).await?;
-        if login.location.known_space().is_none() {
-            // An interrupted clone of another folder may have left its journal.
-            Adoption::remove(&login.location)?;
-        }
-        login.set_space(add_space(&login.client()?)?);
-        if login.location.known_space().is_none() {
-            login.location.worktree().save_index(&Index::default())?;
-        }
-        login.save_config()
-    }
-
     /// Waits for the lock and opens the working directory.
     pub(crate) async fn open(login: &Login) -> Result<Repository> {
         let mut repository = Repository::open_without_index(login).await?;
         repository.load_index()?;
-        Ok(repository)
-    }
-
-    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. If the version that the
-    /// files show is unknown too, [adopts](Repository::adopt_files) them, and fails with the advice to sync.
-    pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
-        let mut repository = Repository::open_without_index(login).await?;
-        match repository.load_index() {
-            Err(worktree::Error::DamagedIndex) => {}
-            loaded => return Ok(loaded.map(|()| repository)?),
-        }
-        let last = repository.worktree().last_target();
-        let last = last.filter(|last| repository.store.history().has_version(&last.version));
-        // An adoption saves its version before the files show it.
-        let last = last.filter(|_| !Adoption::is_pending(&login.location));
-        let is_known = last.is_some();
-        if !is_known {
-            Adoption::schedule(&login.location)?;
-        }
-        let target = last.unwrap_or_default();
-        let tree = repository.tree(&target.version)?;
-        let omissions = repository.omissions(&tree)?;
-        repository.index =
-            repository
-                .worktree()
-                .rebuild_index(&target, &tree.projection(), &omissions)?;
-        if !is_known {
-            repository.adopt_files()?;
-            anyhow::bail!(
-                "the version that the files show is unknown, so hub has matched them with the folder as \
-                 `hub clone` does: run `hub sync` to finish"
-            );
-        }
-        login.console.notify("Rebuilt the index.");
         Ok(repository)
     }
 
@@ -138,7 +79,7 @@ impl Repository {
         call(&client).await
     }
 
-    async fn open_without_index(login: &Login) -> Result<Repository> {
+    pub(super) async fn open_without_index(login: &Login) -> Result<Repository> {
         let lock = Lock::acquire(login).await?;
         let login = &complete_switch(login)?;
         let client = login.client()?;

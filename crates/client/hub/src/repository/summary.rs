@@ -9,7 +9,7 @@ use hub_core::Frontier;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
-use super::conflicts::ConflictReport;
+use super::conflict_report::ConflictReport;
 use super::files::UnsentFile;
 use super::standing::MOVED;
 use crate::fs::{StateError, read_state, write_state};
