@@ -168,8 +168,11 @@ impl Replica {
 
     /// Judges the records that may have changed since the last call. The caller must then save the store's caches.
     pub(super) fn update_record_index(&self) {
-        let excluded = self.unrescued_prefix;
-        let conditions = format!("{} {excluded:?}", self.gatekeeper().verdict_inputs());
+        let inputs = self.gatekeeper().verdict_inputs();
+        let conditions = match self.unrescued_prefix {
+            Some(prefix) => format!("{inputs} except {prefix}"),
+            None => inputs.to_string(),
+        };
         let watermark = self.store.watermark("records", conditions);
         let judged = watermark.get();
         if judged == self.store.revision() {

@@ -165,9 +165,9 @@ impl Gatekeeper {
     pub fn verdict_inputs(&self) -> ContentId {
         let release = env!("CARGO_PKG_VERSION");
         let inputs = format!(
-            "{release} {} {:?}",
+            "{release} {} {}",
             self.history().len(),
-            self.space.key_ids()
+            self.space.key_ids().join(" ")
         );
         ContentId::of(inputs.as_bytes())
     }
