@@ -8,6 +8,7 @@ use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
 use object_store::{ObjectMeta, ObjectStoreExt};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use store::{KeptSpace, Store};
 
 use crate::error::{BackupError, BucketError};
@@ -62,9 +63,11 @@ pub async fn survey_space(
         read_key,
         ..
     } = row;
-    let mut digest = hash(&format!(
-        "{salt} {bytes} {constitution:?} {read_key:?} {lacks_rows} {segments:?}"
-    ));
+    let mut digest = hash(&json!([salt, bytes, constitution, read_key, lacks_rows]));
+    for segment in &segments {
+        let fields = json!([segment.writer, segment.counter, segment.name]);
+        digest = digest.wrapping_add(hash(&fields));
+    }
 
     // Add up the objects' hashes, so that the digest does not depend on the order of the listing.
     let mut add = |object: ObjectMeta| {
@@ -75,9 +78,13 @@ pub async fn survey_space(
             last_modified,
             ..
         } = object;
-        digest = digest.wrapping_add(hash(&format!(
-            "{location} {size} {e_tag:?} {last_modified}"
-        )));
+        let fields = json!([
+            location.to_string(),
+            size,
+            e_tag,
+            last_modified.to_rfc3339()
+        ]);
+        digest = digest.wrapping_add(hash(&fields));
     };
 
     let mut checked = CompletedChecks {
@@ -120,7 +127,8 @@ pub async fn survey_space(
     Ok(Survey { digest, checked })
 }
 
-fn hash(text: &str) -> i64 {
-    let [a, b, c, d, e, f, g, h, ..] = sha256(text.as_bytes());
+/// Hashes the JSON text of `fields`. The digest is stored, so its input needs a stable format.
+fn hash(fields: &Value) -> i64 {
+    let [a, b, c, d, e, f, g, h, ..] = sha256(fields.to_string().as_bytes());
     i64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
