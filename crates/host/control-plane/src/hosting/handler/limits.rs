@@ -175,7 +175,12 @@ impl RateLimits {
         client: AddressKey,
         pool: AmountPool,
     ) -> Result<(), ApiError> {
-        let name = format!("invoice {pool:?} {}", client.site().address());
+        // The name's hash is the key of a stored counter.
+        let pool = match pool {
+            AmountPool::Public => "Public",
+            AmountPool::Subscribers => "Subscribers",
+        };
+        let name = format!("invoice {pool} {}", client.site().address());
         let Some(wait) = self
             .shared_wait(RateLimit::per_day(INVOICES_PER_DAY), &name)
             .await?

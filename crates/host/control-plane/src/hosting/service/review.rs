@@ -8,6 +8,7 @@ use minca_hosting::retention::{Cause, Clocks};
 use minca_hosting::review::{Outlook, QuotaReview};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+use serde_json::json;
 use store::{Control, RetentionClock, Store, StoreError, Usage, are_references_known};
 
 use super::ledger::Measurement;
@@ -346,14 +347,18 @@ impl Reviewer<'_> {
     /// Returns a hash of the settings that a review depends on.
     fn policy_fingerprint(&self) -> String {
         let policy = &self.policy.get();
-        let settings = (
+        let allowlist: Option<Vec<String>> = policy
+            .allowlist
+            .as_ref()
+            .map(|accounts| accounts.iter().map(ToString::to_string).collect());
+        let settings = json!([
             policy.pricing,
             policy.free_tier,
             policy.quota,
             policy.grace_seconds,
             policy.is_free,
-            &policy.allowlist,
-        );
-        ContentId::of(format!("{settings:?}").as_bytes()).to_string()
+            allowlist,
+        ]);
+        ContentId::of(settings.to_string().as_bytes()).to_string()
     }
 }
