@@ -25,7 +25,7 @@ use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
 use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
-use crate::space::{BlobReader, SpaceError, Store, check_writable};
+use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
 use crate::text::path_word;
 use crate::worktree::{
     self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, Scan, SkipReason,
@@ -667,6 +667,7 @@ impl Repository {
             unmerged,
             tree: &tree,
             space: DiskSpace::measure(&self.login.disks(), &self.index),
+            forecast: PackForecast::default(),
             store: &self.store,
             new_file_time,
             reader: self.store.reader(&mut self.replica),
@@ -728,6 +729,7 @@ struct Blobs<'a> {
     /// The contents that are not written, because this device has yet to merge them with the files on disk.
     unmerged: HashSet<BlobId>,
     space: DiskSpace,
+    forecast: PackForecast,
     store: &'a Store,
     new_file_time: NewFileTime,
     reader: BlobReader<'a>,
@@ -738,13 +740,10 @@ impl Blobs<'_> {
     /// Returns why `blob` is unavailable. A content that does not fit on the disk is not downloaded.
     fn explain_absence(&mut self, blob: BlobId) -> Reason {
         let size = self.store.blob_size(&blob).unwrap_or_default();
-        let pack_bytes = self
-            .store
-            .largest_incomplete_pack(self.reader.replica(), &blob);
-        if self.space.take_in_turn(size, pack_bytes) {
-            Reason::NotDownloaded
-        } else {
-            Reason::NoSpace
+        match self.forecast.largest_completed(&mut self.reader, &blob) {
+            Ok(pack_bytes) if self.space.take_in_turn(size, pack_bytes) => Reason::NotDownloaded,
+            Ok(_) => Reason::NoSpace,
+            Err(error) => error.into(),
         }
     }
 }

@@ -20,6 +20,8 @@ pub(crate) struct DiskSpace {
     /// The part of the reserved space that no download takes. It is still free while packs move to
     /// the data folder.
     unwritten: u64,
+    /// The size in bytes of the largest pack that the accepted downloads complete.
+    largest_pack: u64,
     /// How many times a new pack (bundle of file contents) may be on the file system at once. Its copy in `.hub`
     /// is deleted only after the data folder has one, which counts if it is on the same file system.
     copies: u64,
@@ -31,6 +33,7 @@ impl DiskSpace {
         DiskSpace {
             free: disks.free_bytes().saturating_sub(reserved),
             unwritten: 0,
+            largest_pack: 0,
             copies: 1 + u64::from(disks.are_same()),
         }
     }
@@ -49,11 +52,13 @@ impl DiskSpace {
     /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
     /// the download may go ahead, which is always true for a small file.
     ///
-    /// `pack_bytes` is the size of the largest pack that the download may complete. A complete pack is
+    /// `pack_bytes` is the size of the largest pack that the download completes. A complete pack is
     /// copied to the data folder as a whole, even if only its last part was missing.
     pub(crate) fn take(&mut self, stored_bytes: u64, size: u64, pack_bytes: u64) -> bool {
+        let pack_bytes = pack_bytes.max(self.largest_pack);
         let fits = self.fits(stored_bytes, size, pack_bytes);
         if fits {
+            self.largest_pack = pack_bytes;
             self.free -= stored_bytes * self.copies + size;
             self.unwritten += stored_bytes * (self.copies - 1) + size;
         }

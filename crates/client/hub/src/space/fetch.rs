@@ -143,14 +143,6 @@ impl Store {
         Ok(missing)
     }
 
-    /// Returns the size in bytes of the largest pack that has a part of `blob` and is not completely
-    /// downloaded, or 0 if there is no such pack.
-    pub fn largest_incomplete_pack(&self, replica: &Replica, blob: &BlobId) -> u64 {
-        let packs = self.packs_of([blob]).into_iter();
-        let incomplete = packs.filter(|pack| !replica.sync().files().is_complete(&pack.id));
-        incomplete.map(|pack| pack.size).max().unwrap_or(0)
-    }
-
     /// Like [`missing_blobs`](Store::missing_blobs), but returns only the hashes.
     ///
     /// # Errors
@@ -181,11 +173,8 @@ impl Store {
 
         let mut ranges = Ranges::new();
         for (file, chunks) in wanted.into_values() {
-            let count = all_chunks(file.reference()).end;
-            // If most of a pack is needed, fetch all of it. A complete pack is also kept in the data
-            // folder, and can be uploaded to a host that has lost it.
-            if chunks.len() as u32 > count / 4 * 3 && count >= 4 {
-                ranges.push_back((file.reference(), 0..count));
+            if is_fetched_whole(file.reference(), chunks.len()) {
+                ranges.push_back((file.reference(), all_chunks(file.reference())));
                 continue;
             }
 
@@ -348,7 +337,14 @@ impl Download {
     }
 }
 
-fn all_chunks(pack: FileRef) -> Range<u32> {
+/// Returns whether a download that needs `wanted` chunks of `pack` fetches all of it. A complete
+/// pack is also kept in the data folder, and can be uploaded to a host that has lost it.
+pub(super) fn is_fetched_whole(pack: FileRef, wanted: usize) -> bool {
+    let count = all_chunks(pack).len();
+    wanted > count / 4 * 3 && count >= 4
+}
+
+pub(super) fn all_chunks(pack: FileRef) -> Range<u32> {
     0..pack.size.div_ceil(CHUNK_SIZE) as u32
 }
 

@@ -8,6 +8,7 @@
 
 mod error;
 mod fetch;
+mod forecast;
 mod format;
 mod ledger;
 mod name;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
 pub use fetch::{BorrowedPack, Download, MissingBlob};
+pub use forecast::PackForecast;
 pub use format::{RecordId, checkpoint_author};
 pub use ledger::{Ledger, LedgerEntry, ShortId};
 pub use name::{folder_name, set_folder_name};

@@ -8,7 +8,7 @@ use hub_core::{BlobId, Frontier, Kind};
 use super::hosts::Hosts;
 use crate::merge::Merger;
 use crate::repository::{DiskSpace, Repository};
-use crate::space::{MissingBlob, SpaceError};
+use crate::space::{MissingBlob, PackForecast, SpaceError};
 use crate::worktree::LocalChanges;
 
 /// Returns the contents to download before checking out `version` and merging its conflicts. Contents
@@ -18,7 +18,7 @@ pub(crate) fn missing_contents(
     version: &Frontier,
 ) -> Result<Vec<BlobId>> {
     let missing = needed_contents(repository, version, LocalChanges::Keep)?;
-    Ok(select_fitting(repository, &missing))
+    select_fitting(repository, &missing)
 }
 
 /// Like [`missing_contents`], but includes the contents that do not fit. For
@@ -70,14 +70,19 @@ fn needed_contents(
 }
 
 /// Returns those of `missing` that can be downloaded and written together.
-fn select_fitting(repository: &Repository, missing: &[MissingBlob]) -> Vec<BlobId> {
+fn select_fitting(repository: &mut Repository, missing: &[MissingBlob]) -> Result<Vec<BlobId>> {
     let mut space = DiskSpace::measure(&repository.login().disks(), repository.index());
-    let Repository { store, replica, .. } = repository;
-    let fitting = missing.iter().filter(|blob| {
-        let pack_bytes = store.largest_incomplete_pack(replica, &blob.id);
-        space.take(blob.missing_bytes, blob.size, pack_bytes)
-    });
-    fitting.map(|blob| blob.id).collect()
+    let mut reader = repository.store.reader(&mut repository.replica);
+    let mut forecast = PackForecast::default();
+    let mut fitting = Vec::new();
+    for blob in missing {
+        let pack_bytes = forecast.largest_completed(&mut reader, &blob.id)?;
+        if space.take(blob.missing_bytes, blob.size, pack_bytes) {
+            forecast.add(&reader, &blob.id);
+            fitting.push(blob.id);
+        }
+    }
+    Ok(fitting)
 }
 
 /// Downloads the contents that a checkout of `version` needs, and calls `write` to update the files.
@@ -101,7 +106,7 @@ pub(crate) async fn download_in_rounds(
     loop {
         let mut missing = needed_contents(repository, version, local_changes)?;
         missing.retain(|blob| !requested.contains(&blob.id));
-        let fitting = select_fitting(repository, &missing);
+        let fitting = select_fitting(repository, &missing)?;
         let is_last = fitting.len() == missing.len();
         // One round runs without a download, so that its checkout judges the final free space.
         if fitting.is_empty() && was_idle {

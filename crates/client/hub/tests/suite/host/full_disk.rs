@@ -186,6 +186,23 @@ fn a_clone_leaves_space_to_move_its_packs_to_the_data_folder_as_root() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_file_is_downloaded_from_a_pack_that_would_not_fit_as_root() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("album/small", noise("small", 400_000));
+    add_films(&alice, 14, 1_000_000);
+    let bob = SmallDevice::new(&host, "bob", 14);
+    let run = |arguments: &[&str]| output(&mut bob.command(arguments));
+    let invite = alice.invite();
+    run(&["clone", &invite, "--exclude", "films", "--exclude", "album"]);
+
+    run(&["include", "album"]);
+    assert_eq!(bob.outside.shell("wc -c < album/small"), "400000\n");
+    run(&["sync"]);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn files_that_do_not_fit_are_blamed_only_on_the_disk_as_root() {
     // Small files are downloaded without a check of the free space.
     for (count, size) in [(12, 1_000_000), (200, 100_000)] {
