@@ -88,8 +88,34 @@ pub(super) async fn receive_unknown(
     if paths.iter().all(is_known) {
         return Ok(repository);
     }
+    receive_directories(repository).await
+}
+
+/// Receives the latest history if one of the directories is unknown or inside an excluded one.
+/// `include` can keep only the siblings excluded that this device knows.
+pub(super) async fn receive_siblings(
+    mut repository: Repository,
+    arguments: &[PathBuf],
+) -> Result<Repository> {
+    let paths = relative_paths(&repository, arguments)?;
+    let tree = repository.base_tree()?;
+    let projection = tree.projection();
+    let excluded = repository.excluded(&tree)?;
+    let needs_no_history = |path: &String| {
+        projection.directory(path).is_some()
+            && excluded.excluded_root(path).is_none_or(|root| root == path)
+    };
+    if paths.iter().all(needs_no_history) {
+        return Ok(repository);
+    }
+    receive_directories(repository).await
+}
+
+/// Exchanges records with the hosts. An unreachable host causes only a warning.
+async fn receive_directories(repository: Repository) -> Result<Repository> {
     let (repository, failure) = exchange_records(repository, None).await?;
     if let Some(failure) = failure {
+        let failure = failure.context("this device may not know the newest directories");
         let console = repository.console();
         console.warn(console.explain(failure));
     }
@@ -245,6 +271,8 @@ pub(super) struct IncludeReport {
     included: Vec<String>,
     /// The formerly excluded directories above `included`, whose other subdirectories stay excluded.
     parents: Vec<String>,
+    /// Those of `included` that the checked-out version does not have yet.
+    pending: Vec<String>,
     /// The number of renames that were recorded first.
     recorded: usize,
     updated: usize,
@@ -261,6 +289,13 @@ impl fmt::Display for IncludeReport {
             let included = list_files(&self.included);
             let files = plural(self.updated, "file");
             writeln!(f, "Included {included}: wrote {files}.")?;
+        }
+        if !self.pending.is_empty() {
+            writeln!(
+                f,
+                "The checked-out version does not have {} yet: run `hub sync`.",
+                list_files(&self.pending)
+            )?;
         }
         if !self.parents.is_empty() {
             writeln!(
@@ -288,31 +323,55 @@ pub(super) async fn include(
     let head = repository.head_tree()?;
     let tree = repository.base_tree()?;
     let projection = tree.projection();
+    let latest = head.projection();
+    let is_pending =
+        |path: &str| projection.directory(path).is_none() && latest.directory(path).is_some();
+    // The first tree is the one to which the path refers.
+    let trees_for = |path: &str| -> [&Tree; 2] {
+        if is_pending(path) {
+            [&head, &tree]
+        } else {
+            [&tree, &head]
+        }
+    };
+
     let mut exclusions = Exclusions::load(repository.location())?;
+    let mut included = BTreeSet::new();
     for path in &paths {
+        let was_listed = exclusions.remove(&trees_for(path)[..1], path);
         ensure!(
-            exclusions.remove(&[&tree], path) || projection.directory(path).is_some(),
+            was_listed || is_pending(path) || projection.directory(path).is_some(),
             "{path:?} is not a directory of the folder: `hub status` lists the excluded ones"
         );
+        if was_listed && is_pending(path) {
+            included.insert(path.clone());
+        }
     }
 
     let outer = exclusions.locate(&tree);
-    let mut included = BTreeSet::new();
+    let latest_outer = exclusions.locate(&head);
     let mut parents = BTreeSet::new();
-    for path in paths
-        .iter()
-        .filter(|path| projection.directory(path).is_some())
-    {
-        if let Some(root) = outer.excluded_root(path) {
-            exclusions.narrow(&tree, &head, path);
+    for path in &paths {
+        let root = if is_pending(path) {
+            // Another device may have renamed the excluded directory.
+            let path_on_disk = |root: &str| tree.path(latest.directory(root)?);
+            let root = latest_outer.excluded_root(path);
+            root.map(|root| path_on_disk(root).unwrap_or_else(|| root.to_owned()))
+        } else {
+            let root = projection.directory(path).and(outer.excluded_root(path));
+            root.map(str::to_owned)
+        };
+        if let Some(root) = root {
+            let [named, other] = trees_for(path);
+            exclusions.narrow(named, other, path);
             included.insert(path.clone());
-            parents.insert(root.to_owned());
+            parents.insert(root);
         }
     }
 
     // One argument can be inside another, whose subdirectories `narrow` has then listed.
     for path in &paths {
-        exclusions.remove(&[&tree, &head], path);
+        exclusions.remove(&trees_for(path), path);
     }
     let remaining = exclusions.locate(&tree);
     if !parents.is_empty() {
@@ -323,14 +382,17 @@ pub(super) async fn include(
     let ended = ended.filter(|path| !remaining.contains(path) && !parents.contains(*path));
     included.extend(ended.map(str::to_owned));
     let included: Vec<String> = included.into_iter().collect();
+    let pending = included.iter().filter(|path| is_pending(path));
+    let pending: Vec<String> = pending.cloned().collect();
     let parents: Vec<String> = parents.into_iter().collect();
-    let paths = [paths, parents.clone()].concat();
+    let paths = [paths, included.clone(), parents.clone()].concat();
 
     exclusions.save(repository.location())?;
     let updated = complete_checkout(repository).await?;
     Ok(IncludeReport {
         included,
         parents,
+        pending,
         recorded,
         updated,
         problems: report_problems(repository, &paths),

@@ -252,9 +252,12 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             return fail_for(report.problems.errors());
         }
         Command::Include { directories } => {
+            let repository = Repository::open(&session.login()?).await?;
+            let repository =
+                Box::pin(exclusions::receive_siblings(repository, directories)).await?;
             let include =
                 async |repository: &mut _| exclusions::include(repository, directories).await;
-            let report = session.with_hosts(include).await?;
+            let report = Box::pin(finish(repository, include)).await?;
             console.print(&report)?;
             return fail_for(report.problems.errors());
         }

@@ -85,15 +85,15 @@ impl Exclusions {
         self.nodes.len() + self.paths.len() < before
     }
 
-    /// Includes the directory at `path` in `base` although a directory above it is excluded. The other directories
-    /// along the path replace that one in the list, also if they are deleted or only `head` has them.
-    pub(crate) fn narrow(&mut self, base: &Tree, head: &Tree, path: &str) {
-        self.resolve(base);
-        let excluded = self.locate(base);
+    /// Includes the directory at `path` in `named` although a directory above it is excluded. The other directories
+    /// along the path replace that one in the list, also if they are deleted or only `other` has them.
+    pub(crate) fn narrow(&mut self, named: &Tree, other: &Tree, path: &str) {
+        self.resolve(named);
+        let excluded = self.locate(named);
         let Some(root) = excluded.excluded_root(path) else {
             return;
         };
-        let projection = base.projection();
+        let projection = named.projection();
         let route: Vec<NodeId> = ancestors(path)
             .take_while(|at| is_at_or_below(at, root))
             .filter_map(|at| projection.directory(at))
@@ -101,7 +101,7 @@ impl Exclusions {
 
         // Paths identify the directories here, because several merged nodes can have one path.
         let mut opened = BTreeSet::new();
-        for tree in [base, head] {
+        for tree in [named, other] {
             let paths_of = |nodes: &[NodeId]| -> BTreeSet<String> {
                 nodes.iter().filter_map(|node| tree.path(*node)).collect()
             };

@@ -82,15 +82,13 @@ fn excluding_a_directory_by_the_name_that_another_device_gave_it_shares_no_new_f
 
 #[test]
 #[ignore = "slow"]
-fn including_an_inner_directory_downloads_no_sibling_that_this_device_knows() {
+fn including_an_inner_directory_downloads_no_existing_sibling() {
     let host = Host::start(&[]);
     let alice = founder(&host);
     alice.shell("mkdir videos/clips; printf clip > videos/clips/1; hub sync; hub mkdir videos/long; hub mv videos/film videos/long; hub sync");
     let bob = join_without_videos(&host, &alice);
     alice.write("videos/later/film", noise("later", FILM_BYTES));
     alice.sync();
-    // This receives the new directory, without checking it out.
-    failure(&mut bob.command(&["exclude", "unknown"]));
 
     assert_eq!(
         bob.run(&["include", "videos/clips"])["included"],
@@ -102,6 +100,47 @@ fn including_an_inner_directory_downloads_no_sibling_that_this_device_knows() {
         .into_iter()
         .map(|pack| pack.metadata().unwrap().len());
     assert!(sizes.sum::<u64>() < FILM_BYTES as u64);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_inner_directory_that_only_the_host_knows_can_be_included() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    alice.shell("mkdir videos/old; touch videos/old/1; hub sync");
+    let [bob, carol] = ["bob", "carol"].map(|name| Device::new(host.path(name)));
+    for device in [&bob, &carol] {
+        device.run(&["clone", &alice.invite(), "--exclude", "videos"]);
+    }
+    alice.shell("mkdir -p videos/new/{a,b}; touch videos/new/{a,b}/1; hub sync");
+    bob.write("draft", "unrecorded");
+
+    let report = bob.shell("hub include videos/new/a");
+    assert!(report.contains("does not have videos/new/a"), "{report}");
+    alice.sync();
+    assert_eq!(alice.read("draft"), None);
+    bob.sync();
+    let files = bob.shell("find videos -type f | sort");
+    assert_eq!(files, "videos/film\nvideos/new/a/1\n");
+
+    // The argument uses a name that another device gave the excluded directory.
+    alice.shell("hub sync; mv videos shows; hub sync");
+    let report = carol.run(&["include", "shows/old"]);
+    assert_eq!(report["included"], json!(["shows/old"]));
+    carol.sync();
+    assert_eq!(carol.run(&["status"])["excluded"], json!(["shows/new"]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_inner_directory_can_be_included_offline() {
+    let mut host = Host::start(&[]);
+    let alice = founder(&host);
+    alice.shell("mkdir videos/{a,b}; touch videos/{a,b}/1; hub sync; hub exclude videos");
+    host.stop();
+    alice.run(&["include", "videos/a"]);
+    let files = alice.shell("find videos -type f | sort");
+    assert_eq!(files, "videos/a/1\nvideos/film\n");
 }
 
 #[test]
