@@ -385,10 +385,15 @@ pub(super) async fn include(
     let pending = included.iter().filter(|path| is_pending(path));
     let pending: Vec<String> = pending.cloned().collect();
     let parents: Vec<String> = parents.into_iter().collect();
+    let requested: HashSet<BlobId> = projection
+        .iter()
+        .filter(|(path, _)| paths.iter().any(|root| is_at_or_below(path, root)))
+        .map(|(_, entry)| entry.blob)
+        .collect();
     let paths = [paths, included.clone(), parents.clone()].concat();
 
     exclusions.save(repository.location())?;
-    let updated = complete_checkout(repository).await?;
+    let updated = complete_checkout(repository, &requested).await?;
     Ok(IncludeReport {
         included,
         parents,

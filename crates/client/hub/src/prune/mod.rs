@@ -523,6 +523,7 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
             &mut repository,
             &head,
             LocalChanges::Keep,
+            &HashSet::new(),
             on_failure,
             write,
         )

@@ -214,7 +214,7 @@ async fn undo_unrecorded_deletions(
         .index_without_deleted(|path| scope.contains(path));
     if !gone.is_empty() {
         repository.replace_index(index)?;
-        complete_checkout(repository).await?;
+        complete_checkout(repository, &HashSet::new()).await?;
     }
     Ok(gone)
 }

@@ -90,11 +90,13 @@ fn select_fitting(repository: &mut Repository, missing: &[MissingBlob]) -> Resul
 /// passes the error to `on_failure`, and calls `write` one last time.
 ///
 /// A download needs more disk space while it runs than afterwards, and a checkout can free space.
-/// On a small disk, both steps therefore repeat until no further content fits.
+/// On a small disk, both steps therefore repeat until no further content fits. The contents in
+/// `preferred` then get the space first.
 pub(crate) async fn download_in_rounds(
     repository: &mut Repository,
     version: &Frontier,
     local_changes: LocalChanges,
+    preferred: &HashSet<BlobId>,
     on_failure: impl FnOnce(&Repository, Error),
     mut write: impl FnMut(&mut Repository) -> Result<usize>,
 ) -> Result<usize> {
@@ -106,8 +108,15 @@ pub(crate) async fn download_in_rounds(
     loop {
         let mut missing = needed_contents(repository, version, local_changes)?;
         missing.retain(|blob| !requested.contains(&blob.id));
-        let fitting = select_fitting(repository, &missing)?;
+        let mut fitting = select_fitting(repository, &missing)?;
         let is_last = fitting.len() == missing.len();
+        if !is_last {
+            missing.retain(|blob| preferred.contains(&blob.id));
+            let first = select_fitting(repository, &missing)?;
+            if !first.is_empty() {
+                fitting = first;
+            }
+        }
         // One round runs without a download, so that its checkout judges the final free space.
         if fitting.is_empty() && was_idle {
             return Ok(updated);
@@ -138,14 +147,34 @@ pub(crate) async fn download_and_write(
     local_changes: LocalChanges,
     write: impl FnMut(&mut Repository) -> Result<usize>,
 ) -> Result<usize> {
-    download_in_rounds(repository, version, local_changes, warn_of_failure, write).await
+    download_in_rounds(
+        repository,
+        version,
+        local_changes,
+        &HashSet::new(),
+        warn_of_failure,
+        write,
+    )
+    .await
 }
 
 /// Downloads and writes the files that the checked-out version still lacks, and returns their number.
-pub(crate) async fn complete_checkout(repository: &mut Repository) -> Result<usize> {
+/// On a small disk, the contents in `preferred` get the space first.
+pub(crate) async fn complete_checkout(
+    repository: &mut Repository,
+    preferred: &HashSet<BlobId>,
+) -> Result<usize> {
     let target = repository.target();
     let write = |repository: &mut Repository| repository.apply(&target, LocalChanges::Keep);
-    download_and_write(repository, &target.version, LocalChanges::Keep, write).await
+    download_in_rounds(
+        repository,
+        &target.version,
+        LocalChanges::Keep,
+        preferred,
+        warn_of_failure,
+        write,
+    )
+    .await
 }
 
 fn warn_of_failure(repository: &Repository, error: Error) {

@@ -261,8 +261,15 @@ impl Attempt {
             self.synced.merged += Merger::new(repository).merge()?.0;
             repository.checkout(None, LocalChanges::Keep)
         };
-        let updated =
-            download_in_rounds(repository, &head, LocalChanges::Keep, on_failure, write).await;
+        let updated = download_in_rounds(
+            repository,
+            &head,
+            LocalChanges::Keep,
+            &HashSet::new(),
+            on_failure,
+            write,
+        )
+        .await;
         self.failures.checkout = updated.map(|files| self.synced.updated += files).err();
         Ok(())
     }

@@ -235,3 +235,23 @@ fn files_that_do_not_fit_are_blamed_only_on_the_disk_as_root() {
         assert_names_disk(&dave, &["restore", "--at", &version]);
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_included_directory_is_downloaded_before_the_files_of_its_parent_as_root() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    add_films(&alice, 20, 1_900_000);
+    for name in ["1", "2", "3", "4"] {
+        alice.write(&format!("films/best/{name}"), noise(name, 2_000_000));
+    }
+    alice.sync();
+    // The smaller disk needs several rounds for the directory alone.
+    for mebibytes in [48, 22] {
+        let bob = SmallDevice::new(&host, &format!("bob{mebibytes}"), mebibytes);
+        output(&mut bob.command(&["clone", &alice.invite(), "--exclude", "films"]));
+        let error = failure(&mut bob.command(&["include", "films/best"]));
+        assert!(error.contains("is too full"), "{error}");
+        assert_eq!(bob.outside.shell("ls films/best"), "1\n2\n3\n4\n");
+    }
+}
