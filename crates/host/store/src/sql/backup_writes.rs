@@ -93,22 +93,22 @@ macro_rules! join_last_writer {
 }
 pub(crate) use join_last_writer;
 
-/// Selects what a backup batch must know about each of its requests. After the request's position, the
-/// columns are: the id, last counter and `announced` flag of the space's newest store writer; whether the
-/// lease's term may use that writer; whether the writer that the request names exists; the recorded name of
-/// the segment that the request names; whether an earlier term had a store writer; and the newest writer's
-/// term.
+/// Selects what a backup batch must know about each of its requests. `w` is the space's newest store
+/// writer, and `may_use_writer` says whether the lease's term may use it. `has_named_writer` and
+/// `segment_name` describe the store writer and the segment that the request names.
 const LOOKUP: &str = concat!(
     "SELECT requested.position, w.writer, w.last_counter, w.announced,
         CASE WHEN w.term = requested.term THEN true ELSE ",
     may_inherit_writer!(),
-    " END,
+    " END AS may_use_writer,
         (SELECT true FROM store_writers named
-            WHERE named.space = requested.space AND named.writer = requested.writer) IS NOT NULL,
+            WHERE named.space = requested.space AND named.writer = requested.writer
+        ) IS NOT NULL AS has_named_writer,
         (SELECT name FROM segments g WHERE g.space = requested.space
-            AND g.writer = requested.writer AND g.counter = requested.counter),
+            AND g.writer = requested.writer AND g.counter = requested.counter) AS segment_name,
         (SELECT true FROM store_writers earlier
-            WHERE earlier.space = requested.space AND earlier.term < requested.term LIMIT 1) IS NOT NULL,
+            WHERE earlier.space = requested.space AND earlier.term < requested.term LIMIT 1
+        ) IS NOT NULL AS has_earlier_writer,
         w.term
     FROM $rows",
     join_last_writer!()
@@ -275,13 +275,13 @@ impl<'a> Writes<'a> {
         match &request.change {
             BackupChange::Writer(new_id) => {
                 let term = request.lease.term;
-                let writer = if found.get::<Option<bool>>(4)? == Some(true) {
+                let writer = if found.get::<Option<bool>>("may_use_writer")? == Some(true) {
                     let writer = StoreWriter {
-                        id: found.get(1)?,
-                        last_counter: found.get(2)?,
-                        announced: found.get(3)?,
+                        id: found.get("writer")?,
+                        last_counter: found.get("last_counter")?,
+                        announced: found.get("announced")?,
                     };
-                    if found.get::<u64>(8)? < term {
+                    if found.get::<u64>("term")? < term {
                         self.inherited_writers.push((space, term, writer.id));
                     }
                     writer
@@ -295,7 +295,7 @@ impl<'a> Writes<'a> {
                 };
                 // The space had a store writer in an earlier term, which may have uploaded segments without
                 // recording them. Schedule a compaction that lists the bucket to find such segments.
-                if !writer.announced && found.get(7)? {
+                if !writer.announced && found.get("has_earlier_writer")? {
                     self.spaces.push(SpaceWrite {
                         needs_compaction: true,
                         needs_listing: true,
@@ -304,13 +304,13 @@ impl<'a> Writes<'a> {
                 }
                 return Ok(Some(writer));
             }
-            BackupChange::Announced(writer) if found.get(5)? => {
+            BackupChange::Announced(writer) if found.get("has_named_writer")? => {
                 self.writers.push(((space, *writer), (0, true)))
             }
             BackupChange::Announced(_) => {
                 return Err(corrupt("the space has no such store writer"));
             }
-            BackupChange::Flushed(segment) => match found.get::<Option<&str>>(6)? {
+            BackupChange::Flushed(segment) => match found.get::<Option<&str>>("segment_name")? {
                 // The segment is already recorded, so this request is a retry. Do not remove the segment's
                 // versions from the flush queue again: one of them may have gained a body since the first
                 // request, and been queued for another flush.

@@ -9,28 +9,33 @@ use minca_record::files::FileId;
 use minca_sync::shallow::Sums;
 use sqlx::postgres::{PgRow, Postgres};
 use sqlx::sqlite::{Sqlite, SqliteRow};
-use sqlx::{Decode, Row as _, Type, ValueRef};
+use sqlx::{Column, Decode, Row as _, Type, ValueRef};
 
 use super::collection_name::unescape;
 use crate::codec;
-use crate::error::{StoreResult, corrupt, driver_error};
+use crate::error::{StoreResult, corrupt, driver_error, unavailable};
 use crate::model::{Holder, Shard};
 
-/// A result row. Columns are numbered from 0.
+/// A result row. A column is identified by its name, or by its position counted from 0.
+///
+/// Use names for a row of six or more columns. Give each computed column an alias, because the two
+/// databases name such columns differently. The commit path and the bulk reads of versions use
+/// positions, because a name costs a search of the row's columns.
 pub(crate) enum Row {
     Postgres(PgRow),
     Sqlite(SqliteRow),
 }
 
 impl Row {
-    pub(crate) fn get<'r, T: FromColumn<'r>>(&'r self, index: usize) -> StoreResult<T> {
-        T::from_column(self, index)
+    pub(crate) fn get<'r, T: FromColumn<'r>>(&'r self, column: impl ColumnKey) -> StoreResult<T> {
+        T::from_column(self, column.index_in(self)?)
     }
 
     /// Decodes a value of `collections.name`. Invalid UTF-8 is not an error here, and yields a wrong name.
     /// The checksum of each version covers its collection's name, so the damage is detected when a version
     /// of that collection is read.
-    pub(crate) fn collection_name(&self, index: usize) -> StoreResult<String> {
+    pub(crate) fn collection_name(&self, column: impl ColumnKey) -> StoreResult<String> {
+        let index = column.index_in(self)?;
         let bytes = match self {
             Row::Postgres(row) => row.try_get_unchecked(index),
             Row::Sqlite(row) => row.try_get_unchecked(index),
@@ -58,7 +63,8 @@ impl Row {
         Ok(&list[self.position(list.len())?])
     }
 
-    pub(crate) fn is_null(&self, index: usize) -> StoreResult<bool> {
+    pub(crate) fn is_null(&self, column: impl ColumnKey) -> StoreResult<bool> {
+        let index = column.index_in(self)?;
         let is_null = match self {
             Row::Postgres(row) => row.try_get_raw(index).map(|value| value.is_null()),
             Row::Sqlite(row) => row.try_get_raw(index).map(|value| value.is_null()),
@@ -91,6 +97,42 @@ impl Row {
         }
         self.decode(index)
     }
+}
+
+/// A column's position or name.
+pub(crate) trait ColumnKey {
+    /// Returns the column's position in `row`. Fails for a name unless exactly one column has it.
+    fn index_in(self, row: &Row) -> StoreResult<usize>;
+}
+
+impl ColumnKey for usize {
+    fn index_in(self, _row: &Row) -> StoreResult<usize> {
+        Ok(self)
+    }
+}
+
+impl ColumnKey for &'static str {
+    fn index_in(self, row: &Row) -> StoreResult<usize> {
+        match row {
+            Row::Postgres(row) => find_column(row.columns(), self),
+            Row::Sqlite(row) => find_column(row.columns(), self),
+        }
+    }
+}
+
+/// Returns the position of the only column called `name`. sqlx's own lookup would silently choose
+/// the last of several such columns, which a join can produce.
+fn find_column(columns: &[impl Column], name: &str) -> StoreResult<usize> {
+    let mut matches = columns.iter().filter(|column| column.name() == name);
+    let count = match (matches.next(), matches.next()) {
+        (Some(column), None) => return Ok(column.ordinal()),
+        (Some(_), Some(_)) => "more than one column",
+        (None, _) => "no column",
+    };
+    // The statement is at fault. `StoreError::Corrupt` would make callers repair intact data.
+    Err(unavailable(&format!(
+        "a query returned {count} named `{name}`; report this as a bug"
+    )))
 }
 
 /// A type that one column decodes to.
@@ -170,37 +212,18 @@ where
     }
 }
 
-/// Implements [`FromRow`] for a struct with one column per field. List the fields in the order of the
-/// statement's columns.
+/// Implements [`FromRow`] for a struct with one column per field. Each column must have its
+/// field's name.
 macro_rules! impl_from_row {
     ($type:ident { $($field:ident),+ $(,)? }) => {
         impl $crate::sql::row::FromRow for $type {
             fn from_row(row: $crate::sql::row::Row) -> $crate::error::StoreResult<$type> {
-                let mut columns = $crate::sql::row::ColumnReader::new(&row);
-                Ok($type { $($field: columns.read()?),+ })
+                Ok($type { $($field: row.get(stringify!($field))?),+ })
             }
         }
     };
 }
 pub(crate) use impl_from_row;
-
-/// Decodes the columns of a row from left to right, for [`impl_from_row`].
-pub(crate) struct ColumnReader<'r> {
-    row: &'r Row,
-    next_index: usize,
-}
-
-impl<'r> ColumnReader<'r> {
-    pub(crate) fn new(row: &'r Row) -> ColumnReader<'r> {
-        ColumnReader { row, next_index: 0 }
-    }
-
-    pub(crate) fn read<T: FromColumn<'r>>(&mut self) -> StoreResult<T> {
-        let value = self.row.get(self.next_index);
-        self.next_index += 1;
-        value
-    }
-}
 
 pub(crate) fn all<T: FromRow>(rows: Vec<Row>) -> StoreResult<Vec<T>> {
     rows.into_iter().map(T::from_row).collect()
@@ -247,4 +270,38 @@ pub(crate) fn in_request_order<T: Clone>(
         }
     };
     spaces.iter().enumerate().map(take).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use sqlx::{Connection, SqliteConnection};
+
+    use super::*;
+    use crate::error::StoreError;
+
+    async fn select(sql: &'static str) -> Row {
+        let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();
+        Row::Sqlite(sqlx::query(sql).fetch_one(&mut connection).await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_column_is_found_by_name_or_position() {
+        let row = select("SELECT 7 AS bytes, NULL AS since").await;
+        assert_eq!(row.get::<u64>("bytes").unwrap(), 7);
+        assert_eq!(row.get::<u64>(0).unwrap(), 7);
+        assert!(row.is_null("since").unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_missing_or_duplicate_name_is_reported_as_a_bug() {
+        let row = select("SELECT 1 AS id, 2 AS id").await;
+        for (name, expected) in [
+            ("id", "more than one column named `id`"),
+            ("bytes", "no column named `bytes`"),
+        ] {
+            let error = row.get::<Option<u64>>(name).unwrap_err();
+            assert!(matches!(error, StoreError::Unavailable(_)), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
 }

@@ -34,7 +34,7 @@ pub(super) use is_referenced;
 /// Selects the [`PendingMetadata`] of the spaces that match `$filter`.
 macro_rules! select_pending_metadata {
     ($filter:literal) => {
-        select_spaces!(where $filter, is_referenced!())
+        select_spaces!(where $filter, concat!(is_referenced!(), " AS is_referenced"))
     };
 }
 
@@ -134,19 +134,21 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
 /// Selects the [`FlushBacklog`] of the space `$1`. During a restore, versions that were read from the
 /// bucket are not part of the backlog.
 const BACKLOG: Sql = Sql::PerDatabase {
-    postgres: "SELECT v.no,
+    postgres: "SELECT v.no AS first,
             (SELECT version FROM flush_queue WHERE space = s.space
-                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
-            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1) AS last,
+            v.stub_bytes + v.body_bytes AS first_bytes,
+            s.backup_revision <> s.revision AS is_metadata_pending
         FROM spaces s CROSS JOIN LATERAL
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1) q
         JOIN versions v ON v.space = s.space AND v.no = q.version
         WHERE s.id = $1",
-    sqlite: "SELECT v.no,
+    sqlite: "SELECT v.no AS first,
             (SELECT version FROM flush_queue WHERE space = s.space
-                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1),
-            v.stub_bytes + v.body_bytes, s.backup_revision <> s.revision
+                AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version DESC LIMIT 1) AS last,
+            v.stub_bytes + v.body_bytes AS first_bytes,
+            s.backup_revision <> s.revision AS is_metadata_pending
         FROM spaces s CROSS JOIN versions v ON v.no =
             (SELECT version FROM flush_queue WHERE space = s.space
                 AND (s.restore_priority IS NULL OR NOT in_bucket) ORDER BY version LIMIT 1)
@@ -380,7 +382,7 @@ impl Store {
 impl FromRow for PendingMetadata {
     fn from_row(row: Row) -> StoreResult<PendingMetadata> {
         Ok(PendingMetadata {
-            is_referenced: row.get(8)?,
+            is_referenced: row.get("is_referenced")?,
             row: HostedSpace::from_row(row)?,
         })
     }

@@ -63,50 +63,46 @@ pub(crate) const PENDING_BY_KEYS: &str = "SELECT p.key, p.revision, p.is_deletio
 pub(crate) const TOMBSTONES: &str = "SELECT t.digest, t.revision
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN tombstones t ON t.digest = requested.id";
 
-/// Returns the statement that selects the rows of the records `$1`, and the index of the column that
+/// Returns the statement that selects the rows of the records `$1`. The last column, `requested_id`,
 /// holds the requested id. The earlier columns are those that the kind's type decodes.
-pub(crate) fn select_rows(kind: RecordKind) -> (&'static str, usize) {
+pub(crate) fn select_rows(kind: RecordKind) -> &'static str {
     match kind {
-        RecordKind::Decision => (
-            "SELECT document, revision, kind, name, d.id, suspended_space, requested.id
-            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN decisions d ON d.id = requested.id",
-            6,
-        ),
-        RecordKind::LedgerEntry => (
-            "SELECT e.entry, requested.name
+        RecordKind::Decision => {
+            "SELECT document, revision, kind, name, d.id, suspended_space, requested.id AS requested_id
+            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN decisions d ON d.id = requested.id"
+        }
+        RecordKind::LedgerEntry => {
+            "SELECT e.entry, requested.name AS requested_id
             FROM unnest($1::text[]) AS requested (name) INNER JOIN ledger_entries e ON
                 /*postgres*/ e.id = split_part(requested.name, '/', 1)
                     AND e.name = split_part(requested.name, '/', 2)
                 /*sqlite e.id = substr(requested.name, 1, instr(requested.name, '/') - 1)
-                    AND e.name = substr(requested.name, instr(requested.name, '/') + 1)*/",
-            1,
-        ),
-        RecordKind::Subscription => (
+                    AND e.name = substr(requested.name, instr(requested.name, '/') + 1)*/"
+        }
+        RecordKind::Subscription => {
             concat!(
                 "SELECT ",
                 subscription_columns!(),
-                ", requested.name FROM unnest($1::text[]) AS requested (name)
+                ", requested.name AS requested_id FROM unnest($1::text[]) AS requested (name)
                 INNER JOIN subscriptions ON subscriptions.id = requested.name"
-            ),
-            10,
-        ),
-        RecordKind::Recipient => (
+            )
+        }
+        RecordKind::Recipient => {
             "SELECT r.id, unsubscribe_key, subscription, source, revision, sealed, address_key,
-                requested.id
-            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN recipients r ON r.id = requested.id",
-            7,
-        ),
-        RecordKind::AuditEntry => (
-            "SELECT number, started_at, call, subject, detail, ended_at, error, actor, requested.name
+                requested.id AS requested_id
+            FROM unnest($1::bytea[]) AS requested (id) INNER JOIN recipients r ON r.id = requested.id"
+        }
+        RecordKind::AuditEntry => {
+            "SELECT number, started_at, call, subject, detail, ended_at, error, actor,
+                requested.name AS requested_id
             FROM unnest($1::text[]) AS requested (name)
-            INNER JOIN audit_log ON number = CAST(requested.name AS bigint)",
-            8,
-        ),
-        RecordKind::Wallet => (
-            "SELECT w.id, revision, content, requested.id FROM unnest($1::bytea[]) AS requested (id)
-            INNER JOIN wallet_records w ON w.id = requested.id",
-            3,
-        ),
+            INNER JOIN audit_log ON number = CAST(requested.name AS bigint)"
+        }
+        RecordKind::Wallet => {
+            "SELECT w.id, revision, content, requested.id AS requested_id
+            FROM unnest($1::bytea[]) AS requested (id)
+            INNER JOIN wallet_records w ON w.id = requested.id"
+        }
     }
 }
 
@@ -152,7 +148,7 @@ impl Store {
         kind: RecordKind,
         ids: &[String],
     ) -> StoreResult<HashMap<String, RecordRow>> {
-        let (sql, id_column) = select_rows(kind);
+        let sql = select_rows(kind);
         let has_content_ids = matches!(
             kind,
             RecordKind::Decision | RecordKind::Recipient | RecordKind::Wallet
@@ -170,9 +166,9 @@ impl Store {
 
         let decode = |row: Row| {
             let id = if has_content_ids {
-                row.get::<ContentId>(id_column)?.to_string()
+                row.get::<ContentId>("requested_id")?.to_string()
             } else {
-                row.get(id_column)?
+                row.get("requested_id")?
             };
             Ok((id, decode_row(kind, row).unwrap_or(RecordRow::Damaged)))
         };

@@ -61,8 +61,9 @@ pub(crate) const INVALIDATE: [&str; 3] = [
 
 /// Selects a page of [`SpaceRecoveryState`]. The statement has no filter, because a filter could
 /// make it read any number of rows for one page.
-pub(crate) const RECOVERY_STATES: &str = "SELECT id, is_hosted, is_kept, by_operator,
-        backup_revision <> revision, restore_priority IS NOT NULL
+pub(crate) const RECOVERY_STATES: &str = "SELECT id AS space, is_hosted, is_kept, by_operator,
+        backup_revision <> revision AS has_pending_backup,
+        restore_priority IS NOT NULL AS needs_restore
     FROM spaces WHERE id > $1 ORDER BY id LIMIT $2";
 
 /// Updates the row of each listed space from its metadata backup, if the backup is newer than the
@@ -104,7 +105,8 @@ impl Store {
     pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
         let op = Operation::new("watermark", "recovery");
         self.run(op, async move {
-            let sql = "SELECT checkpoint, epoch, recovering FROM watermark WHERE one";
+            let sql =
+                "SELECT checkpoint, epoch, recovering AS is_recovering FROM watermark WHERE one";
             self.read_one(sql, &[]).await
         })
     }

@@ -23,11 +23,12 @@ use crate::sql::row::{FromRow, Row};
 
 pub(crate) const KEPT_SPACE: &str = concat!(
     "SELECT (SELECT constitution FROM spaces own /*postgres*/ JOIN constitutions USING (space) /*end*/
-        WHERE own.space = s.space),
+        WHERE own.space = s.space) AS constitution,
         read_key, revision, backup_revision, by_operator, ",
     is_referenced!(),
-    ", restore_priority IS NOT NULL, is_damaged, bytes + file_bytes, file_refs,
-        CASE WHEN restored_versions = versions THEN unrestorable_segments END,
+    " AS is_referenced, restore_priority IS NOT NULL AS needs_restore, is_damaged,
+        bytes + file_bytes AS total_bytes, file_refs,
+        CASE WHEN restored_versions = versions THEN unrestorable_segments END AS unrestorable_segments,
         scrubbed_at, scrub_started_at, scrub_cursor, bytes
     FROM spaces s WHERE s.id = $1 AND s.is_kept"
 );
@@ -343,24 +344,24 @@ impl FromRow for KeptSpace {
         let split = |names: &str| names.split_whitespace().map(str::to_owned).collect();
         // A negative counter means that the row is damaged. Decode its absolute value instead of failing,
         // because a failure here would stop the scrub before it could find the damage.
-        let counter = |index| row.get::<i64>(index).map(i64::unsigned_abs);
+        let counter = |name| row.get::<i64>(name).map(i64::unsigned_abs);
         Ok(KeptSpace {
-            constitution: row.get::<Option<_>>(0)?.unwrap_or_default(),
-            read_key: row.get(1).unwrap_or(Some(String::new())),
-            revision: row.get(2)?,
-            backup_revision: row.get(3)?,
-            by_operator: row.get(4)?,
-            is_referenced: row.get(5)?,
-            needs_restore: row.get(6)?,
-            is_damaged: row.get(7)?,
-            bytes: counter(8)?,
-            record_bytes: counter(14)?,
-            file_refs: counter(9)?,
-            unrestorable_segments: row.get::<Option<&str>>(10)?.map(split),
+            constitution: row.get::<Option<_>>("constitution")?.unwrap_or_default(),
+            read_key: row.get("read_key").unwrap_or(Some(String::new())),
+            revision: row.get("revision")?,
+            backup_revision: row.get("backup_revision")?,
+            by_operator: row.get("by_operator")?,
+            is_referenced: row.get("is_referenced")?,
+            needs_restore: row.get("needs_restore")?,
+            is_damaged: row.get("is_damaged")?,
+            bytes: counter("total_bytes")?,
+            record_bytes: counter("bytes")?,
+            file_refs: counter("file_refs")?,
+            unrestorable_segments: row.get::<Option<&str>>("unrestorable_segments")?.map(split),
             schedule: ScrubSchedule {
-                scrubbed_at: row.get(11)?,
-                started_at: row.get(12)?,
-                cursor: row.get(13)?,
+                scrubbed_at: row.get("scrubbed_at")?,
+                started_at: row.get("scrub_started_at")?,
+                cursor: row.get("scrub_cursor")?,
             },
         })
     }

@@ -278,12 +278,12 @@ impl Store {
 
 impl FromRow for SpaceChange {
     fn from_row(row: Row) -> StoreResult<SpaceChange> {
-        let state = if row.is_null(2)? {
+        let state = if row.is_null("is_carry_space")? {
             None
         } else {
             Some(hosting_state::decode(&row)?)
         };
-        let kind = match row.get::<i64>(6)? {
+        let kind = match row.get::<i64>("kind")? {
             0 => ChangeKind::Hosting,
             1 => ChangeKind::ReadKey,
             // This arm covers the number for `Reset`, and any unknown number that a newer release may have
@@ -291,8 +291,8 @@ impl FromRow for SpaceChange {
             _ => ChangeKind::Reset,
         };
         Ok(SpaceChange {
-            id: row.get(0)?,
-            space: row.get(5)?,
+            id: row.get("id")?,
+            space: row.get("space")?,
             kind,
             state,
         })

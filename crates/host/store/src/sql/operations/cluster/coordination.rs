@@ -25,10 +25,10 @@ const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still
 const MALFORMED_REPORT: &str = "a process's report is malformed";
 
 /// Selects the workers, leases and process reports in one statement. A row with a shard is a lease, a row
-/// with a term of -1 is a report, and any other row is a worker.
+/// with a term of -1 is a report, and any other row is a worker. A report's text is in `name`.
 fn snapshot_sql(remaining_ttl: &str) -> Sql {
     let text = format!(
-        "SELECT id, {remaining_ttl}, NULL AS shard, 0 AS term,
+        "SELECT id, {remaining_ttl} AS remaining_ms, NULL AS shard, 0 AS term,
             name, address, version, draining, open_spaces, connections, versions_committed,
             fault_rank
         FROM workers
@@ -294,13 +294,13 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
         ..ClusterSnapshot::default()
     };
     for row in rows {
-        let Ok(remaining @ 1..) = u64::try_from(row.get::<i64>(1)?) else {
+        let Ok(remaining @ 1..) = u64::try_from(row.get::<i64>("remaining_ms")?) else {
             continue;
         };
-        let holder = row.get(0)?;
+        let holder = row.get("id")?;
         let expires_in = Duration::from_millis(remaining);
-        if let Some(shard) = row.get(2)? {
-            let term = row.get(3)?;
+        if let Some(shard) = row.get("shard")? {
+            let term = row.get("term")?;
             let lease = Lease {
                 shard,
                 holder,
@@ -315,31 +315,31 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             }
             continue;
         }
-        if row.get::<i64>(3)? < 0 {
+        if row.get::<i64>("term")? < 0 {
             // Replace an unreadable health report with the default. An error would fail the whole read of
             // the cluster's state, which routing and shard balancing depend on.
-            let report = serde_json::from_str(row.get(4)?).unwrap_or_default();
+            let report = serde_json::from_str(row.get("name")?).unwrap_or_default();
             snapshot.processes.push((holder, report));
             continue;
         }
         snapshot.workers.push(WorkerStatus {
             info: WorkerInfo {
                 id: holder,
-                name: row.get(4)?,
-                address: row.get(5)?,
-                version: row.get(6)?,
+                name: row.get("name")?,
+                address: row.get("address")?,
+                version: row.get("version")?,
             },
-            is_draining: row.get(7)?,
-            rank: match row.get::<u64>(11)? {
+            is_draining: row.get("draining")?,
+            rank: match row.get::<u64>("fault_rank")? {
                 0 => Rank::Healthy,
                 1 => Rank::NoBucket,
                 _ => Rank::NoSync,
             },
             is_unhealthy: false,
             load: WorkerLoad {
-                open_spaces: row.get(8)?,
-                connections: row.get(9)?,
-                versions_committed: row.get(10)?,
+                open_spaces: row.get("open_spaces")?,
+                connections: row.get("connections")?,
+                versions_committed: row.get("versions_committed")?,
             },
             expires_in,
         });

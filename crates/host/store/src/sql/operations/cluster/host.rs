@@ -50,9 +50,10 @@ const STALL_SECONDS: u64 = 60;
 /// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's last row
 /// number, its count of spaces, their total bytes of versions and of files, and the count of those
 /// that await a restore.
-const SPACE_TOTALS: &str = "SELECT max(space), count(*), CAST(coalesce(sum(bytes), 0) AS bigint),
-        CAST(coalesce(sum(file_bytes), 0) AS bigint),
-        count(restore_priority) FILTER (WHERE is_kept)
+const SPACE_TOTALS: &str = "SELECT max(space) AS last_space, count(*) AS spaces,
+        CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
+        CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes,
+        count(restore_priority) FILTER (WHERE is_kept) AS spaces_to_restore
     FROM (SELECT space, bytes, file_bytes, restore_priority, is_kept FROM spaces
         WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
 
@@ -76,11 +77,12 @@ const STUCK_STANDBY: Sql = Sql::PerDatabase {
 /// charge, and `$6` is when it began to charge accounts. A subscription is active if its paid period ends
 /// at `$2` or later, and otherwise in grace if the period ends at `$3` or later. `$4` is the current time,
 /// and `$5` is whether accounts have a free tier.
-const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_active),
-        count(*) FILTER (WHERE NOT is_active AND is_in_service),
-        count(*) FILTER (WHERE NOT is_active AND NOT is_in_service),
-        count(*) FILTER (WHERE has_plan AND NOT is_paid),
-        count(*) FILTER (WHERE has_plan AND is_paid)
+const SUBSCRIPTION_TOTALS: &str = "SELECT max(id) AS last_id,
+        count(*) FILTER (WHERE is_active) AS active,
+        count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
+        count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed,
+        count(*) FILTER (WHERE has_plan AND NOT is_paid) AS free_plan,
+        count(*) FILTER (WHERE has_plan AND is_paid) AS paid_plan
     FROM (
         SELECT id, ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
             paid_until >= $4 OR depleted_at > $4 AS is_paid,
@@ -95,11 +97,12 @@ const SUBSCRIPTION_TOTALS: &str = "SELECT max(id), count(*) FILTER (WHERE is_act
 
 /// Counts the quota notices, the reviews that are due at the time `$1`, the ledger entries without a
 /// backup, and the spaces that are over the shared-space limit or stopped by it.
-const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices),
-        (SELECT count(*) FROM reviews WHERE due_at <= $1),
-        (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0'),
-        count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL),
-        count(*) FILTER (WHERE is_stopped)
+const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices) AS quota_notices,
+        (SELECT count(*) FROM reviews WHERE due_at <= $1) AS due_reviews,
+        (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0')
+            AS ledger_backlog,
+        count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_shared_space_limit,
+        count(*) FILTER (WHERE is_stopped) AS stopped_shared_spaces
     FROM shared_space_limits";
 
 /// Selects a [`ServerIdentity`]. The timeline is left empty on Amazon Aurora, which exposes no WAL
@@ -333,27 +336,27 @@ impl Store {
         Box::pin(async move {
             let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;
             let mut totals = Totals {
-                quota_notices: row.get(0)?,
-                due_reviews: row.get(1)?,
-                ledger_backlog: row.get(2)?,
-                over_shared_space_limit: row.get(3)?,
-                stopped_shared_spaces: row.get(4)?,
+                quota_notices: row.get("quota_notices")?,
+                due_reviews: row.get("due_reviews")?,
+                ledger_backlog: row.get("ledger_backlog")?,
+                over_shared_space_limit: row.get("over_shared_space_limit")?,
+                stopped_shared_spaces: row.get("stopped_shared_spaces")?,
                 ..Totals::default()
             };
             let stalled_by = now.saturating_sub(STALL_SECONDS);
             let row = self.read_totals(COUNT_STALLED, &[&stalled_by]).await?;
-            totals.stalled_spaces = row.get(0)?;
-            totals.spaces_behind_refusal = row.get(1)?;
+            totals.stalled_spaces = row.get("stalled_spaces")?;
+            totals.spaces_behind_refusal = row.get("spaces_behind_refusal")?;
             let mut next = Some(0_i64);
             while let Some(after) = next {
                 let row = self
                     .read_totals(SPACE_TOTALS, &[&after, &TOTALS_PAGE])
                     .await?;
-                next = row.get(0)?;
-                totals.spaces += row.get::<u64>(1)?;
-                totals.record_bytes += row.get::<u64>(2)?;
-                totals.file_bytes += row.get::<u64>(3)?;
-                totals.spaces_to_restore += row.get::<u64>(4)?;
+                next = row.get("last_space")?;
+                totals.spaces += row.get::<u64>("spaces")?;
+                totals.record_bytes += row.get::<u64>("record_bytes")?;
+                totals.file_bytes += row.get::<u64>("file_bytes")?;
+                totals.spaces_to_restore += row.get::<u64>("spaces_to_restore")?;
             }
             let active_from = if policy.is_free { 0 } else { now };
             // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
@@ -372,12 +375,12 @@ impl Store {
                     &TOTALS_PAGE,
                 ];
                 let row = self.read_totals(SUBSCRIPTION_TOTALS, params).await?;
-                next = row.get(0)?;
-                totals.active += row.get::<u64>(1)?;
-                totals.grace += row.get::<u64>(2)?;
-                totals.lapsed += row.get::<u64>(3)?;
-                totals.free_plan += row.get::<u64>(4)?;
-                totals.paid_plan += row.get::<u64>(5)?;
+                next = row.get("last_id")?;
+                totals.active += row.get::<u64>("active")?;
+                totals.grace += row.get::<u64>("grace")?;
+                totals.lapsed += row.get::<u64>("lapsed")?;
+                totals.free_plan += row.get::<u64>("free_plan")?;
+                totals.paid_plan += row.get::<u64>("paid_plan")?;
             }
             Ok(totals)
         })

@@ -40,12 +40,13 @@ const PENDING_SECONDS: u64 = 24 * 3_600;
 ///
 /// A version can claim any number of files of any size, so the sum over files caps both the number of files
 /// and each size. `OFFSET` keeps the planner from repeating the subqueries for each use of their results.
-const PAYER_STORAGE: &str = "SELECT count(*),
-        CAST(coalesce(sum(size + reserved), 0) AS bigint),
-        CAST(coalesce(sum(CASE WHEN is_current THEN current_size + reserved END), 0) AS bigint),
-        CAST(coalesce(sum(CASE WHEN is_current THEN pending END), 0) AS bigint),
-        CAST(coalesce(sum(CASE WHEN id = $3 THEN size + pending END), 0) AS bigint),
-        (SELECT paid_bytes FROM payer_usage WHERE id = $1 AND paid_plan_ended_at = $6)
+const PAYER_STORAGE: &str = "SELECT count(*) AS spaces,
+        CAST(coalesce(sum(size + reserved), 0) AS bigint) AS total_bytes,
+        CAST(coalesce(sum(CASE WHEN is_current THEN current_size + reserved END), 0) AS bigint)
+            AS current_bytes,
+        CAST(coalesce(sum(CASE WHEN is_current THEN pending END), 0) AS bigint) AS pending_bytes,
+        CAST(coalesce(sum(CASE WHEN id = $3 THEN size + pending END), 0) AS bigint) AS own_bytes,
+        (SELECT paid_bytes FROM payer_usage WHERE id = $1 AND paid_plan_ended_at = $6) AS paid_bytes
     FROM (SELECT *, greatest(reserved_size - size - pending, 0) AS reserved FROM (
         SELECT s.id,
             CASE WHEN s.reserved_until > $4 AND s.id <> $3 THEN s.reserved_bytes ELSE 0 END AS reserved_size,
@@ -304,12 +305,12 @@ impl FromRow for PayerStorage {
     fn from_row(row: Row) -> StoreResult<PayerStorage> {
         let get = |column| StoreResult::Ok(row.get::<i64>(column)?.max(0).cast_unsigned());
         Ok(PayerStorage {
-            spaces: get(0)?,
-            total: get(1)?,
-            current: get(2)?,
-            pending: get(3)?,
-            own: get(4)?,
-            paid: row.get(5)?,
+            spaces: get("spaces")?,
+            total: get("total_bytes")?,
+            current: get("current_bytes")?,
+            pending: get("pending_bytes")?,
+            own: get("own_bytes")?,
+            paid: row.get("paid_bytes")?,
         })
     }
 }

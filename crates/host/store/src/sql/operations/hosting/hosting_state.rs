@@ -82,30 +82,32 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
 /// planner may implement that with a scan of all passes instead of an index lookup per space.
 pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
     postgres: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
-            s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
-            (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL,
-            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id),
+            s.delete_at, s.by_operator, s.retain_until, s.offline_since,
+            s.deleting_since IS NOT NULL AS is_being_deleted,
+            (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL AS is_suspended,
+            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id) AS attachment_is_active,
             (
                 SELECT true FROM passes p
                 WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) LIMIT 1
-            ) IS NOT NULL,
+            ) IS NOT NULL AS has_pass,
             (
                 SELECT true FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused LIMIT 1
-            ) IS NOT NULL, s.offline_since
+            ) IS NOT NULL AS is_hosted_by_pass
         FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
     sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
-            s.delete_at, s.by_operator, s.retain_until, s.deleting_since IS NOT NULL,
-            EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id),
-            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id),
+            s.delete_at, s.by_operator, s.retain_until, s.offline_since,
+            s.deleting_since IS NOT NULL AS is_being_deleted,
+            EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id) AS is_suspended,
+            (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id) AS attachment_is_active,
             EXISTS (
                 SELECT 1 FROM passes
                 WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-            ),
+            ) AS has_pass,
             EXISTS (
                 SELECT 1 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_paused
-            ), s.offline_since
+            ) AS is_hosted_by_pass
         FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)",
 };
 
@@ -203,23 +205,23 @@ impl References {
 impl FromRow for References {
     fn from_row(row: Row) -> StoreResult<References> {
         Ok(References {
-            number: row.get(0)?,
-            id: row.get(1)?,
+            number: row.get("space")?,
+            id: row.get("id")?,
             previous: DerivedState {
-                is_hosted: row.get(2)?,
-                is_carry_space: row.get(3)?,
-                ingest_mode: row.get(4)?,
-                is_unclaimed: row.get(5)?,
-                delete_at: row.get(6)?,
-                offline_since: row.get(14)?,
+                is_hosted: row.get("is_hosted")?,
+                is_carry_space: row.get("is_carry_space")?,
+                ingest_mode: row.get("ingest_mode")?,
+                is_unclaimed: row.get("is_unclaimed")?,
+                delete_at: row.get("delete_at")?,
+                offline_since: row.get("offline_since")?,
             },
-            by_operator: row.get(7)?,
-            retain_until: row.get(8)?,
-            is_being_deleted: row.get(9)?,
-            is_suspended: row.get(10)?,
-            attachment_is_active: row.get(11)?,
-            has_pass: row.get(12)?,
-            is_hosted_by_pass: row.get(13)?,
+            by_operator: row.get("by_operator")?,
+            retain_until: row.get("retain_until")?,
+            is_being_deleted: row.get("is_being_deleted")?,
+            is_suspended: row.get("is_suspended")?,
+            attachment_is_active: row.get("attachment_is_active")?,
+            has_pass: row.get("has_pass")?,
+            is_hosted_by_pass: row.get("is_hosted_by_pass")?,
         })
     }
 }
@@ -305,22 +307,22 @@ pub(in crate::sql) async fn recompute_locked(
     Ok(())
 }
 
-/// Decodes `read_key, is_carry_space, ingest_mode` from columns 1 to 3.
+/// Decodes the columns `read_key`, `is_carry_space` and `ingest_mode`.
 pub(in crate::sql) fn decode(row: &Row) -> StoreResult<HostingState> {
     Ok(HostingState {
-        read_key: row.get(1)?,
-        policy: decode_policy(row, 2)?,
+        read_key: row.get("read_key")?,
+        policy: ingest_policy(row.get("is_carry_space")?, row.get("ingest_mode")?),
     })
 }
 
-/// Decodes `is_carry_space, ingest_mode`, starting at column `first`.
-pub(in crate::sql) fn decode_policy(row: &Row, first: usize) -> StoreResult<IngestPolicy> {
-    let mode = match row.get(first + 1)? {
+/// Converts the values of the columns `is_carry_space` and `ingest_mode`.
+pub(in crate::sql) fn ingest_policy(is_carry_space: bool, ingest_mode: i16) -> IngestPolicy {
+    let mode = match ingest_mode {
         SYSTEM_ONLY => IngestMode::SystemOnly,
         _ => IngestMode::All,
     };
-    Ok(IngestPolicy {
-        is_carry_space: row.get(first)?,
+    IngestPolicy {
+        is_carry_space,
         mode,
-    })
+    }
 }

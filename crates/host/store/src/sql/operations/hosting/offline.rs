@@ -21,25 +21,25 @@ const PREPAID_SECONDS: u64 = 5 * 60;
 const MAX_OUTAGES: usize = 1_000;
 
 /// Selects the spaces that went offline at or before the time `$2`, among the space `$1` and the spaces of
-/// its passes. Columns 4 and 5 (counting from 0) are the latest `excused_until` and `charged_until` of all
+/// its passes. `excused_until` and `charged_until` are the latest such times of all
 /// the subscriptions that retain the space.
 ///
-/// The last column says whether the space is new to the account. A space is new if no pass of the account
+/// `is_new` says whether the space is new to the account. A space is new if no pass of the account
 /// has hosted it, and no subscription of this carry space was its last payer. A pass counts as having
 /// hosted its space if it hosts or retains the space now, or if a limit withheld it. The check trusts
 /// passes because only the account itself can write one. It does not trust a subscription that merely names
 /// the account, because anyone can create such a subscription.
-pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes,
-        s.offline_since, coalesce(s.retain_until, 0),
+pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes AS bytes,
+        s.offline_since, coalesce(s.retain_until, 0) AS retain_until,
         coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
             SELECT s.id UNION ALL SELECT carry_space FROM passes
             WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-        )), 0),
+        )), 0) AS excused_until,
         coalesce((SELECT max(u.charged_until) FROM subscriptions u WHERE u.carry_space IN (
             SELECT s.id UNION ALL SELECT carry_space FROM passes
             WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-        )), 0),
-        NOT selected.is_waiting,
+        )), 0) AS charged_until,
+        NOT selected.is_waiting AS is_paused,
         selected.is_waiting AND (selected.was_removed OR (
             (SELECT true FROM subscriptions WHERE id = s.last_payer AND carry_space = $1) IS NULL
             AND (
@@ -50,7 +50,7 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
                     FROM passes WHERE carry_space = c.carry_space AND key = selected.key
                 ) LIMIT 1
             ) IS NULL
-        ))
+        )) AS is_new
     FROM (
         SELECT $1 AS space, '' AS key, false AS is_waiting, false AS was_removed
         UNION ALL
@@ -79,16 +79,20 @@ impl Store {
             }
             let outages = self.outages().await?;
             let decode = |row: Row| {
-                let since = row.get::<u64>(2)?.max(row.get(4)?);
+                let since = row
+                    .get::<u64>("offline_since")?
+                    .max(row.get("excused_until")?);
                 let overlap = |&(start, end): &(u64, u64)| end.saturating_sub(since.max(start));
                 Ok(OfflineSpace {
-                    space: row.get(0)?,
-                    bytes: row.get(1)?,
-                    offline_at: row.get(2)?,
+                    space: row.get("id")?,
+                    bytes: row.get("bytes")?,
+                    offline_at: row.get("offline_since")?,
                     since: since + outages.iter().map(overlap).sum::<u64>(),
-                    until: row.get::<u64>(3)?.max(row.get(5)?),
-                    is_paused: row.get(6)?,
-                    is_new: row.get(7)?,
+                    until: row
+                        .get::<u64>("retain_until")?
+                        .max(row.get("charged_until")?),
+                    is_paused: row.get("is_paused")?,
+                    is_new: row.get("is_new")?,
                 })
             };
             rows.into_iter().map(decode).collect()

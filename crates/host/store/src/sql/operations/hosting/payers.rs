@@ -67,7 +67,7 @@ pub(crate) const SMALL_PAYER_LISTS: &str = concat!(
     )
     SELECT ",
     subscription_columns!(),
-    ", paid_space, is_small, extract(epoch FROM now())::bigint, ",
+    ", paid_space, is_small, extract(epoch FROM now())::bigint AS now, ",
     usage_columns!(),
     " FROM selected LEFT JOIN subscriptions ON carry_space = referrer AND NOT is_ended
     LEFT JOIN payer_usage USING (id)
@@ -167,24 +167,24 @@ impl Store {
         self.run(op, async move {
             let mut lists: HashMap<ContentId, Bounded<Vec<SpacePayer>>> = HashMap::new();
             for row in self.read_all::<Row>(SMALL_PAYER_LISTS, &[&spaces]).await? {
-                let space: ContentId = row.get(10)?;
-                if !row.get::<bool>(11)? {
+                let space: ContentId = row.get("paid_space")?;
+                if !row.get::<bool>("is_small")? {
                     lists.insert(space, Bounded::TooLarge);
                     continue;
                 }
-                if row.is_null(0)? {
+                if row.is_null("id")? {
                     continue;
                 }
                 let now = match self.clock {
                     Some(clock) => clock(),
-                    None => row.get(12)?,
+                    None => row.get("now")?,
                 };
                 // Leave out a damaged usage row. It matters only if the payer has limits, and the caller
                 // then gets the error from `recent_usage`.
-                let usage = if row.is_null(13)? {
+                let usage = if row.is_null("hour")? {
                     Some(RecentUsage::default())
                 } else {
-                    decode_usage(&row, 13, now).ok()
+                    decode_usage(&row, now).ok()
                 };
                 let list = lists.entry(space).or_insert(Bounded::Within(Vec::new()));
                 match (SubscriptionMatch::from_row(row), list) {
@@ -218,7 +218,7 @@ impl Store {
         self.run(op, async move {
             let now = self.now().await?;
             let row = self.read_optional(READ_USAGE, &[payer]).await?;
-            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, 0, now))
+            row.map_or(Ok(RecentUsage::default()), |row| decode_usage(&row, now))
         })
     }
 
@@ -236,7 +236,7 @@ impl Store {
             let rows: Vec<Row> = self
                 .read_all(LIMITED_PAYERS, &[&after, &since, &limit])
                 .await?;
-            let decode = |row: &Row| Ok((row.get(0)?, decode_hits(row, 1)?));
+            let decode = |row: &Row| Ok((row.get("id")?, decode_hits(row)?));
             rows.iter().map(decode).collect()
         })
     }
@@ -253,7 +253,7 @@ impl Store {
             let mut totals = Vec::new();
             let mut tx = self.begin(TransactionKind::Plain).await?;
             for (payer, added) in added {
-                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, 0, now)?;
+                let mut total = decode_usage(&tx.fetch_one(LOCK_USAGE, &[payer]).await?, now)?;
                 total.add(added);
                 let [egress, writes] = &total.traffic;
                 let params: Params = &[
@@ -343,26 +343,34 @@ impl Store {
     }
 }
 
-/// Decodes the [`usage_columns`], starting at the column `first`, and decays the usage to the time `now`, in
-/// seconds since 1970.
-fn decode_usage(row: &Row, first: usize, now: u64) -> StoreResult<RecentUsage> {
-    let mut usage = RecentUsage {
-        hour: row.get(first)?,
-        traffic: Default::default(),
-        cpu: row.get(first + 9)?,
-        paid_basis: row.get(first + 10)?,
-        backlog_ms: row.get::<u64>(first + 11)?.saturating_sub(now * 1_000),
-        hits: decode_hits(row, first + 12)?,
+/// Decodes the [`usage_columns`], and decays the usage to the time `now`, in seconds since 1970.
+fn decode_usage(row: &Row, now: u64) -> StoreResult<RecentUsage> {
+    let egress = [
+        row.get("personal_egress")?,
+        row.get("shared_egress")?,
+        row.get("joined_egress")?,
+        row.get("public_egress")?,
+    ];
+    let writes = [
+        row.get("personal_writes")?,
+        row.get("shared_writes")?,
+        row.get("joined_writes")?,
+        row.get("public_writes")?,
+    ];
+    let usage = RecentUsage {
+        hour: row.get("hour")?,
+        traffic: [egress, writes],
+        cpu: row.get("cpu")?,
+        paid_basis: row.get("paid_basis")?,
+        backlog_ms: row.get::<u64>("backlog_until")?.saturating_sub(now * 1_000),
+        hits: decode_hits(row)?,
     };
-    for (column, amount) in (first + 1..).zip(usage.traffic.as_flattened_mut()) {
-        *amount = row.get(column)?;
-    }
     Ok(usage.at(now))
 }
 
-fn decode_hits(row: &Row, column: usize) -> StoreResult<LimitHits> {
+fn decode_hits(row: &Row) -> StoreResult<LimitHits> {
     Ok(LimitHits {
-        slowed_at: row.get(column)?,
-        refused_at: row.get(column + 1)?,
+        slowed_at: row.get("slowed_at")?,
+        refused_at: row.get("refused_at")?,
     })
 }

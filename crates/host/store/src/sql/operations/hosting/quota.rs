@@ -17,37 +17,39 @@ use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
-/// Selects the size and state of each pass of the carry space `$1`. Column 7 (counting from 0) is the time
+/// Selects the size and state of each pass of the carry space `$1`. `self_funded_until` is the time
 /// from which a self-funded space's own subscription is unpaid, or 0 if the space is not self-funded. Its
 /// formula must match `Subscription::unpaid_from`.
 pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
             CASE WHEN s.is_hosted THEN 0 ELSE coalesce(p.withheld_bytes, 0) END
-        ),
-        p.is_waiting, p.withheld_bytes IS NOT NULL, p.ended_at,
-        coalesce((SELECT is_stopped FROM shared_space_limits WHERE space = p.space), false),
+        ) AS bytes,
+        p.is_waiting, p.withheld_bytes IS NOT NULL AS is_withheld, p.ended_at,
+        coalesce((SELECT is_stopped FROM shared_space_limits WHERE space = p.space), false)
+            AS is_stopped,
         coalesce((
             SELECT greatest(u.paid_until + 1, u.depleted_at)
             FROM passes o /*sqlite INDEXED BY passes_self_funded*/
             INNER JOIN subscriptions u ON u.carry_space = o.carry_space
             WHERE o.space = p.space AND o.key = 'own' AND o.carry_space <> $1 AND NOT u.is_ended
             LIMIT 1
-        ), 0),
+        ), 0) AS self_funded_until,
         p.end_cause,
         coalesce(
             (SELECT is_removed FROM readers r WHERE r.space = p.space
                 AND r.did = (SELECT account FROM carry_spaces WHERE carry_space = $1)),
             (SELECT is_removed FROM readers r WHERE r.space = p.space AND r.did = p.reader_key),
             false
-        ),
-        coalesce((SELECT true FROM decisions WHERE suspended_space = p.space), false),
-        CASE WHEN s.deleting_since IS NULL THEN s.offline_since END, p.is_withdrawn
+        ) AS is_removed,
+        coalesce((SELECT true FROM decisions WHERE suspended_space = p.space), false) AS is_suspended,
+        CASE WHEN s.deleting_since IS NULL THEN s.offline_since END AS offline_since, p.is_withdrawn
     FROM passes p LEFT JOIN spaces s ON s.id = p.space
     WHERE p.carry_space = $1";
 
 /// Selects the size of the carry space `$1` itself, and the dates of its account's quota notice.
-pub(crate) const CARRY_SPACE: &str = "SELECT coalesce(s.bytes + s.file_bytes, 0), n.since, n.until
+pub(crate) const CARRY_SPACE: &str =
+    "SELECT coalesce(s.bytes + s.file_bytes, 0) AS bytes, n.since, n.until
     FROM carry_spaces c LEFT JOIN spaces s ON s.id = c.carry_space
     LEFT JOIN quota_notices n ON n.account = c.account
     WHERE c.carry_space = $1";
@@ -103,15 +105,15 @@ impl Store {
             let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
             let mut withdrawn = Vec::new();
             for row in self.read_all::<Row>(PASS_USAGE, &[carry_space]).await? {
-                let cause = row.get::<Option<&str>>(8)?.map(|name| {
+                let cause = row.get::<Option<&str>>("end_cause")?.map(|name| {
                     Cause::parse(name).ok_or_else(|| corrupt("a pass ended for an unknown cause"))
                 });
-                let retained = Option::zip(cause.transpose()?, row.get(5)?);
-                if let (Some((_, at)), true) = (retained, row.get(12)?) {
-                    withdrawn.push((row.get(1)?, at));
+                let retained = Option::zip(cause.transpose()?, row.get("ended_at")?);
+                if let (Some((_, at)), true) = (retained, row.get("is_withdrawn")?) {
+                    withdrawn.push((row.get("space")?, at));
                     continue;
                 }
-                let state = match (row.get(3)?, row.get(4)?) {
+                let state = match (row.get("is_waiting")?, row.get("is_withheld")?) {
                     (_, true) => PassState::Withheld {
                         retained: retained.map(|(cause, at)| Ending { cause, at }),
                     },
@@ -119,20 +121,20 @@ impl Store {
                     (false, false) => PassState::Hosted,
                 };
                 let requested = RequestedSpace {
-                    space: row.get(1)?,
-                    bytes: row.get(2)?,
+                    space: row.get("space")?,
+                    bytes: row.get("bytes")?,
                     state,
-                    is_stopped: row.get(6)?,
-                    is_removed: row.get(9)?,
-                    is_suspended: row.get(10)?,
-                    self_funded_until: row.get(7)?,
-                    offline_since: row.get(11)?,
+                    is_stopped: row.get("is_stopped")?,
+                    is_removed: row.get("is_removed")?,
+                    is_suspended: row.get("is_suspended")?,
+                    self_funded_until: row.get("self_funded_until")?,
+                    offline_since: row.get("offline_since")?,
                 };
-                by_position.insert(row.get(0)?, requested);
+                by_position.insert(row.get("pass")?, requested);
             }
-            let dates = Option::zip(own.get(1)?, own.get(2)?);
+            let dates = Option::zip(own.get("since")?, own.get("until")?);
             Ok(Usage {
-                carry_space_bytes: own.get(0)?,
+                carry_space_bytes: own.get("bytes")?,
                 passed: by_position.into_values().collect(),
                 withdrawn,
                 notice: dates.map(|(since, until)| QuotaNotice { since, until }),

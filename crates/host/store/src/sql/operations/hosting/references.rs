@@ -30,13 +30,14 @@ use crate::sql::row::Row;
 pub(crate) const HOSTING_STATES: &str = "SELECT id, read_key, is_carry_space, ingest_mode
     FROM spaces WHERE id = ANY ($1) AND is_hosted";
 
-/// Selects one row about the space `$1` itself, whose first column is NULL, and one row per subscription
-/// that references the space. In a subscription's row, columns 1 and 2 say whether the reference is a
-/// carry space, and whether it is a waiting pass.
-pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text), false, false,
-        s.space IS NOT NULL, coalesce(s.is_hosted, false), coalesce(s.by_operator, false),
-        EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $1),
-        CASE WHEN NOT s.is_hosted THEN s.delete_at END
+/// Selects one row about the space `$1` itself, whose `subscription` is NULL, and one row per
+/// subscription that references the space. In a subscription's row, `is_carry_space` and
+/// `is_waiting` describe the reference.
+pub(crate) const REFERENCES: &str = "SELECT CAST(NULL AS text) AS subscription,
+        false AS is_carry_space, false AS is_waiting, s.space IS NOT NULL AS has_row,
+        coalesce(s.is_hosted, false) AS is_hosted, coalesce(s.by_operator, false) AS by_operator,
+        EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $1) AS is_suspended,
+        CASE WHEN NOT s.is_hosted THEN s.delete_at END AS delete_at
     FROM (SELECT 1) AS one LEFT JOIN spaces s ON s.id = $1
     UNION ALL
     SELECT s.id, true, false, NULL, NULL, NULL, NULL, NULL
@@ -99,7 +100,7 @@ impl Store {
         self.run(op, async move {
             let mut states: HashMap<ContentId, HostingState> = HashMap::new();
             for row in self.read_all::<Row>(HOSTING_STATES, &[&spaces]).await? {
-                states.insert(row.get(0)?, hosting_state::decode(&row)?);
+                states.insert(row.get("id")?, hosting_state::decode(&row)?);
             }
             Ok(column(spaces, |space| states.get(space).copied()))
         })
@@ -238,20 +239,22 @@ fn decode_references(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<Sp
     let mut references = SpaceReferences::default();
     let mut has_row = false;
     for row in rows {
-        let Some(id) = row.get(0)? else {
-            has_row = row.get(3)?;
-            references.is_hosted = row.get(4)?;
-            references.by_operator = row.get(5)?;
-            references.is_suspended = row.get(6)?;
-            references.delete_at = row.get(7)?;
+        let Some(id) = row.get("subscription")? else {
+            has_row = row.get("has_row")?;
+            references.is_hosted = row.get("is_hosted")?;
+            references.by_operator = row.get("by_operator")?;
+            references.is_suspended = row.get("is_suspended")?;
+            references.delete_at = row.get("delete_at")?;
             continue;
         };
-        let reference = match row.get(1)? {
+        let reference = match row.get("is_carry_space")? {
             true => Reference::CarrySpace(id),
             false if id == SubscriptionId::Space(*space) => Reference::SelfFunded,
             false => Reference::Pass(id),
         };
-        references.by_subscriptions.push((reference, row.get(2)?));
+        references
+            .by_subscriptions
+            .push((reference, row.get("is_waiting")?));
     }
     references.by_subscriptions.sort_unstable();
     let is_known = has_row || references.is_suspended || !references.by_subscriptions.is_empty();

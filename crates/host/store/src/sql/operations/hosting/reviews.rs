@@ -108,11 +108,14 @@ pub(crate) const DUE: Sql = Sql::PerDatabase {
     postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
             AS queues (queue, first, last)
         CROSS JOIN LATERAL (
-            SELECT id, requests, (hashtext(id) & 2147483647) % $3 FROM reviews
+            SELECT id, requests, (hashtext(id) & 2147483647) % $3 AS shard FROM reviews
             WHERE due_at BETWEEN first AND last AND (hashtext(id) & 2147483647) % $3 = ANY ($4)
             ORDER BY due_at LIMIT $2
         ) due",
-    sqlite: "SELECT * FROM (SELECT id, requests, 0, 0 FROM reviews WHERE due_at <= 0 ORDER BY due_at LIMIT $2) AS counted
+    sqlite: "SELECT * FROM (
+            SELECT id, requests, 0 AS shard, 0 AS queue FROM reviews
+            WHERE due_at <= 0 ORDER BY due_at LIMIT $2
+        ) AS counted
         UNION ALL
         SELECT * FROM (SELECT id, requests, 0, 1 FROM reviews WHERE due_at BETWEEN 2 AND $1 ORDER BY due_at LIMIT $2) AS counted
         UNION ALL
@@ -357,7 +360,7 @@ impl Store {
             let mut lengths = BTreeMap::<u32, usize>::new();
             let mut due = BTreeMap::new();
             for row in self.read_all::<Row>(DUE, params).await? {
-                let queue = row.get(3)?;
+                let queue = row.get("queue")?;
                 let turn = *lengths
                     .entry(queue)
                     .and_modify(|length| *length += 1)

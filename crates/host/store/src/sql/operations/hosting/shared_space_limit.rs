@@ -62,11 +62,13 @@ const CANDIDATES: &str = "SELECT space FROM (
 
 pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since,
-        (SELECT count(*) FROM space_users WHERE is_writer = true AND space = requested.id AND day >= $2),
-        (SELECT count(*) FROM space_users WHERE is_writer = false AND space = requested.id AND day >= $2),
-        coalesce(greatest(s.bytes + s.file_bytes - s.outsider_bytes, 0), 0),
-        coalesce(s.is_hosted AND s.ingest_mode <> 1, false),
-        coalesce(s.by_operator, false)
+        (SELECT count(*) FROM space_users WHERE is_writer = true AND space = requested.id AND day >= $2)
+            AS writers,
+        (SELECT count(*) FROM space_users WHERE is_writer = false AND space = requested.id AND day >= $2)
+            AS readers,
+        coalesce(greatest(s.bytes + s.file_bytes - s.outsider_bytes, 0), 0) AS bytes,
+        coalesce(s.is_hosted AND s.ingest_mode <> 1, false) AS is_served,
+        coalesce(s.by_operator, false) AS is_exempt
     FROM unnest($1::bytea[]) AS requested (id)
     LEFT JOIN spaces s ON s.id = requested.id
     LEFT JOIN shared_space_limits l ON l.space = requested.id";
@@ -161,7 +163,7 @@ impl Store {
         let op = Operation::new("shared_space_limits_for", "subscriptions");
         self.run(op, async move {
             let rows: Vec<Row> = self.read_all(BY_CARRY_SPACE, &[carry_space]).await?;
-            let decode = |row: &Row| Ok((row.get(0)?, decode_limit(row)?));
+            let decode = |row: &Row| Ok((row.get("space")?, decode_limit(row)?));
             rows.iter().map(decode).collect()
         })
     }
@@ -203,34 +205,36 @@ impl Store {
     }
 }
 
-/// Decodes the columns of `shared_space_limits`, which are columns 1 to 8 of the row.
+/// Decodes the columns of `shared_space_limits`, apart from `space`.
 fn decode_limit(row: &Row) -> StoreResult<SharedSpaceLimit> {
-    let stage = STAGES.get(row.get::<u32>(1)? as usize);
+    let stage = STAGES.get(row.get::<u32>("stage")? as usize);
     Ok(SharedSpaceLimit {
         stage: *stage.ok_or_else(|| corrupt("a limit has an unknown stage"))?,
-        since: row.get(2)?,
-        until: row.get(3)?,
+        since: row.get("since")?,
+        until: row.get("until")?,
         reasons: Reasons {
-            writers: row.get(4)?,
-            bytes: row.get(5)?,
+            writers: row.get("over_writers")?,
+            bytes: row.get("over_bytes")?,
         },
-        under_since: row.get(6)?,
-        clearing_since: row.get(7)?,
-        unserved_since: row.get(8)?,
+        under_since: row.get("under_since")?,
+        clearing_since: row.get("clearing_since")?,
+        unserved_since: row.get("unserved_since")?,
     })
 }
 
 impl FromRow for SharedSpaceStatus {
     fn from_row(row: Row) -> StoreResult<SharedSpaceStatus> {
         Ok(SharedSpaceStatus {
-            space: row.get(0)?,
-            limit: (!row.is_null(1)?).then(|| decode_limit(&row)).transpose()?,
+            space: row.get("id")?,
+            limit: (!row.is_null("stage")?)
+                .then(|| decode_limit(&row))
+                .transpose()?,
             activity: Activity {
-                writers: row.get(9)?,
-                readers: row.get(10)?,
-                bytes: row.get(11)?,
-                is_served: row.get(12)?,
-                is_exempt: row.get(13)?,
+                writers: row.get("writers")?,
+                readers: row.get("readers")?,
+                bytes: row.get("bytes")?,
+                is_served: row.get("is_served")?,
+                is_exempt: row.get("is_exempt")?,
             },
         })
     }

@@ -17,7 +17,7 @@ use crate::sql::transaction::Transaction;
 macro_rules! subscription_columns {
     () => {
         "id, paid_until, created_at, revision, invoice_at, quota, carry_space, details,
-            (SELECT state FROM balances WHERE balances.id = subscriptions.id), bytes"
+            (SELECT state FROM balances WHERE balances.id = subscriptions.id) AS ledger, bytes"
     };
 }
 pub(in crate::sql) use subscription_columns;
@@ -118,16 +118,16 @@ fn encode_details(subscription: &Subscription) -> StoreResult<Vec<u8>> {
 
 impl FromRow for Subscription {
     fn from_row(row: Row) -> StoreResult<Subscription> {
-        let details: Details = serde_json::from_slice(row.get(7)?)
+        let details: Details = serde_json::from_slice(row.get("details")?)
             .map_err(|_| corrupt("a subscription's details are malformed"))?;
-        let invoice = match (details.invoice, row.get(4)?) {
+        let invoice = match (details.invoice, row.get("invoice_at")?) {
             (Some(text), Some(issued_at)) => Some(ReferenceInvoice {
                 issued_at,
                 json: parse_json(&text)?,
             }),
             _ => None,
         };
-        let carry = match (details.carry, row.get(6)?) {
+        let carry = match (details.carry, row.get("carry_space")?) {
             (Some((account, invite)), Some(space)) => Some(Carry {
                 account: codec::did(&account)?,
                 space,
@@ -139,14 +139,14 @@ impl FromRow for Subscription {
             let json = parse_json(&text)?;
             Ok((name, UnknownMember { json, is_sealed }))
         });
-        let ledger: Option<&[u8]> = row.get(8)?;
+        let ledger: Option<&[u8]> = row.get("ledger")?;
         Ok(Subscription {
             ledger: ledger.map(decode_ledger).transpose()?.unwrap_or_default(),
-            id: row.get(0)?,
-            paid_until: row.get(1)?,
-            created_at: row.get(2)?,
-            revision: row.get(3)?,
-            quota: row.get(5)?,
+            id: row.get("id")?,
+            paid_until: row.get("paid_until")?,
+            created_at: row.get("created_at")?,
+            revision: row.get("revision")?,
+            quota: row.get("quota")?,
             carry,
             pass: details.pass.as_deref().map(parse_json).transpose()?,
             invoice,
@@ -159,7 +159,7 @@ impl FromRow for Subscription {
 impl FromRow for SubscriptionMatch {
     fn from_row(row: Row) -> StoreResult<SubscriptionMatch> {
         Ok(SubscriptionMatch {
-            bytes: row.get(9)?,
+            bytes: row.get("bytes")?,
             subscription: Subscription::from_row(row)?,
         })
     }

@@ -166,16 +166,16 @@ fn key(number: u64) -> RecordKey {
 
 impl FromRow for AuditEntry {
     fn from_row(row: Row) -> StoreResult<AuditEntry> {
-        let ended_at: Option<u64> = row.get(5)?;
-        let error = row.get(6)?;
+        let ended_at: Option<u64> = row.get("ended_at")?;
+        let error = row.get("error")?;
         Ok(AuditEntry {
-            number: row.get(0)?,
+            number: row.get("number")?,
             call: AuditedCall {
-                at: row.get(1)?,
-                actor: row.get(7)?,
-                call: row.get(2)?,
-                subject: row.get(3)?,
-                detail: row.get(4)?,
+                at: row.get("started_at")?,
+                actor: row.get("actor")?,
+                call: row.get("call")?,
+                subject: row.get("subject")?,
+                detail: row.get("detail")?,
             },
             outcome: ended_at.map(|at| CallOutcome { at, error }),
         })

@@ -51,9 +51,9 @@ const INSERT: &str = "INSERT INTO decisions (id, kind, name, revision, suspended
 /// Selects [`DecisionFlags`] for the account `$1`, the space `$2` and the subscription `$3`.
 pub(crate) const FLAGS: &str = "SELECT
     EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $1)
-        OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2),
-    EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3),
-    EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1)";
+        OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2) AS is_suspended,
+    EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3) AS has_own_suspension,
+    EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1) AS is_admitted";
 
 /// Selects the kind and the name of the decisions that [`FLAGS`] looks up by any of the names `$1`.
 pub(crate) const BY_NAMES: &str =
@@ -492,12 +492,18 @@ impl_from_row!(DecisionFlags {
 impl FromRow for Decision {
     fn from_row(row: Row) -> StoreResult<Decision> {
         let damaged = || corrupt("an operator's decision is damaged");
-        let decision: Decision = serde_json::from_slice(row.get(0)?).map_err(|_| damaged())?;
+        let decision: Decision =
+            serde_json::from_slice(row.get("document")?).map_err(|_| damaged())?;
         let content = &decision.content;
         let key = content.key();
         let expected = (decision.revision, key.id(), content.suspended_space());
-        let is_consistent = key == DecisionKey::new(row.get(2)?, row.get::<&str>(3)?)
-            && expected == (row.get(1)?, row.get(4)?, row.get(5)?);
+        let is_consistent = key == DecisionKey::new(row.get("kind")?, row.get::<&str>("name")?)
+            && expected
+                == (
+                    row.get("revision")?,
+                    row.get("id")?,
+                    row.get("suspended_space")?,
+                );
         is_consistent.then_some(decision).ok_or_else(damaged)
     }
 }

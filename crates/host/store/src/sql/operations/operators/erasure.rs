@@ -33,14 +33,15 @@ const REVISION_MARGIN: u64 = 1_000;
 
 /// Selects a [`PlannedSpace`] for each of `$1`. `$2` has the carry spaces that lose their last
 /// subscription.
-pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes,
+pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes AS bytes,
         (
             SELECT true FROM passes p WHERE p.space = s.id
                 AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) AND NOT (p.carry_space = ANY ($2))
             LIMIT 1
-        ) IS NOT NULL OR (s.is_carry_space AND NOT (s.id = ANY ($2))),
-        s.by_operator, (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL,
-        coalesce(s.retain_until, 0)
+        ) IS NOT NULL OR (s.is_carry_space AND NOT (s.id = ANY ($2))) AS has_other_subscriber,
+        s.by_operator,
+        (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL AS is_suspended,
+        coalesce(s.retain_until, 0) AS retain_until
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
 
 const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
@@ -297,16 +298,20 @@ async fn erase_subscription(
 
 impl FromRow for PlannedSpace {
     fn from_row(row: Row) -> StoreResult<PlannedSpace> {
+        let kept_because = if row.get("has_other_subscriber")? {
+            Some(KeepReason::OtherSubscriber)
+        } else if row.get("by_operator")? {
+            Some(KeepReason::AddedByOperator)
+        } else if row.get("is_suspended")? {
+            Some(KeepReason::Suspended)
+        } else {
+            None
+        };
         Ok(PlannedSpace {
-            space: row.get(0)?,
-            bytes: row.get(1)?,
-            retain_until: row.get(5)?,
-            kept_because: match (row.get(2)?, row.get(3)?, row.get(4)?) {
-                (true, ..) => Some(KeepReason::OtherSubscriber),
-                (_, true, _) => Some(KeepReason::AddedByOperator),
-                (.., true) => Some(KeepReason::Suspended),
-                _ => None,
-            },
+            space: row.get("id")?,
+            bytes: row.get("bytes")?,
+            retain_until: row.get("retain_until")?,
+            kept_because,
         })
     }
 }

@@ -14,15 +14,21 @@ use crate::sql::row::{FromRow, Row, impl_from_row};
 /// Selects the columns that [`SpaceFacts::from_row`] decodes, from the table `spaces s`.
 macro_rules! select_facts {
     () => {
-        "SELECT s.read_key IS NOT NULL, s.versions, s.bytes + s.file_bytes, s.written_at,
-        (SELECT connected_at FROM last_connections WHERE space = s.space),
-        (SELECT count(*) FROM waiting WHERE space = s.space), s.waiting_bytes > 0,
-        s.unflushed_since IS NOT NULL, s.files_to_fetch_since IS NOT NULL,
-        s.restore_priority IS NOT NULL OR s.is_damaged, s.deleting_since IS NOT NULL,
-        s.scrub_result IS NOT NULL, s.ingest_mode = 1, s.ingest_mode = 1 AND (
+        "SELECT s.read_key IS NOT NULL AS is_private, s.versions, s.bytes + s.file_bytes AS bytes,
+        s.written_at,
+        (SELECT connected_at FROM last_connections WHERE space = s.space) AS connected_at,
+        (SELECT count(*) FROM waiting WHERE space = s.space) AS waiting_versions,
+        s.waiting_bytes > 0 AS has_waiting_bytes,
+        s.unflushed_since IS NOT NULL AS is_backup_pending,
+        s.files_to_fetch_since IS NOT NULL AS lacks_files,
+        s.restore_priority IS NOT NULL OR s.is_damaged AS is_restoring,
+        s.deleting_since IS NOT NULL AS is_deleting,
+        s.scrub_result IS NOT NULL AS has_scrub_findings,
+        s.ingest_mode = 1 AS is_only_carry_space,
+        s.ingest_mode = 1 AND (
             SELECT true FROM collections c WHERE c.space = s.space
                 AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
-        ) IS NOT NULL"
+        ) IS NOT NULL AS has_offline_records"
     };
 }
 
@@ -30,7 +36,8 @@ const FACTS: &str = concat!(select_facts!(), " FROM spaces s WHERE s.id = $1");
 
 const CONDITIONS: &str = concat!(
     select_facts!(),
-    ", s.id, s.is_hosted, EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id)
+    ", s.id, s.is_hosted,
+        EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id) AS is_suspended
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
 );
 
@@ -49,13 +56,14 @@ macro_rules! from_stalled {
 }
 
 const STALLED: &str = concat!(
-    "SELECT s.id, counted.versions, counted.since, counted.is_behind_refusal ",
+    "SELECT s.id AS space, counted.versions, counted.since, counted.is_behind_refusal ",
     from_stalled!(),
     " ORDER BY counted.since, s.id LIMIT $2"
 );
 
 pub(in crate::sql) const COUNT_STALLED: &str = concat!(
-    "SELECT count(*), count(*) FILTER (WHERE counted.is_behind_refusal) ",
+    "SELECT count(*) AS stalled_spaces,
+        count(*) FILTER (WHERE counted.is_behind_refusal) AS spaces_behind_refusal ",
     from_stalled!()
 );
 
@@ -142,22 +150,22 @@ fn read(name: &'static str) -> Operation {
 
 impl FromRow for SpaceFacts {
     fn from_row(row: Row) -> StoreResult<SpaceFacts> {
-        let waiting_versions = row.get(5)?;
+        let waiting_versions = row.get("waiting_versions")?;
         Ok(SpaceFacts {
-            is_private: row.get(0)?,
-            versions: row.get(1)?,
-            bytes: row.get(2)?,
-            written_at: row.get(3)?,
-            connected_at: row.get(4)?,
+            is_private: row.get("is_private")?,
+            versions: row.get("versions")?,
+            bytes: row.get("bytes")?,
+            written_at: row.get("written_at")?,
+            connected_at: row.get("connected_at")?,
             waiting_versions,
-            is_stalled: waiting_versions > 0 && row.get(6)?,
-            is_backup_pending: row.get(7)?,
-            lacks_files: row.get(8)?,
-            is_restoring: row.get(9)?,
-            is_deleting: row.get(10)?,
-            has_scrub_findings: row.get(11)?,
-            is_only_carry_space: row.get(12)?,
-            has_offline_records: row.get(13)?,
+            is_stalled: waiting_versions > 0 && row.get("has_waiting_bytes")?,
+            is_backup_pending: row.get("is_backup_pending")?,
+            lacks_files: row.get("lacks_files")?,
+            is_restoring: row.get("is_restoring")?,
+            is_deleting: row.get("is_deleting")?,
+            has_scrub_findings: row.get("has_scrub_findings")?,
+            is_only_carry_space: row.get("is_only_carry_space")?,
+            has_offline_records: row.get("has_offline_records")?,
         })
     }
 }
@@ -165,9 +173,9 @@ impl FromRow for SpaceFacts {
 impl FromRow for SpaceCondition {
     fn from_row(row: Row) -> StoreResult<SpaceCondition> {
         Ok(SpaceCondition {
-            space: row.get(14)?,
-            is_hosted: row.get(15)?,
-            is_suspended: row.get(16)?,
+            space: row.get("id")?,
+            is_hosted: row.get("is_hosted")?,
+            is_suspended: row.get("is_suspended")?,
             facts: SpaceFacts::from_row(row)?,
         })
     }

@@ -135,8 +135,8 @@ const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
 macro_rules! select_spaces {
     (where $filter:literal $(, $extra:expr)?) => {
         concat!(
-            "SELECT s.id, constitution, s.read_key, s.revision, s.bytes, s.versions, s.file_bytes,
-                s.by_operator", $(", ", $extra,)?
+            "SELECT s.id AS space, constitution, s.read_key, s.revision, s.bytes, s.versions,
+                s.file_bytes, s.by_operator", $(", ", $extra,)?
             " FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/ WHERE ", $filter
         )
     };
@@ -147,8 +147,7 @@ pub(crate) const PAGE: &str =
     select_spaces!(where "s.id > $1 AND s.is_hosted ORDER BY s.id LIMIT $2");
 
 /// Selects a [`SpaceStatus`].
-pub(crate) const STATUS: &str =
-    select_spaces!(where "s.id = $1 AND s.is_kept", "s.restore_priority IS NOT NULL");
+pub(crate) const STATUS: &str = select_spaces!(where "s.id = $1 AND s.is_kept", "s.restore_priority IS NOT NULL AS needs_restore");
 
 /// Marks the space `$1` for deletion. Changes no row if the space is unknown or hosted, or if the
 /// operator references it.
@@ -468,7 +467,7 @@ impl_from_row!(HostedSpace {
 impl FromRow for SpaceStatus {
     fn from_row(row: Row) -> StoreResult<SpaceStatus> {
         Ok(SpaceStatus {
-            needs_restore: row.get(8)?,
+            needs_restore: row.get("needs_restore")?,
             row: HostedSpace::from_row(row)?,
         })
     }

@@ -27,7 +27,7 @@ pub(crate) const TO_STRIP: &str = "SELECT s.id FROM spaces s
 /// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is due for
 /// stripping at the time `$2`.
 pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
-        r.first, r.items, r.sum, r.shallow
+        r.first, r.items AS run_items, r.sum AS run_sum, r.shallow AS run_shallow
     FROM spaces s
     INNER JOIN collections c ON c.space = s.space
         AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
@@ -38,7 +38,8 @@ pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shall
 
 /// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the size of
 /// the collection's first run, and so gets the versions of that run.
-pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key, v.body IS NOT NULL, v.stub_bytes
+pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key,
+        v.body IS NOT NULL AS has_body, v.stub_bytes AS bytes_without_body
     FROM versions v /*sqlite INDEXED BY versions_by_item*/
     WHERE v.space = $1 AND v.collection = $2 ORDER BY v.timestamp, v.id LIMIT $3";
 
@@ -118,12 +119,13 @@ struct FirstRun {
 
 impl FromRow for FirstRun {
     fn from_row(row: Row) -> StoreResult<FirstRun> {
+        let items = row.get("run_items")?;
         Ok(FirstRun {
-            collection: row.get(0)?,
-            collection_sums: row.sums(1)?,
-            first: row.get(4)?,
-            items: row.get(5)?,
-            sums: row.sums(5)?,
+            collection: row.get("collection")?,
+            collection_sums: codec::sums(row.get("items")?, row.get("sum")?, row.get("shallow")?)?,
+            first: row.get("first")?,
+            items,
+            sums: codec::sums(items, row.get("run_sum")?, row.get("run_shallow")?)?,
         })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use minca_record::content_id::ContentId;
 
+use crate::codec;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
@@ -57,7 +58,7 @@ impl Store {
             let params: Params = &[&spaces, &MAX_COLLECTIONS, &MAX_NAME_BYTES];
             let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
             for row in self.read_all::<Row>(SUMMARIES, params).await? {
-                rows_by_space.entry(row.get(0)?).or_default().push(row);
+                rows_by_space.entry(row.get("id")?).or_default().push(row);
             }
             let mut summaries = HashMap::new();
             for (space, rows) in rows_by_space {
@@ -73,20 +74,22 @@ fn decode_summary(rows: &[Row]) -> StoreResult<SpaceSummary> {
     let first = required(rows.first())?;
     let mut sums = Vec::new();
     for row in rows {
-        if !row.is_null(9)? {
-            sums.push((row.collection_name(9)?, row.sums(10)?));
+        if !row.is_null("name")? {
+            let collection_sums =
+                codec::sums(row.get("items")?, row.get("sum")?, row.get("shallow")?)?;
+            sums.push((row.collection_name("name")?, collection_sums));
         }
     }
     sums.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
-    let is_hosted: bool = first.get(4)?;
-    let is_small: bool = first.get(8)?;
+    let is_hosted: bool = first.get("is_hosted")?;
+    let is_small: bool = first.get("is_small")?;
     Ok(SpaceSummary {
         state: is_hosted
             .then(|| hosting_state::decode(first))
             .transpose()?,
-        needs_restore: first.get(5)?,
-        is_damaged: first.get(6)?,
-        has_pending_files: first.get(7)?,
+        needs_restore: first.get("needs_restore")?,
+        is_damaged: first.get("is_damaged")?,
+        has_pending_files: first.get("has_pending_files")?,
         sums: if is_small {
             Bounded::Within(sums)
         } else {

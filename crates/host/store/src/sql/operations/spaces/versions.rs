@@ -161,19 +161,22 @@ pub(in crate::sql) use lacks_sampled_rows;
 macro_rules! other_size_columns {
     () => {
         concat!(
-            "(SELECT count(*) FROM collections WHERE space = target.space),
-            (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space),
-            (SELECT count(*) FROM waiting WHERE space = target.space),
-            (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space),
+            "(SELECT count(*) FROM collections WHERE space = target.space) AS collection_count,
+            (SELECT coalesce(sum(octet_length(name)), 0) FROM collections WHERE space = target.space)
+                AS collection_bytes,
+            (SELECT count(*) FROM waiting WHERE space = target.space) AS waiting_count,
+            (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space)
+                AS waiting_bytes,
             target.is_damaged OR ",
-            lacks_sampled_rows!()
+            lacks_sampled_rows!(),
+            " AS is_damaged"
         )
     };
 }
 
 /// Selects the fields of a [`LoadSize`] for the space `$1`, without reading any version's body.
 pub(crate) const LOAD_SIZE: &str = concat!(
-    "SELECT access.count, access.bytes, ",
+    "SELECT access.count AS access_count, access.bytes AS access_bytes, ",
     other_size_columns!(),
     " FROM spaces target CROSS JOIN (",
     select_access!("count(*) AS count, coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bytes"),
@@ -204,7 +207,7 @@ pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
     )
     SELECT target.access_count, (",
     select_access!("coalesce(sum(v.stub_bytes + v.body_bytes), 0)", "target.id"),
-    "), ",
+    ") AS access_bytes, ",
     other_size_columns!(),
     ", target.id FROM target WHERE access_count < $3 AND is_rest_small
     UNION ALL
@@ -383,12 +386,12 @@ impl Store {
             ];
             let mut sizes: HashMap<ContentId, Bounded<LoadSize>> = HashMap::new();
             for row in self.read_all::<Row>(SMALL_LOAD_SIZES, params).await? {
-                let size = if row.is_null(0)? {
+                let size = if row.is_null("access_count")? {
                     Bounded::TooLarge
                 } else {
                     Bounded::Within(decode_load_size(&row)?)
                 };
-                sizes.insert(row.get(7)?, size);
+                sizes.insert(row.get("id")?, size);
             }
             Ok(in_request_order(spaces, sizes))
         })
@@ -691,16 +694,20 @@ impl Store {
 }
 
 fn decode_load_size(row: &Row) -> StoreResult<LoadSize> {
-    let extent = |first: usize| -> StoreResult<Extent> {
-        let count = row.get(first)?;
-        let bytes = row.get(first + 1)?;
-        Ok(Extent { count, bytes })
-    };
     Ok(LoadSize {
-        access: extent(0)?,
-        collections: extent(2)?,
-        waiting: extent(4)?,
-        is_damaged: row.get(6)?,
+        access: Extent {
+            count: row.get("access_count")?,
+            bytes: row.get("access_bytes")?,
+        },
+        collections: Extent {
+            count: row.get("collection_count")?,
+            bytes: row.get("collection_bytes")?,
+        },
+        waiting: Extent {
+            count: row.get("waiting_count")?,
+            bytes: row.get("waiting_bytes")?,
+        },
+        is_damaged: row.get("is_damaged")?,
     })
 }
 
@@ -738,7 +745,7 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
         constitution: row.get(4)?,
         read_key: row.get(2)?,
         needs_restore: !row.is_null(7)?,
-        policy: hosting_state::decode_policy(&row, 8)?,
+        policy: hosting_state::ingest_policy(row.get(8)?, row.get(9)?),
         is_hosted: row.get(10)?,
         has_pending_files,
         sums,
