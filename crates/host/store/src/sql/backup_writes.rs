@@ -73,11 +73,15 @@ impl BackupChange {
 /// row in `replaced_segments`, or a file that is being deleted, shows that such a request may be in flight.
 macro_rules! may_inherit_writer {
     () => {
-        "w.announced AND NOT w.is_closed
-        AND w.term >= (SELECT writer_term FROM leases WHERE shard = requested.shard)
-        AND (SELECT true FROM replaced_segments pending WHERE pending.space = w.space LIMIT 1) IS NULL
-        AND (SELECT true FROM files dropped
-            WHERE dropped.space = w.space AND dropped.stage >= 3 AND dropped.stage <> 3 LIMIT 1) IS NULL"
+        concat!(
+            "w.announced AND NOT w.is_closed
+            AND w.term >= (SELECT writer_term FROM leases WHERE shard = requested.shard)
+            AND (SELECT true FROM replaced_segments pending WHERE pending.space = w.space LIMIT 1) IS NULL
+            AND (SELECT true FROM files dropped
+                WHERE dropped.space = w.space AND ",
+            $crate::sql::states::file_is!(dropped, DeletingByIndex),
+            " LIMIT 1) IS NULL"
+        )
     };
 }
 pub(crate) use may_inherit_writer;

@@ -14,6 +14,7 @@ pub(crate) mod operations;
 pub(crate) mod param;
 pub(crate) mod row;
 pub(crate) mod schema;
+mod states;
 mod transaction;
 
 use std::sync::Arc;

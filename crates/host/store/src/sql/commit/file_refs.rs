@@ -12,6 +12,7 @@ use crate::error::StoreResult;
 use crate::sql::backend::LockedSpace;
 use crate::sql::list::{List, ListStatement, version_list};
 use crate::sql::row::Row;
+use crate::sql::states::file_is;
 use crate::sql::transaction::Transaction;
 
 /// The file references that a group commit adds or removes, collected so that one statement can read the
@@ -25,7 +26,8 @@ pub(super) struct FileLookup {
 
 /// For each added or removed file reference, selects the file's id and size, its row in `files`, and
 /// whether a file with the same id but a different size is stored.
-const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
+const AFFECTED_FILES: &str = concat!(
+    "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
             coalesce(n.size, requested.size) AS size, n.id IS NULL AS is_added
         FROM $rows
@@ -34,9 +36,12 @@ const AFFECTED_FILES: &str = "WITH touched AS MATERIALIZED (
     SELECT t.space, t.id, t.size, t.is_added,
         f.ref_count, f.stage, f.is_complete, f.writer IS NOT NULL, f.part_bytes, EXISTS (
             SELECT 1 FROM files k /*sqlite INDEXED BY files_stored*/
-            WHERE k.space = t.space AND k.id = t.id AND k.stage = 1 AND k.size <> t.size)
+            WHERE k.space = t.space AND k.id = t.id AND ",
+    file_is!(k, Stored),
+    " AND k.size <> t.size)
     FROM touched t LEFT JOIN files f ON f.space = t.space AND f.id = t.id AND f.size = t.size
-    WHERE t.id IS NOT NULL";
+    WHERE t.id IS NOT NULL"
+);
 
 impl FileLookup {
     /// Adds the file references that a batch creates. Also adds the versions whose bodies the batch drops,
@@ -130,14 +135,20 @@ const UPSERT_FILES: &str = "INSERT INTO files (space, id, size, ref_count, stage
         stage = excluded.stage,
         since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END";
 
-const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
+const UPDATE_SPACES: &str = concat!(
+    "UPDATE spaces AS s SET
         file_bytes = s.file_bytes + requested.bytes,
         file_refs = s.file_refs + requested.refs,
         files_to_delete_since =
-            (SELECT since FROM files WHERE space = s.space AND stage >= 3 ORDER BY since LIMIT 1),
+            (SELECT since FROM files WHERE space = s.space AND ",
+    file_is!(ToDelete),
+    " ORDER BY since LIMIT 1),
         files_to_fetch_since =
-            (SELECT since FROM files WHERE space = s.space AND stage = 0 ORDER BY since LIMIT 1)
-    FROM $rows WHERE s.space = requested.space";
+            (SELECT since FROM files WHERE space = s.space AND ",
+    file_is!(ToFetch),
+    " ORDER BY since LIMIT 1)
+    FROM $rows WHERE s.space = requested.space"
+);
 
 impl FileWrites {
     /// Adds a batch's changes. `references` pairs version numbers with files, and `dropped` lists

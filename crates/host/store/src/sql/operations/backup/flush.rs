@@ -18,15 +18,20 @@ use crate::sql::backup_writes::BackupChange;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::spaces::lifecycle::select_spaces;
 use crate::sql::row::{FromRow, Row, impl_from_row, required};
+use crate::sql::states::file_is;
 
 /// An SQL condition: whether the space `s` must have a metadata backup, because it is hosted or something
 /// references it.
 macro_rules! is_referenced {
     () => {
-        "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
-            OR (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL
-            OR EXISTS (SELECT 1 FROM passes p
-                WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)))"
+        concat!(
+            "s.is_hosted OR s.deleting_since IS NULL AND (s.by_operator OR s.is_carry_space
+                OR (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL
+                OR EXISTS (SELECT 1 FROM passes p
+                    WHERE p.space = s.id AND ",
+            $crate::sql::states::pass_retains_space!(p),
+            "))"
+        )
     };
 }
 pub(super) use is_referenced;
@@ -70,7 +75,8 @@ pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
 /// to fetch. The `LIMIT` clauses in the subqueries make Postgres use an index for each space's files. On
 /// SQLite, every space is in shard 0.
 pub(crate) const LAG: Sql = Sql::PerDatabase {
-    postgres: "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
+    postgres: concat!(
+        "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
         SELECT
             greatest(extract(epoch FROM clock_timestamp() - min(flush.since)) * 1000, 0)::bigint,
             greatest(extract(epoch FROM clock_timestamp() - min(compaction.since)) * 1000, 0)::bigint,
@@ -83,8 +89,9 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
                     ORDER BY files_to_fetch_since, space LIMIT $2
                 ) s
                 CROSS JOIN LATERAL (
-                    SELECT FROM files WHERE space = s.space AND stage = 0
-                    ORDER BY since, id, size LIMIT $2
+                    SELECT FROM files WHERE space = s.space AND ",
+        file_is!(ToFetch),
+        " ORDER BY since, id, size LIMIT $2
                 ) file
                 LIMIT $2
             ) counted)
@@ -104,8 +111,10 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
             SELECT files_to_fetch_since AS since FROM spaces
             WHERE shard = requested.shard AND is_hosted AND files_to_fetch_since IS NOT NULL
             ORDER BY files_to_fetch_since, space LIMIT 1
-        ) file_fetch ON true",
-    sqlite: "SELECT
+        ) file_fetch ON true"
+    ),
+    sqlite: concat!(
+        "SELECT
             coalesce(max(CAST(unixepoch('subsec') * 1000 AS INTEGER) - (
                 SELECT unflushed_since FROM spaces
                 WHERE shard = 0 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
@@ -124,11 +133,13 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
             ), 0), 0),
             (SELECT count(*) FROM (
                 SELECT 1 FROM spaces s INDEXED BY spaces_with_files_to_fetch
-                CROSS JOIN files f INDEXED BY files_to_fetch ON f.space = s.space AND f.stage = 0
-                WHERE s.shard = 0 AND s.is_hosted AND s.files_to_fetch_since IS NOT NULL
+                CROSS JOIN files f INDEXED BY files_to_fetch ON f.space = s.space AND ",
+        file_is!(f, ToFetch),
+        " WHERE s.shard = 0 AND s.is_hosted AND s.files_to_fetch_since IS NOT NULL
                 LIMIT $2
             ) AS counted)
-        WHERE 0 IN (SELECT value FROM json_each($1))",
+        WHERE 0 IN (SELECT value FROM json_each($1))"
+    ),
 };
 
 /// Selects the [`FlushBacklog`] of the space `$1`. During a restore, versions that were read from the

@@ -20,6 +20,7 @@ use crate::sql::operations::spaces::lifecycle::SET_CONSTITUTION;
 use crate::sql::operations::spaces::versions::lacks_sampled_rows;
 use crate::sql::param::{Params, Repeated, id_cursor};
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::file_is;
 
 pub(crate) const KEPT_SPACE: &str = concat!(
     "SELECT (SELECT constitution FROM spaces own /*postgres*/ JOIN constitutions USING (space) /*end*/
@@ -63,8 +64,13 @@ const LACKS_ROWS: &str = concat!(
         OR target.last_collection < (SELECT max(collection) FROM collections WHERE space = target.space)
         OR target.last_account < (SELECT max(account) FROM accounts WHERE space = target.space)
         OR target.last_note < (SELECT max(note) FROM notes WHERE space = target.space)
-        OR (SELECT true FROM files WHERE space = target.space AND ref_count > 0 AND (stage = 3
-            OR (stage = 2 AND is_complete) OR (stage = 4 AND target.files_to_delete_since IS NULL)) LIMIT 1
+        OR (SELECT true FROM files WHERE space = target.space AND ref_count > 0 AND (",
+    file_is!(Dropped),
+    " OR (",
+    file_is!(WrongSize),
+    " AND is_complete) OR (",
+    file_is!(Deleting),
+    " AND target.files_to_delete_since IS NULL)) LIMIT 1
         ) IS NOT NULL
         OR (NOT target.is_hosted AND (SELECT true FROM decisions WHERE suspended_space = target.id) IS NULL AND (
             target.by_operator

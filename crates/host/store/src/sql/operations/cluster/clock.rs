@@ -7,6 +7,7 @@ use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row::impl_from_row;
+use crate::sql::states::file_is;
 use crate::sql::transaction::Transaction;
 
 /// The database's time, in seconds since 1970.
@@ -27,7 +28,11 @@ const SWAP: &str = "INSERT INTO retention_clock
 
 const CLAMP_PAST_TIMES: [&str; 4] = [
     "UPDATE spaces SET scrubbed_at = $1 WHERE scrubbed_at > $1",
-    "UPDATE files SET since = $1 WHERE stage >= 3 AND since > $1",
+    concat!(
+        "UPDATE files SET since = $1 WHERE ",
+        file_is!(ToDelete),
+        " AND since > $1"
+    ),
     "UPDATE spaces SET files_to_delete_since = $1 WHERE files_to_delete_since > $1",
     "UPDATE host_properties SET value = CAST(CAST($1 AS bigint) AS text)
      WHERE CASE WHEN name IN ('billing_mode', 'free_tier') AND value <> 'free'

@@ -22,6 +22,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::param::Params;
 use crate::sql::row::Row;
+use crate::sql::states::{decision_is, pass_retains_space};
 use crate::sql::transaction::Transaction;
 
 /// The key of the row in `passes` through which a self-funded space's own subscription hosts the space. No
@@ -32,11 +33,15 @@ const SELF_FUNDED_PASS: &str = "own";
 /// paused, so that it hosts nothing. During a restore, however, the carry space starts unpaused, because
 /// the restore must read its passes and can read them only from a hosted carry space (see
 /// [`PauseChange::prepare`]).
-const INSERT_CARRY_SPACE: &str = "INSERT INTO carry_spaces
+const INSERT_CARRY_SPACE: &str = concat!(
+    "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
-    VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $2)
+    VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE ",
+    decision_is!(AccountSuspension),
+    " AND name = $2)
         AND NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'), $3, $4)
-    ON CONFLICT (carry_space) DO NOTHING";
+    ON CONFLICT (carry_space) DO NOTHING"
+);
 
 /// Selects the carry space `$1` and the spaces of its passes. Selects nothing if a subscription other
 /// than `$2` has attached the carry space too.
@@ -65,7 +70,8 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
             UNION SELECT carry_space, NULL FROM detached
         ) AS released (id, key)
         WHERE s.id = released.id",
-    sqlite: "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2),
+    sqlite: concat!(
+        "UPDATE spaces SET retain_until = max(coalesce(retain_until, 0), $2),
             pass_key = coalesce(
                 (SELECT nullif(key, $3) FROM passes INDEXED BY passes_by_space
                  WHERE space = spaces.id AND carry_space = $1),
@@ -74,35 +80,47 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
         WHERE id IN (
             SELECT carry_space FROM carry_spaces WHERE carry_space = $1
             UNION ALL
-            SELECT space FROM passes WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
-        );
+            SELECT space FROM passes WHERE carry_space = $1 AND ",
+        pass_retains_space!(),
+        ");
         DELETE FROM passes WHERE carry_space = $1;
         DELETE FROM changed_passes WHERE carry_space = $1;
         DELETE FROM hosted_links WHERE carry_space = $1;
-        DELETE FROM carry_spaces WHERE carry_space = $1",
+        DELETE FROM carry_spaces WHERE carry_space = $1"
+    ),
 };
 
 /// Selects four flags that decide whether the carry space `$1` must be paused (host nothing): whether it is
 /// paused now, whether a subscription other than `$2` has attached it and is in service, whether its
 /// account is suspended, and whether a restore is in progress.
-pub(crate) const PAUSE_INPUTS: &str = "SELECT c.is_paused,
+pub(crate) const PAUSE_INPUTS: &str = concat!(
+    "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
-        EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account),
+        EXISTS (SELECT 1 FROM decisions WHERE ",
+    decision_is!(AccountSuspension),
+    " AND name = c.account),
         EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
-    FROM carry_spaces c WHERE c.carry_space = $1";
+    FROM carry_spaces c WHERE c.carry_space = $1"
+);
 
 /// An SQL condition that is true if a suspension requires the carry space `c` to be paused. Either
 /// its account is suspended, or one of its subscriptions is suspended and no other is in service.
 macro_rules! is_suspended {
     () => {
-        "(EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = c.account) OR (
-            EXISTS (
-                SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space
-                    AND (SELECT true FROM decisions WHERE kind = 4 AND name = u.id)
-            ) AND NOT EXISTS (
-                SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space AND NOT u.is_ended
-            )
-        ))"
+        concat!(
+            "(EXISTS (SELECT 1 FROM decisions WHERE ",
+            $crate::sql::states::decision_is!(AccountSuspension),
+            " AND name = c.account) OR (
+                EXISTS (
+                    SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space
+                        AND (SELECT true FROM decisions WHERE ",
+            $crate::sql::states::decision_is!(SubscriptionSuspension),
+            " AND name = u.id)
+                ) AND NOT EXISTS (
+                    SELECT 1 FROM subscriptions u WHERE u.carry_space = c.carry_space AND NOT u.is_ended
+                )
+            ))"
+        )
     };
 }
 pub(super) use is_suspended;
@@ -121,12 +139,16 @@ pub(crate) const PENDING_SUSPENSION: &str = concat!(
 pub(crate) const PENDING_SUSPENSIONS: &str = concat!(
     "SELECT d.id, c.carry_space FROM decisions d INNER JOIN carry_spaces c ON c.account = d.name
     WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
-        AND d.kind = 0 AND NOT c.is_paused
+        AND ",
+    decision_is!(d, AccountSuspension),
+    " AND NOT c.is_paused
     UNION ALL
     SELECT d.id, c.carry_space FROM decisions d INNER JOIN subscriptions s ON s.id = d.name
     INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
     WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
-        AND d.kind = 4 AND NOT c.is_paused AND ",
+        AND ",
+    decision_is!(d, SubscriptionSuspension),
+    " AND NOT c.is_paused AND ",
     is_suspended!()
 );
 

@@ -18,6 +18,7 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::{file_is, pass_retains_space};
 
 /// How long a reservation of storage under a payer's ceiling lasts. A reservation is never released
 /// explicitly, and only expires. It must not expire while it is still needed, so this time is longer than
@@ -40,7 +41,8 @@ const PENDING_SECONDS: u64 = 24 * 3_600;
 ///
 /// A version can claim any number of files of any size, so the sum over files caps both the number of files
 /// and each size. `OFFSET` keeps the planner from repeating the subqueries for each use of their results.
-const PAYER_STORAGE: &str = "SELECT count(*) AS spaces,
+const PAYER_STORAGE: &str = concat!(
+    "SELECT count(*) AS spaces,
         CAST(coalesce(sum(size + reserved), 0) AS bigint) AS total_bytes,
         CAST(coalesce(sum(CASE WHEN is_current THEN current_size + reserved END), 0) AS bigint)
             AS current_bytes,
@@ -62,7 +64,9 @@ const PAYER_STORAGE: &str = "SELECT count(*) AS spaces,
             CASE WHEN s.files_to_fetch_since IS NULL THEN 0 ELSE (
                 SELECT coalesce(sum(least(f.size - f.part_bytes, 1000000000000)), 0) FROM (
                     SELECT size, part_bytes FROM files
-                    WHERE files.space = s.space AND stage = 0 AND since > $5 AND NOT is_complete
+                    WHERE files.space = s.space AND ",
+    file_is!(ToFetch),
+    " AND since > $5 AND NOT is_complete
                         AND size - part_bytes <= $7 - s.bytes - s.file_bytes
                     ORDER BY since DESC LIMIT 8000
                 ) AS f
@@ -73,22 +77,25 @@ const PAYER_STORAGE: &str = "SELECT count(*) AS spaces,
             )) END
             + CASE WHEN s.files_to_delete_since IS NULL THEN 0 ELSE (
                 SELECT coalesce(sum(CASE WHEN f.is_complete THEN f.size ELSE f.part_bytes END), 0)
-                FROM files f WHERE f.space = s.space AND f.stage >= 3
-            ) END AS size
+                FROM files f WHERE f.space = s.space AND ",
+    file_is!(f, ToDelete),
+    ") END AS size
         FROM (
             SELECT id FROM spaces WHERE last_payer = $1
             UNION SELECT id FROM spaces WHERE id = $2
             UNION SELECT id FROM spaces WHERE id = $3
             UNION SELECT p.space FROM passes p
-            WHERE p.carry_space = $2 AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)
-                AND (SELECT last_payer IS NULL FROM spaces WHERE id = p.space)
+            WHERE p.carry_space = $2 AND ",
+    pass_retains_space!(p),
+    " AND (SELECT last_payer IS NULL FROM spaces WHERE id = p.space)
                 AND (
                     SELECT true FROM passes o
                     WHERE o.space = p.space AND o.is_waiting = false AND o.carry_space <> $2 LIMIT 1
                 ) IS NULL
         ) AS counted INNER JOIN spaces s ON s.id = counted.id
         LIMIT 1000000000 OFFSET 0
-    ) AS sizes) AS kept";
+    ) AS sizes) AS kept"
+);
 
 /// Creates the payer's row if necessary, and locks it.
 const LOCK_USAGE: &str = "INSERT INTO payer_usage (id) VALUES ($1)
@@ -106,9 +113,14 @@ const RECORD_USAGE: &str = "UPDATE payer_usage
 
 /// Selects the files among `$2` that already count toward the ceiling: stored files, and files to fetch
 /// that became wanted after the time `$3`.
-const COUNTED_FILES: &str =
+const COUNTED_FILES: &str = concat!(
     "SELECT f.id, f.size FROM spaces s INNER JOIN files f ON f.space = s.space
-    WHERE s.id = $1 AND f.id = ANY ($2) AND (f.stage = 1 OR (f.stage = 0 AND f.since > $3))";
+    WHERE s.id = $1 AND f.id = ANY ($2) AND (",
+    file_is!(f, Stored),
+    " OR (",
+    file_is!(f, ToFetch),
+    " AND f.since > $3))"
+);
 
 /// Storage under a payer's ceiling.
 impl Store {

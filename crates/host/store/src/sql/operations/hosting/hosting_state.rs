@@ -18,6 +18,7 @@ use crate::sql::operations::cluster::outbox;
 use crate::sql::operations::spaces::tombstones;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
 // The values of `spaces.ingest_mode`.
@@ -81,34 +82,41 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
 /// Selects the [`References`] of the spaces `$1`. The Postgres statement avoids `EXISTS`, because the
 /// planner may implement that with a scan of all passes instead of an index lookup per space.
 pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
-    postgres: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
+    postgres: concat!(
+        "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.offline_since,
             s.deleting_since IS NOT NULL AS is_being_deleted,
             (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL AS is_suspended,
             (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id) AS attachment_is_active,
             (
                 SELECT true FROM passes p
-                WHERE p.space = s.id AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) LIMIT 1
+                WHERE p.space = s.id AND ",
+        pass_retains_space!(p),
+        " LIMIT 1
             ) IS NOT NULL AS has_pass,
             (
                 SELECT true FROM passes p JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND NOT p.is_waiting AND NOT c.is_paused LIMIT 1
             ) IS NOT NULL AS is_hosted_by_pass
-        FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)",
-    sqlite: "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
+        FROM unnest($1::bytea[]) AS requested (id) JOIN spaces s USING (id)"
+    ),
+    sqlite: concat!(
+        "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
             s.delete_at, s.by_operator, s.retain_until, s.offline_since,
             s.deleting_since IS NOT NULL AS is_being_deleted,
             EXISTS (SELECT 1 FROM decisions WHERE suspended_space = s.id) AS is_suspended,
             (SELECT NOT is_paused FROM carry_spaces WHERE carry_space = s.id) AS attachment_is_active,
             EXISTS (
                 SELECT 1 FROM passes
-                WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-            ) AS has_pass,
+                WHERE space = s.id AND ",
+        pass_retains_space!(),
+        ") AS has_pass,
             EXISTS (
                 SELECT 1 FROM passes p CROSS JOIN carry_spaces c ON c.carry_space = p.carry_space
                 WHERE p.space = s.id AND p.is_waiting = false AND NOT c.is_paused
             ) AS is_hosted_by_pass
-        FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)",
+        FROM json_each($1) AS requested CROSS JOIN spaces s ON s.id = unhex(requested.value)"
+    ),
 };
 
 pub(crate) const WRITE_STATES: Sql = Sql::PerDatabase {

@@ -11,6 +11,7 @@ use crate::middleware::Operation;
 use crate::sql::Store;
 use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
+use crate::sql::states::pass_retains_space;
 
 /// A payment for time offline also covers this many seconds after the payment, during which the spaces go
 /// online again.
@@ -29,16 +30,19 @@ const MAX_OUTAGES: usize = 1_000;
 /// hosted its space if it hosts or retains the space now, or if a limit withheld it. The check trusts
 /// passes because only the account itself can write one. It does not trust a subscription that merely names
 /// the account, because anyone can create such a subscription.
-pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes AS bytes,
+pub(crate) const OFFLINE: &str = concat!(
+    "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes AS bytes,
         s.offline_since, coalesce(s.retain_until, 0) AS retain_until,
         coalesce((SELECT max(u.excused_until) FROM subscriptions u WHERE u.carry_space IN (
             SELECT s.id UNION ALL SELECT carry_space FROM passes
-            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-        )), 0) AS excused_until,
+            WHERE space = s.id AND ",
+    pass_retains_space!(),
+    ")), 0) AS excused_until,
         coalesce((SELECT max(u.charged_until) FROM subscriptions u WHERE u.carry_space IN (
             SELECT s.id UNION ALL SELECT carry_space FROM passes
-            WHERE space = s.id AND (NOT is_waiting OR ended_at IS NOT NULL)
-        )), 0) AS charged_until,
+            WHERE space = s.id AND ",
+    pass_retains_space!(),
+    ")), 0) AS charged_until,
         NOT selected.is_waiting AS is_paused,
         selected.is_waiting AND (selected.was_removed OR (
             (SELECT true FROM subscriptions WHERE id = s.last_payer AND carry_space = $1) IS NULL
@@ -57,7 +61,8 @@ pub(crate) const OFFLINE: &str = "SELECT s.id, s.bytes + s.file_bytes - s.outsid
         SELECT space, key, is_waiting, coalesce(end_cause, '') = 'removed' FROM passes
         WHERE carry_space = $1 AND NOT is_withdrawn
     ) AS selected INNER JOIN spaces s ON s.id = selected.space
-    WHERE s.offline_since <= $2 AND s.deleting_since IS NULL";
+    WHERE s.offline_since <= $2 AND s.deleting_since IS NULL"
+);
 
 const MARK_PAID: &str =
     "UPDATE spaces SET offline_since = $3 WHERE id = ANY ($1) AND offline_since <= $2";

@@ -25,6 +25,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::operations::cluster::outbox;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row, impl_from_row, in_request_order};
+use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
 /// Queues the current version of each record that has a version in the collection `$2` of the carry spaces
@@ -141,15 +142,18 @@ const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FR
 /// or retains its space, and no other pass hosts that space. The pass's row then stays, and retains the
 /// space, until its notice comes due. A pass that is deleted a second time keeps the date of its first
 /// deletion.
-const WITHDRAW_PASS: &str = "UPDATE passes
+const WITHDRAW_PASS: &str = concat!(
+    "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
         ended_at = CASE WHEN end_cause = 'passDeleted' THEN ended_at ELSE $3 END
-    WHERE carry_space = $1 AND key = $2 AND (NOT is_waiting OR ended_at IS NOT NULL)
-        AND NOT EXISTS (
+    WHERE carry_space = $1 AND key = $2 AND ",
+    pass_retains_space!(),
+    " AND NOT EXISTS (
             SELECT 1 FROM passes other INNER JOIN carry_spaces c ON c.carry_space = other.carry_space
             WHERE other.space = passes.space AND other.is_waiting = false
                 AND other.carry_space <> $1 AND NOT c.is_paused
-        )";
+        )"
+);
 
 /// Selects the space of the pass `$2` in the carry space `$1`, if that pass has hosted the space and
 /// another carry space's pass hosts it now. When such a pass is deleted, [`WITHDRAW_PASS`] may not apply,

@@ -15,6 +15,7 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::ingest_mode_is;
 
 /// The stages that a space over the shared-space limit goes through. The column `shared_space_limits.stage`
 /// is an index into this array.
@@ -60,18 +61,22 @@ const CANDIDATES: &str = "SELECT space FROM (
     ) AS noticed
     ORDER BY space LIMIT $2";
 
-pub(crate) const STATUSES: &str = "SELECT requested.id, l.stage, l.since, l.until, l.over_writers,
+pub(crate) const STATUSES: &str = concat!(
+    "SELECT requested.id, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since,
         (SELECT count(*) FROM space_users WHERE is_writer = true AND space = requested.id AND day >= $2)
             AS writers,
         (SELECT count(*) FROM space_users WHERE is_writer = false AND space = requested.id AND day >= $2)
             AS readers,
         coalesce(greatest(s.bytes + s.file_bytes - s.outsider_bytes, 0), 0) AS bytes,
-        coalesce(s.is_hosted AND s.ingest_mode <> 1, false) AS is_served,
+        coalesce(s.is_hosted AND ",
+    ingest_mode_is!(s, All),
+    ", false) AS is_served,
         coalesce(s.by_operator, false) AS is_exempt
     FROM unnest($1::bytea[]) AS requested (id)
     LEFT JOIN spaces s ON s.id = requested.id
-    LEFT JOIN shared_space_limits l ON l.space = requested.id";
+    LEFT JOIN shared_space_limits l ON l.space = requested.id"
+);
 
 pub(crate) const BY_CARRY_SPACE: &str = "SELECT l.space, l.stage, l.since, l.until, l.over_writers,
         l.over_bytes, l.under_since, l.clearing_since, l.unserved_since

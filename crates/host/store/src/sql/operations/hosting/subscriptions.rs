@@ -25,16 +25,20 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
 use crate::sql::param::{Params, column};
+use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
 pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
 
 /// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
 /// last payer is the subscription `$2`.
-pub(crate) const HELD_SPACES: &str = "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
+pub(crate) const HELD_SPACES: &str = concat!(
+    "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
     UNION ALL SELECT space FROM passes
-    WHERE carry_space = $1 AND (NOT is_waiting OR ended_at IS NOT NULL)
-    UNION ALL SELECT id FROM spaces WHERE last_payer = $2 AND is_kept AND NOT is_hosted";
+    WHERE carry_space = $1 AND ",
+    pass_retains_space!(),
+    " UNION ALL SELECT id FROM spaces WHERE last_payer = $2 AND is_kept AND NOT is_hosted"
+);
 
 pub(crate) const PAGE: &str = select_subscriptions!(where "id > $1 ORDER BY id LIMIT $2");
 
@@ -47,7 +51,8 @@ pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
 ///
 /// `readers` has no members for a space with one account, or for most spaces that release 0.2.0 opened
 /// last. The founders, which the text `$3` lists, then count as members.
-pub(crate) const RETAINING: &str = "SELECT p.carry_space, (
+pub(crate) const RETAINING: &str = concat!(
+    "SELECT p.carry_space, (
         SELECT c.account = '' OR coalesce(
             (SELECT NOT is_removed FROM readers r WHERE r.space = $1 AND r.did = c.account),
             /*postgres*/ strpos($3, c.account) /*sqlite instr($3, c.account)*/ > 0 AND (
@@ -55,8 +60,10 @@ pub(crate) const RETAINING: &str = "SELECT p.carry_space, (
             ) IS NULL
         ) FROM carry_spaces c WHERE c.carry_space = p.carry_space
     ) AS is_member
-    FROM passes p WHERE p.space = $1 AND (NOT p.is_waiting OR p.ended_at IS NOT NULL)
-    ORDER BY is_member DESC, p.pass LIMIT $2";
+    FROM passes p WHERE p.space = $1 AND ",
+    pass_retains_space!(p),
+    " ORDER BY is_member DESC, p.pass LIMIT $2"
+);
 
 pub(crate) const TO_SWEEP: &str = "SELECT sweep_at, id FROM subscriptions
     WHERE sweep_at <= $1 AND (sweep_at, id) > ($2, $3) ORDER BY sweep_at, id LIMIT $4";

@@ -20,6 +20,7 @@ use crate::sql::operations::hosting::attachments::PauseChange;
 use crate::sql::operations::hosting::{hosting_state, reviews, subscription_row, subscriptions};
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::states::decision_is;
 use crate::sql::transaction::Transaction;
 
 /// Selects the columns that [`Decision::from_row`] decodes.
@@ -49,16 +50,27 @@ const INSERT: &str = "INSERT INTO decisions (id, kind, name, revision, suspended
     VALUES ($1, $2, $3, $4, $5, $6)";
 
 /// Selects [`DecisionFlags`] for the account `$1`, the space `$2` and the subscription `$3`.
-pub(crate) const FLAGS: &str = "SELECT
-    EXISTS (SELECT 1 FROM decisions WHERE kind = 0 AND name = $1)
+pub(crate) const FLAGS: &str = concat!(
+    "SELECT
+    EXISTS (SELECT 1 FROM decisions WHERE ",
+    decision_is!(AccountSuspension),
+    " AND name = $1)
         OR EXISTS (SELECT 1 FROM decisions WHERE suspended_space = $2) AS is_suspended,
-    EXISTS (SELECT 1 FROM decisions WHERE kind = 4 AND name = $3) AS has_own_suspension,
-    EXISTS (SELECT 1 FROM decisions WHERE kind = 5 AND name = $1) AS is_admitted";
+    EXISTS (SELECT 1 FROM decisions WHERE ",
+    decision_is!(SubscriptionSuspension),
+    " AND name = $3) AS has_own_suspension,
+    EXISTS (SELECT 1 FROM decisions WHERE ",
+    decision_is!(Admission),
+    " AND name = $1) AS is_admitted"
+);
 
 /// Selects the kind and the name of the decisions that [`FLAGS`] looks up by any of the names `$1`.
-pub(crate) const BY_NAMES: &str =
+pub(crate) const BY_NAMES: &str = concat!(
     "SELECT d.kind, d.name FROM unnest($1::text[]) AS requested (name)
-    INNER JOIN decisions d ON d.kind IN (0, 4, 5) AND d.name = requested.name";
+    INNER JOIN decisions d ON ",
+    decision_is!(d, AboutAccountOrSubscription),
+    " AND d.name = requested.name"
+);
 
 pub(crate) const SUSPENDED_SPACES: &str =
     "SELECT requested.id FROM unnest($1::bytea[]) AS requested (id)

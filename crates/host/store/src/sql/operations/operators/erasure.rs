@@ -24,6 +24,7 @@ use crate::sql::operations::hosting::{hosting_state, recipients, subscriptions};
 use crate::sql::operations::spaces::tombstones;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
 /// An erasure records a revision limit for each subscription and space: its current revision plus this
@@ -33,16 +34,20 @@ const REVISION_MARGIN: u64 = 1_000;
 
 /// Selects a [`PlannedSpace`] for each of `$1`. `$2` has the carry spaces that lose their last
 /// subscription.
-pub(crate) const PLANNED_SPACES: &str = "SELECT s.id, s.bytes + s.file_bytes AS bytes,
+pub(crate) const PLANNED_SPACES: &str = concat!(
+    "SELECT s.id, s.bytes + s.file_bytes AS bytes,
         (
             SELECT true FROM passes p WHERE p.space = s.id
-                AND (NOT p.is_waiting OR p.ended_at IS NOT NULL) AND NOT (p.carry_space = ANY ($2))
+                AND ",
+    pass_retains_space!(p),
+    " AND NOT (p.carry_space = ANY ($2))
             LIMIT 1
         ) IS NOT NULL OR (s.is_carry_space AND NOT (s.id = ANY ($2))) AS has_other_subscriber,
         s.by_operator,
         (SELECT true FROM decisions WHERE suspended_space = s.id) IS NOT NULL AS is_suspended,
         coalesce(s.retain_until, 0) AS retain_until
-    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id";
+    FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
+);
 
 const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
 

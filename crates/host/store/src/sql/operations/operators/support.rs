@@ -10,25 +10,30 @@ use crate::model::{SpaceCondition, SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
 use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::states::ingest_mode_is;
 
 /// Selects the columns that [`SpaceFacts::from_row`] decodes, from the table `spaces s`.
 macro_rules! select_facts {
     () => {
-        "SELECT s.read_key IS NOT NULL AS is_private, s.versions, s.bytes + s.file_bytes AS bytes,
-        s.written_at,
-        (SELECT connected_at FROM last_connections WHERE space = s.space) AS connected_at,
-        (SELECT count(*) FROM waiting WHERE space = s.space) AS waiting_versions,
-        s.waiting_bytes > 0 AS has_waiting_bytes,
-        s.unflushed_since IS NOT NULL AS is_backup_pending,
-        s.files_to_fetch_since IS NOT NULL AS lacks_files,
-        s.restore_priority IS NOT NULL OR s.is_damaged AS is_restoring,
-        s.deleting_since IS NOT NULL AS is_deleting,
-        s.scrub_result IS NOT NULL AS has_scrub_findings,
-        s.ingest_mode = 1 AS is_only_carry_space,
-        s.ingest_mode = 1 AND (
-            SELECT true FROM collections c WHERE c.space = s.space
-                AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
-        ) IS NOT NULL AS has_offline_records"
+        concat!(
+            "SELECT s.read_key IS NOT NULL AS is_private, s.versions, s.bytes + s.file_bytes AS bytes,
+            s.written_at,
+            (SELECT connected_at FROM last_connections WHERE space = s.space) AS connected_at,
+            (SELECT count(*) FROM waiting WHERE space = s.space) AS waiting_versions,
+            s.waiting_bytes > 0 AS has_waiting_bytes,
+            s.unflushed_since IS NOT NULL AS is_backup_pending,
+            s.files_to_fetch_since IS NOT NULL AS lacks_files,
+            s.restore_priority IS NOT NULL OR s.is_damaged AS is_restoring,
+            s.deleting_since IS NOT NULL AS is_deleting,
+            s.scrub_result IS NOT NULL AS has_scrub_findings, ",
+            ingest_mode_is!(s, SystemOnly),
+            " AS is_only_carry_space, ",
+            ingest_mode_is!(s, SystemOnly),
+            " AND (
+                SELECT true FROM collections c WHERE c.space = s.space
+                    AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/ LIMIT 1
+            ) IS NOT NULL AS has_offline_records"
+        )
     };
 }
 

@@ -1,5 +1,4 @@
-//! The upload, lookup and deletion of files. The numbers in `files.stage` are the
-//! values of [`Stage`].
+//! The upload, lookup and deletion of files. The column `files.stage` holds a [`Stage`].
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -19,32 +18,41 @@ use crate::sql::commit::files::{Stage, counted_bytes};
 use crate::sql::dialect::Sql;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row};
+use crate::sql::states::{file_is, file_stage};
 use crate::sql::transaction::Transaction;
 
 /// Selects a page of a space's files to fetch, one row per file. If there are none, it selects a single
 /// row whose file columns are NULL. The last column lists the uploaded parts, separated by commas.
 pub(crate) const TO_FETCH: Sql = Sql::PerDatabase {
-    postgres: "SELECT s.file_bytes, f.id, f.size, f.since, (
+    postgres: concat!(
+        "SELECT s.file_bytes, f.id, f.size, f.since, (
             SELECT string_agg(p.part::text, ',') FROM file_parts p
             WHERE p.space = s.space AND p.id = f.id AND p.size = f.size
         )
         FROM spaces s
         LEFT JOIN LATERAL (
             SELECT id, size, since FROM files
-            WHERE space = s.space AND stage = 0 AND (since, id, size) < ($2, $3, $4)
+            WHERE space = s.space AND ",
+        file_is!(ToFetch),
+        " AND (since, id, size) < ($2, $3, $4)
             ORDER BY since DESC, id DESC, size DESC LIMIT $5
         ) f ON true
         WHERE s.id = $1 AND s.is_kept
-        ORDER BY f.since DESC, f.id DESC, f.size DESC",
-    sqlite: "SELECT s.file_bytes, f.id, f.size, f.since, (
+        ORDER BY f.since DESC, f.id DESC, f.size DESC"
+    ),
+    sqlite: concat!(
+        "SELECT s.file_bytes, f.id, f.size, f.since, (
             SELECT group_concat(p.part) FROM file_parts p
             WHERE p.space = f.space AND p.id = f.id AND p.size = f.size
         )
         FROM spaces s
         LEFT JOIN files f
-            ON f.space = s.space AND f.stage = 0 AND (f.since, f.id, f.size) < ($2, $3, $4)
+            ON f.space = s.space AND ",
+        file_is!(f, ToFetch),
+        " AND (f.since, f.id, f.size) < ($2, $3, $4)
         WHERE s.id = $1 AND s.is_kept
-        ORDER BY f.since DESC, f.id DESC, f.size DESC LIMIT $5",
+        ORDER BY f.since DESC, f.id DESC, f.size DESC LIMIT $5"
+    ),
 };
 
 pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_since, space
@@ -79,16 +87,20 @@ pub(crate) const EMBARGOED_VERSIONS: Sql = Sql::PerDatabase {
 };
 
 /// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a single row
-/// whose part columns are NULL. The condition `stage = 0` (still to be fetched) is applied after the lookup
+/// whose part columns are NULL. The condition on the stage is applied after the lookup
 /// by key, so that Postgres does not scan the index of files to fetch.
-pub(crate) const UPLOAD: &str = "WITH found AS MATERIALIZED (
+pub(crate) const UPLOAD: &str = concat!(
+    "WITH found AS MATERIALIZED (
         SELECT f.space, f.id, f.size, f.stage, f.writer, f.upload
         FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2 AND f.size = $3
         WHERE s.id = $1
     )
     SELECT f.writer, f.upload, p.part, p.tag
     FROM found f LEFT JOIN file_parts p ON p.space = f.space AND p.id = f.id AND p.size = f.size
-    WHERE f.stage = 0 AND f.writer IS NOT NULL";
+    WHERE ",
+    file_is!(f, ToFetch),
+    " AND f.writer IS NOT NULL"
+);
 
 // In the next statements, `$1` to `$3` are a file's key: space, id and size.
 
@@ -115,15 +127,20 @@ const ADD_PART_BYTES: &str = "UPDATE files SET part_bytes = part_bytes + $4
 /// returns their `part_bytes`. Postgres first finds those rows by id alone, so that it does not scan the
 /// index of files to fetch.
 const FINISH_UPLOAD: Sql = Sql::PerDatabase {
-    postgres: "WITH parts AS (
+    postgres: concat!(
+        "WITH parts AS (
             DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
         ), same_id AS MATERIALIZED (
             SELECT space, id, size, stage FROM files WHERE space = $1 AND id = $2
         ), wrong_sizes AS (
-            UPDATE files f SET stage = 2, since = extract(epoch FROM now())::bigint
+            UPDATE files f SET stage = ",
+        file_stage!(WrongSize),
+        ", since = extract(epoch FROM now())::bigint
             FROM same_id o
             WHERE f.space = o.space AND f.id = o.id AND f.size = o.size
-                AND o.size <> $3 AND o.stage = 0 AND $6
+                AND o.size <> $3 AND ",
+        file_is!(o, ToFetch),
+        " AND $6
             RETURNING f.part_bytes
         ), completed AS (
             INSERT INTO files (space, id, size, ref_count, stage, since, is_complete, writer)
@@ -133,136 +150,218 @@ const FINISH_UPLOAD: Sql = Sql::PerDatabase {
                 since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END,
                 is_complete = true, writer = excluded.writer, upload = NULL, part_bytes = 0
         )
-        SELECT part_bytes FROM wrong_sizes",
-    sqlite: "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3;
+        SELECT part_bytes FROM wrong_sizes"
+    ),
+    sqlite: concat!(
+        "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3;
         INSERT INTO files (space, id, size, ref_count, stage, since, is_complete, writer)
         VALUES ($1, $2, $3, 0, $4, unixepoch(), true, $5)
         ON CONFLICT (space, id, size) DO UPDATE SET
             stage = excluded.stage,
             since = CASE WHEN files.stage = excluded.stage THEN files.since ELSE excluded.since END,
             is_complete = true, writer = excluded.writer, upload = NULL, part_bytes = 0;
-        UPDATE files SET stage = 2, since = unixepoch()
-        WHERE space = $1 AND id = $2 AND size <> $3 AND stage = 0 AND $6
-        RETURNING part_bytes",
+        UPDATE files SET stage = ",
+        file_stage!(WrongSize),
+        ", since = unixepoch()
+        WHERE space = $1 AND id = $2 AND size <> $3 AND ",
+        file_is!(ToFetch),
+        " AND $6
+        RETURNING part_bytes"
+    ),
 };
 
-pub(crate) const STORED_FILE: &str = "SELECT f.id, f.size, f.writer
+pub(crate) const STORED_FILE: &str = concat!(
+    "SELECT f.id, f.size, f.writer
     FROM spaces s INNER JOIN files f /*sqlite INDEXED BY files_stored*/
-        ON f.space = s.space AND f.id = $2 AND f.stage = 1
-    WHERE s.id = $1 AND s.is_hosted";
+        ON f.space = s.space AND f.id = $2 AND ",
+    file_is!(f, Stored),
+    " WHERE s.id = $1 AND s.is_hosted"
+);
 
 pub(crate) const STORED_FILES: Sql = Sql::PerDatabase {
-    postgres: "SELECT f.id, f.size, f.writer
+    postgres: concat!(
+        "SELECT f.id, f.size, f.writer
         FROM spaces s CROSS JOIN LATERAL (
             SELECT id, size, writer FROM files
-            WHERE space = s.space AND id > $2 AND stage = 1 ORDER BY id LIMIT $3
+            WHERE space = s.space AND id > $2 AND ",
+        file_is!(Stored),
+        " ORDER BY id LIMIT $3
         ) f
-        WHERE s.id = $1 AND s.is_kept ORDER BY f.id",
-    sqlite: "SELECT f.id, f.size, f.writer
+        WHERE s.id = $1 AND s.is_kept ORDER BY f.id"
+    ),
+    sqlite: concat!(
+        "SELECT f.id, f.size, f.writer
         FROM spaces s CROSS JOIN files f INDEXED BY files_stored
-            ON f.space = s.space AND f.id > $2 AND f.stage = 1
-        WHERE s.id = $1 AND s.is_kept ORDER BY f.id LIMIT $3",
+            ON f.space = s.space AND f.id > $2 AND ",
+        file_is!(f, Stored),
+        " WHERE s.id = $1 AND s.is_kept ORDER BY f.id LIMIT $3"
+    ),
 };
 
 /// Selects the first `$4` stored or lost files of the space `$1` whose id is at least `$2` and is not
 /// `$3`. The last column is true if the file is lost.
-pub(crate) const KEPT_FILES: &str = "SELECT id, size, writer, stage = 0 FROM files
+pub(crate) const KEPT_FILES: &str = concat!(
+    "SELECT id, size, writer, ",
+    file_is!(ToFetch),
+    " FROM files
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND id >= $2 AND id <> $3
-        AND stage < 2 AND is_complete
-    ORDER BY id LIMIT $4";
+        AND ",
+    file_is!(ToFetchOrStored),
+    " AND is_complete
+    ORDER BY id LIMIT $4"
+);
 
 /// Selects true if the file `$2` of the space `$1` is still to be fetched, but may have been in the bucket
 /// before. That is so if the file was once complete, or if it was already missing when its space was
 /// restored. The second case counts because a restore cannot tell a lost file from a file that was never
 /// uploaded.
-pub(crate) const MAY_REAPPEAR: &str = "SELECT true
+pub(crate) const MAY_REAPPEAR: &str = concat!(
+    "SELECT true
     FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2
-    WHERE s.id = $1 AND f.stage = 0 AND (f.is_complete OR f.since <= s.restored_at) LIMIT 1";
+    WHERE s.id = $1 AND ",
+    file_is!(f, ToFetch),
+    " AND (f.is_complete OR f.since <= s.restored_at) LIMIT 1"
+);
 
 /// Marks a stored file to be fetched again. The row keeps its store writer, so that the replacement is
 /// uploaded to the same key.
-const MARK_LOST: &str = "UPDATE files SET stage = 0, since = extract(epoch FROM now())::bigint
-    WHERE space = $1 AND id = $2 AND stage = 1 RETURNING id, size, writer";
+const MARK_LOST: &str = concat!(
+    "UPDATE files SET stage = ",
+    file_stage!(ToFetch),
+    ", since = extract(epoch FROM now())::bigint
+    WHERE space = $1 AND id = $2 AND ",
+    file_is!(Stored),
+    " RETURNING id, size, writer"
+);
 
 pub(crate) const SPACES_WITH_DROPPED_FILES: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND is_hosted AND files_to_delete_since <= $2
     ORDER BY files_to_delete_since, space LIMIT $3";
 
 pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {
-    postgres: "WITH due AS MATERIALIZED (
-            SELECT space, id, size FROM files WHERE space = $1 AND stage >= 3 AND since <= $2
+    postgres: concat!(
+        "WITH due AS MATERIALIZED (
+            SELECT space, id, size FROM files WHERE space = $1 AND ",
+        file_is!(ToDelete),
+        " AND since <= $2
             ORDER BY since, id, size LIMIT $3
         )
-        UPDATE files f SET stage = 4, is_complete = false FROM due
+        UPDATE files f SET stage = ",
+        file_stage!(Deleting),
+        ", is_complete = false FROM due
         WHERE f.space = due.space AND f.id = due.id AND f.size = due.size
-        RETURNING f.id, f.size, f.writer, f.upload",
-    sqlite: "UPDATE files SET stage = 4, is_complete = false
+        RETURNING f.id, f.size, f.writer, f.upload"
+    ),
+    sqlite: concat!(
+        "UPDATE files SET stage = ",
+        file_stage!(Deleting),
+        ", is_complete = false
         WHERE space = $1 AND (id, size) IN (
-            SELECT id, size FROM files WHERE space = $1 AND stage >= 3 AND since <= $2
+            SELECT id, size FROM files WHERE space = $1 AND ",
+        file_is!(ToDelete),
+        " AND since <= $2
             ORDER BY since, id, size LIMIT $3
         )
-        RETURNING id, size, writer, upload",
+        RETURNING id, size, writer, upload"
+    ),
 };
 
 /// Starts deleting the referenced files that have objects in the bucket. Has an effect only if the space
 /// itself is being deleted.
 const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
-    postgres: "WITH due AS MATERIALIZED (
+    postgres: concat!(
+        "WITH due AS MATERIALIZED (
             SELECT f.space, f.id, f.size FROM spaces s
-            JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
+            JOIN files f ON f.space = s.space AND ",
+        file_is!(f, NotToDelete),
+        " AND f.writer IS NOT NULL
             WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
         )
-        UPDATE files f SET stage = 4, is_complete = false FROM due
+        UPDATE files f SET stage = ",
+        file_stage!(Deleting),
+        ", is_complete = false FROM due
         WHERE f.space = due.space AND f.id = due.id AND f.size = due.size
-        RETURNING f.id, f.size, f.writer, f.upload",
-    sqlite: "UPDATE files SET stage = 4, is_complete = false
+        RETURNING f.id, f.size, f.writer, f.upload"
+    ),
+    sqlite: concat!(
+        "UPDATE files SET stage = ",
+        file_stage!(Deleting),
+        ", is_complete = false
         WHERE space = $1 AND (id, size) IN (
             SELECT f.id, f.size FROM spaces s
-            CROSS JOIN files f ON f.space = s.space AND f.stage < 3 AND f.writer IS NOT NULL
+            CROSS JOIN files f ON f.space = s.space AND ",
+        file_is!(f, NotToDelete),
+        " AND f.writer IS NOT NULL
             WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
         )
-        RETURNING id, size, writer, upload",
+        RETURNING id, size, writer, upload"
+    ),
 };
 
 /// Finishes the deletion of files. Affects only files that are being deleted and were not uploaded again
 /// since. An unreferenced file loses its row, and a referenced one is fetched again.
 pub(crate) const FINISH_DELETING: Sql = Sql::PerDatabase {
-    postgres: "WITH found AS MATERIALIZED (
+    postgres: concat!(
+        "WITH found AS MATERIALIZED (
             SELECT f.space, f.id, f.size, f.ref_count, f.stage, f.is_complete
             FROM unnest($1::bigint[], $2::bytea[], $3::bigint[]) AS requested (space, id, size)
             JOIN files f ON f.space = requested.space AND f.id = requested.id AND f.size = requested.size
         ), parts AS (
             DELETE FROM file_parts p USING found
             WHERE p.space = found.space AND p.id = found.id AND p.size = found.size
-                AND found.stage = 4
-        ), unreferenced AS (
+                AND ",
+        file_is!(found, Deleting),
+        "), unreferenced AS (
             DELETE FROM files f USING found
             WHERE f.space = found.space AND f.id = found.id AND f.size = found.size
-                AND found.stage = 4 AND NOT found.is_complete AND found.ref_count = 0
+                AND ",
+        file_is!(found, Deleting),
+        " AND NOT found.is_complete AND found.ref_count = 0
         )
-        UPDATE files f SET stage = 0, since = extract(epoch FROM now())::bigint,
+        UPDATE files f SET stage = ",
+        file_stage!(ToFetch),
+        ", since = extract(epoch FROM now())::bigint,
             writer = NULL, upload = NULL, part_bytes = 0
         FROM found
         WHERE f.space = found.space AND f.id = found.id AND f.size = found.size
-            AND found.stage = 4 AND NOT found.is_complete AND found.ref_count > 0",
-    sqlite: "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
-            AND (SELECT stage FROM files WHERE space = $1 AND id = $2 AND size = $3) = 4;
+            AND ",
+        file_is!(found, Deleting),
+        " AND NOT found.is_complete AND found.ref_count > 0"
+    ),
+    sqlite: concat!(
+        "DELETE FROM file_parts WHERE space = $1 AND id = $2 AND size = $3
+            AND (SELECT stage FROM files WHERE space = $1 AND id = $2 AND size = $3) = ",
+        file_stage!(Deleting),
+        ";
         DELETE FROM files WHERE space = $1 AND id = $2 AND size = $3
-            AND stage = 4 AND NOT is_complete AND ref_count = 0;
-        UPDATE files SET stage = 0, since = unixepoch(), writer = NULL, upload = NULL, part_bytes = 0
-        WHERE space = $1 AND id = $2 AND size = $3 AND stage = 4 AND NOT is_complete",
+            AND ",
+        file_is!(Deleting),
+        " AND NOT is_complete AND ref_count = 0;
+        UPDATE files SET stage = ",
+        file_stage!(ToFetch),
+        ", since = unixepoch(), writer = NULL, upload = NULL, part_bytes = 0
+        WHERE space = $1 AND id = $2 AND size = $3 AND ",
+        file_is!(Deleting),
+        " AND NOT is_complete"
+    ),
 };
 
 /// Adds `$2` to a space's `file_bytes` and `$3` to its `file_refs`, and refreshes the times of its
 /// oldest files to delete and to fetch.
-pub(crate) const UPDATE_SPACE: &str = "UPDATE spaces SET
+pub(crate) const UPDATE_SPACE: &str = concat!(
+    "UPDATE spaces SET
         file_bytes = file_bytes + $2,
         file_refs = file_refs + $3,
         files_to_delete_since =
-            (SELECT since FROM files WHERE space = $1 AND stage >= 3 ORDER BY since LIMIT 1),
+            (SELECT since FROM files WHERE space = $1 AND ",
+    file_is!(ToDelete),
+    " ORDER BY since LIMIT 1),
         files_to_fetch_since =
-            (SELECT since FROM files WHERE space = $1 AND stage = 0 ORDER BY since LIMIT 1)
-    WHERE space = $1";
+            (SELECT since FROM files WHERE space = $1 AND ",
+    file_is!(ToFetch),
+    " ORDER BY since LIMIT 1)
+    WHERE space = $1"
+);
 
 /// The upload, lookup and deletion of files. These methods do not change which versions reference a file.
 /// Commits do that: when a commit drops a version's body, it also drops the version's file references.

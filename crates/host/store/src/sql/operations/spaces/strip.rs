@@ -13,6 +13,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::quarantine;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::states::ingest_mode_is;
 use crate::sql::transaction::Transaction;
 use crate::sql::{Store, commit};
 
@@ -26,15 +27,19 @@ pub(crate) const TO_STRIP: &str = "SELECT s.id FROM spaces s
 
 /// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is due for
 /// stripping at the time `$2`.
-pub(crate) const FIRST_RUN: &str = "SELECT c.collection, c.items, c.sum, c.shallow,
+pub(crate) const FIRST_RUN: &str = concat!(
+    "SELECT c.collection, c.items, c.sum, c.shallow,
         r.first, r.items AS run_items, r.sum AS run_sum, r.shallow AS run_shallow
     FROM spaces s
     INNER JOIN collections c ON c.space = s.space
         AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
     INNER JOIN runs r ON r.space = c.space AND r.collection = c.collection
-    WHERE s.space = $1 AND s.is_hosted AND s.ingest_mode = 1 AND s.restore_priority IS NULL
+    WHERE s.space = $1 AND s.is_hosted AND ",
+    ingest_mode_is!(s, SystemOnly),
+    " AND s.restore_priority IS NULL
         AND s.delete_at <= $2
-    ORDER BY c.collection, r.first LIMIT 1";
+    ORDER BY c.collection, r.first LIMIT 1"
+);
 
 /// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the size of
 /// the collection's first run, and so gets the versions of that run.

@@ -13,6 +13,7 @@ use crate::sql::Store;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::Params;
 use crate::sql::row::{Row, in_request_order, required};
+use crate::sql::states::file_is;
 
 /// The most collections whose sums a summary includes.
 const MAX_COLLECTIONS: usize = 64;
@@ -23,12 +24,15 @@ const MAX_NAME_BYTES: usize = 8 << 10;
 /// Selects one row for each collection of the spaces `$1`. Every row repeats the state of its space. A space
 /// has a single row without a collection if it has no collections, more than `$2` of them, or more than `$3`
 /// bytes of names.
-pub(crate) const SUMMARIES: &str = "WITH target AS MATERIALIZED (
+pub(crate) const SUMMARIES: &str = concat!(
+    "WITH target AS MATERIALIZED (
         SELECT s.space, s.id, s.read_key, s.is_carry_space, s.ingest_mode, s.is_hosted,
             s.restore_priority IS NOT NULL AS needs_restore, s.is_damaged,
             coalesce(
                 (SELECT true FROM files f /*sqlite INDEXED BY files_to_fetch*/
-                    WHERE f.space = s.space AND f.stage = 0 ORDER BY f.since LIMIT 1),
+                    WHERE f.space = s.space AND ",
+    file_is!(f, ToFetch),
+    " ORDER BY f.since LIMIT 1),
                 false
             ) AS has_pending_files,
             (
@@ -42,7 +46,8 @@ pub(crate) const SUMMARIES: &str = "WITH target AS MATERIALIZED (
         has_pending_files, is_small, c.name, c.items, c.sum, c.shallow
     FROM target LEFT JOIN /*postgres*/ LATERAL (
         SELECT * FROM collections WHERE space = target.space AND is_small OFFSET 0
-    ) c ON true /*sqlite collections c ON c.space = CASE WHEN is_small THEN target.space END*/";
+    ) c ON true /*sqlite collections c ON c.space = CASE WHEN is_small THEN target.space END*/"
+);
 
 /// Summaries of spaces.
 impl Store {

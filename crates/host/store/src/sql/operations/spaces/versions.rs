@@ -25,6 +25,7 @@ use crate::sql::list::{List, ListStatement};
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::param::Params;
 use crate::sql::row::{Row, in_request_order};
+use crate::sql::states::{file_is, ingest_mode_is};
 use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damaged};
 
 // The values of the first column of the `OPEN` statement, which says what kind of data a row has.
@@ -45,7 +46,8 @@ const OUTSIDER_BYTES: i64 = 5;
 /// `OFFSET 0` makes Postgres run a subquery once for each space. A plan that was made while a table was
 /// small could otherwise read the whole table for every list.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
-    postgres: "SELECT part.*, target.id FROM spaces target CROSS JOIN LATERAL (
+    postgres: concat!(
+        "SELECT part.*, target.id FROM spaces target CROSS JOIN LATERAL (
             SELECT 0, NULL::bytea, target.read_key, NULL::bytea, constitution, NULL::bytea, NULL::bytea,
                 target.restore_priority, target.is_carry_space, target.ingest_mode, target.is_hosted
             FROM constitutions WHERE space = target.space
@@ -68,7 +70,9 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             UNION ALL
             SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
             FROM (
-                SELECT FROM files f WHERE f.space = target.space AND f.stage = 0 ORDER BY f.since LIMIT 1
+                SELECT FROM files f WHERE f.space = target.space AND ",
+        file_is!(f, ToFetch),
+        " ORDER BY f.since LIMIT 1
             ) pending
             UNION ALL
             SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL
@@ -76,8 +80,10 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
                 SELECT FROM withheld_versions w WHERE w.space = target.space ORDER BY w.version LIMIT 1
             ) withheld
             OFFSET 0
-        ) part WHERE target.id = ANY ($1) AND target.may_open",
-    sqlite: "WITH target AS (
+        ) part WHERE target.id = ANY ($1) AND target.may_open"
+    ),
+    sqlite: concat!(
+        "WITH target AS (
             SELECT id, space, read_key, constitution, restore_priority, is_carry_space, ingest_mode,
                 is_hosted, outsider_bytes
             FROM spaces WHERE id IN (SELECT unhex(value) FROM json_each($1)) AND may_open
@@ -104,8 +110,10 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
         UNION ALL
         SELECT 3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, target.id
         FROM target WHERE EXISTS (
-            SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND f.stage = 0
-        ) OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)",
+            SELECT 1 FROM files f INDEXED BY files_to_fetch WHERE f.space = target.space AND ",
+        file_is!(f, ToFetch),
+        ") OR EXISTS (SELECT 1 FROM withheld_versions w WHERE w.space = target.space)"
+    ),
 };
 
 /// Selects `$columns` from the versions `v` that are access changes of the space with the id `$space`, which
@@ -217,7 +225,10 @@ pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
 
 /// Selects the result of [`Store::bytes_used`]. The `sys.*` versions are summed only for a space that is
 /// hosted just as a carry space and still has other collections. Otherwise the space's counter is used.
-pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXISTS (
+pub(crate) const BYTES_USED: &str = concat!(
+    "SELECT CASE WHEN ",
+    ingest_mode_is!(s, SystemOnly),
+    " AND EXISTS (
         SELECT 1 FROM collections c WHERE c.space = s.space
             AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
     ) THEN (
@@ -228,7 +239,8 @@ pub(crate) const BYTES_USED: &str = "SELECT CASE WHEN s.ingest_mode = 1 AND EXIS
         WHERE c.space = s.space
             AND /*postgres*/ starts_with(c.name, 'sys.') /*sqlite c.name GLOB 'sys.*'*/
     ) ELSE s.bytes END + s.waiting_bytes
-    FROM spaces s WHERE s.id = $1 AND s.is_hosted";
+    FROM spaces s WHERE s.id = $1 AND s.is_hosted"
+);
 
 /// Selects the id and the [`CarrySpaceState`] of each of the spaces `$1`. The size is NULL unless the space
 /// has fewer than `$2` collections, all of them in `sys.*`. [`BYTES_USED`] then uses the same counters.
