@@ -28,6 +28,7 @@ pub(crate) mod records;
 pub(crate) mod reference_recovery;
 pub(crate) mod references;
 pub(crate) mod references_model;
+pub(crate) mod reports;
 pub(crate) mod restore;
 pub(crate) mod retention;
 pub(crate) mod reviews;
@@ -205,6 +206,12 @@ macro_rules! conformance_tests {
             retention::the_sweep_finds_subscriptions_by_their_deadline,
             reviews::usage_reports_when_a_space_pays_for_itself,
             reviews::totals_count_accounts_by_plan,
+            reports::a_spaces_facts_report_its_pending_work,
+            reports::an_erasure_plan_says_why_it_keeps_each_space,
+            reports::a_withheld_space_is_listed_as_offline,
+            reports::files_to_fetch_count_toward_their_payers_ceiling,
+            reports::each_amount_of_a_payers_usage_round_trips,
+            reports::a_stale_state_of_the_retention_clock_is_refused,
             suspensions::a_suspended_accounts_spaces_are_unhosted_but_not_deleted,
             suspensions::a_suspended_space_behaves_as_unhosted,
             suspensions::suspensions_are_paginated_in_order,
