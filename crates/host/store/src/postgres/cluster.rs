@@ -195,6 +195,7 @@ impl Coordinator for PostgresBackend {
         for shard in shards {
             shard_number(*shard)?;
         }
+
         let detector = self.pool.detector();
         let acquire = async move |connection: &mut PgConnection| {
             check_counters(connection, detector).await?;
@@ -216,6 +217,7 @@ impl Coordinator for PostgresBackend {
                 term,
             });
         }
+
         if leases.len() < shards.len() {
             let sql = Sql::generated(terminate_blockers_sql());
             match query::execute_pooled(&self.pool, Traffic::Coordination, sql, &[&shards]).await {
@@ -229,6 +231,7 @@ impl Coordinator for PostgresBackend {
                 }
             }
         }
+
         Ok(leases)
     }
 

@@ -50,11 +50,13 @@ pub(super) async fn begin<'a>(
     if let Some(fence) = fence {
         setup.push(check(pool, fence)?);
     }
+
     let (mut transaction, mut rows) = pool.begin(&setup.join("; ")).await?;
     let mut locked = LockedSpaces::new();
     if fence.is_none() {
         return Ok((transaction, locked));
     }
+
     // Skip the results of the statements that took advisory locks, which are one row each. The remaining
     // rows come from the lease check.
     let rows = rows.split_off(lock_count.min(rows.len()));
@@ -68,6 +70,7 @@ pub(super) async fn begin<'a>(
         transaction.roll_back().await?;
         return Err(StoreError::Fenced);
     }
+
     for row in rows {
         if !row.is_null(0)? {
             let space = LockedSpace::from_row(row)?;

@@ -69,6 +69,7 @@ fn apply<'a>(
         };
         let mut connection = options.connector.connect(session).await?;
         check_encoding(&mut connection).await?;
+
         let from = database_version(&mut connection).await?;
         if from > 0
             && has_breaking_migration(migrations, from)
@@ -76,11 +77,13 @@ fn apply<'a>(
         {
             return Err(OpenError::InUse);
         }
+
         schema::tolerant(migrations)
             .run(&mut connection)
             .await
             .map_err(migration_error)?;
         let to = check_schema(&mut connection).await?;
+
         sqlx::raw_sql(EARLY_WRITEBACK)
             .execute(&mut connection)
             .await
@@ -93,6 +96,7 @@ fn apply<'a>(
         super::sequences::advance(&mut connection).await?;
         let found = read_shards(&mut connection).await?;
         connection.close().await.map_err(store_error)?;
+
         match shards {
             Some(requested) if requested != found => Err(OpenError::Shards { requested, found }),
             _ => Ok(MigrationOutcome {

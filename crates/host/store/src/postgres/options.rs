@@ -107,6 +107,7 @@ impl PostgresOptions {
                 self.lease / IDLE_TIMEOUTS_PER_LEASE,
             ),
         ];
+
         let fixed = [
             // Suppress the server's notices and warnings, which sqlx would log verbatim. The pool later
             // enables warnings on its own connections, where it intercepts them before they are logged.
@@ -131,6 +132,7 @@ impl PostgresOptions {
             ("join_collapse_limit", "1"),
             ("plan_cache_mode", "force_generic_plan"),
         ];
+
         let timeouts = timeouts.map(|(name, time)| (name, time.as_millis().max(1).to_string()));
         let fixed = fixed.map(|(name, value)| (name, value.to_owned()));
         Session {

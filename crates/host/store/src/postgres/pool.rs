@@ -314,6 +314,7 @@ impl Pool {
                 }
             }
         };
+
         let metrics = self.metrics.as_ref();
         // The timer records on drop, so it also covers a wait that the caller abandons.
         let timer = metrics.map(|metrics| {
@@ -324,6 +325,7 @@ impl Pool {
         });
         let acquired = timeout(CHECKOUT_TIMEOUT, either).await;
         drop(timer);
+
         if let (Err(_), Some(metrics)) = (&acquired, metrics) {
             metrics.timeouts.with_label_values(&[preferred.name]).inc();
         }
@@ -331,6 +333,7 @@ impl Pool {
         let permit = permit.map_err(|_| unavailable("the store is closed"))?;
         let in_use = metrics
             .map(|metrics| GaugeGuard::new(metrics.in_use.with_label_values(&[partition.name])));
+
         self.detector.ensure_not_tripped()?;
         let open = match self.take_idle(partition).await {
             Some(idle) => idle,
@@ -343,6 +346,7 @@ impl Pool {
                 new
             }
         };
+
         Ok(PoolConnection {
             open,
             partition,

@@ -139,6 +139,7 @@ impl Sessions {
             .into_iter()
             .filter(|session| is_waiting(session));
         let pids: Vec<_> = waiting.map(|session| session.pid.to_string()).collect();
+
         // The query is not prepared, because a pooler may have moved this connection to another Postgres
         // session, which would not have the prepared statement.
         let sql = format!(
@@ -154,10 +155,12 @@ impl Sessions {
             .fetch_one(connection)
             .await;
         let row = row.map_err(store_error)?;
+
         if row.try_get(0).map_err(store_error)? {
             self.abandon_if(READ_ONLY, |session| session.server == server);
             return Err(unavailable(READ_ONLY));
         }
+
         let silent: Vec<i32> = row.try_get(1).map_err(store_error)?;
         self.abandon_if(ABANDONED, |session| {
             silent.contains(&session.pid) && is_waiting(session)

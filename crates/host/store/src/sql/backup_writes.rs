@@ -276,6 +276,7 @@ impl<'a> Writes<'a> {
             space,
             ..SpaceWrite::default()
         };
+
         match &request.change {
             BackupChange::Writer(new_id) => {
                 let term = request.lease.term;
@@ -297,6 +298,7 @@ impl<'a> Writes<'a> {
                         announced: false,
                     }
                 };
+
                 // The space had a store writer in an earlier term, which may have uploaded segments without
                 // recording them. Schedule a compaction that lists the bucket to find such segments.
                 if !writer.announced && found.get("has_earlier_writer")? {
@@ -349,6 +351,7 @@ impl<'a> Writes<'a> {
                 });
             }
         }
+
         Ok(None)
     }
 

@@ -108,6 +108,7 @@ impl SqliteBackend {
             .create_new(true)
             .mode(0o640)
             .open(folder.join(DATABASE_FILE));
+
         let options = SqliteConnectOptions::new()
             .filename(folder.join(DATABASE_FILE))
             .create_if_missing(true)
@@ -128,6 +129,7 @@ impl SqliteBackend {
             .pragma("temp_store", "MEMORY")
             // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
             .pragma("fullfsync", "1");
+
         // Connect once without a pool, because the pools would retry a failure until they time out. Set
         // `auto_vacuum` only for a new file: the mode can be chosen only while the file is empty, and
         // setting the pragma on an existing file would cause a write.
@@ -142,6 +144,7 @@ impl SqliteBackend {
         let mut first = first_options.connect().await.map_err(store_error)?;
         check_settings(&mut first, ForeignKeys::Checked).await?;
         first.close().await.map_err(store_error)?;
+
         let writer_options = options
             .clone()
             .pragma("cache_size", WRITER_CACHE)
@@ -149,10 +152,12 @@ impl SqliteBackend {
         let writer_options = writer_options.row_buffer_size(WRITER_ROWS_READ_AHEAD);
         let writer = pool(1, ForeignKeys::Checked).connect_with(writer_options);
         let writer = writer.await.map_err(store_error)?;
+
         check_schema(&writer).await?;
         let migrated = schema::tolerant(&MIGRATIONS).run(&writer).await;
         migrated.map_err(|error| schema::error(error, store_error))?;
         end_leases(&writer).await.map_err(store_error)?;
+
         let bulk_options = options
             .clone()
             .foreign_keys(false)
@@ -160,6 +165,7 @@ impl SqliteBackend {
         let unchecked_writer = pool(1, ForeignKeys::Unchecked).connect_lazy_with(bulk_options);
         let reader_options = options.pragma("query_only", "1");
         let readers = pool(READERS, ForeignKeys::Checked).connect_with(reader_options);
+
         Ok(SqliteBackend {
             writer,
             unchecked_writer,

@@ -56,6 +56,7 @@ fn is_unbounded(step: &str) -> bool {
         "INDEX spaces_unclaimed",
     ];
     let is_scan = step.contains("SCAN") && !bounded_scans.iter().any(|scan| step.contains(scan));
+
     // No statement needs all of a space's rows in these tables. The partial indexes of `files` are
     // exempt, because only their first entry is read.
     let large_tables = [
@@ -80,6 +81,7 @@ fn is_unbounded(step: &str) -> bool {
         && large_tables
             .iter()
             .any(|table| step.starts_with(&format!("SEARCH {table} ")));
+
     is_scan
         || reads_whole_space
         || step.contains("USE TEMP B-TREE FOR ORDER BY")
@@ -212,6 +214,7 @@ async fn statements_read_only_the_requested_rows() {
         versions::WAITING_SINCE,
         versions::WAITING_VERSIONS,
     ];
+
     let per_database = [
         attachments::DETACH,
         audit::DELETE_EXPIRED,
@@ -232,6 +235,7 @@ async fn statements_read_only_the_requested_rows() {
         subscriptions::DELETE_EXPIRED_REQUESTS,
         versions::OPEN,
     ];
+
     let mut lists = Vec::new();
     let texts: [fn(&ListStatement<'_>) -> String; 2] = [
         |statement| list::text(statement, Binding::Arrays, &mut 0),
@@ -247,6 +251,7 @@ async fn statements_read_only_the_requested_rows() {
     // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that refer to
     // the inserted row, but SQLite runs that search only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
+
     for sql in single_text
         .map(Sql::from)
         .into_iter()
@@ -259,28 +264,35 @@ async fn statements_read_only_the_requested_rows() {
             "{sql:?}"
         );
     }
+
     let steps = unbounded_steps(&backend.writer, read::ALL_VERSIONS_IF_SMALL).await;
     assert_eq!(steps, [""; 0]);
+
     // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up their
     // sizes.
     let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
     steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
     assert_eq!(steps, [""; 0]);
+
     // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host the
     // requested spaces. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+
     // `RETAINING` sorts the passes of one space, and searches its readers once for a member.
     let mut steps = unbounded_steps(&backend.writer, subscriptions::RETAINING).await;
     steps.retain(|step| step != "SEARCH r USING PRIMARY KEY (space=?)");
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+
     // `SMALL_PAYER_LISTS` sorts at most 16 subscriptions for each requested space.
     let steps = unbounded_steps(&backend.writer, payers::SMALL_PAYER_LISTS).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+
     // `SMALL_LOAD_SIZES` counts the rows of small spaces, so it may read all of a space's rows in a table.
     let mut steps = unbounded_steps(&backend.writer, versions::SMALL_LOAD_SIZES).await;
     steps.retain(|step| !step.ends_with("(space=?)"));
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
+
     let steps = unbounded_steps(&backend.unchecked_writer, strip::REMOVE_VERSIONS).await;
     assert_eq!(steps, [""; 0]);
 }

@@ -186,6 +186,7 @@ impl BulkReads for SqlitePool {
             let prefix = query(VERSIONS).fetch_one(self).await;
             row = Row::Sqlite(prefix.map_err(store_error)?);
         }
+
         let layout = row.get::<Option<&str>>(0)?.into_iter();
         let layout = layout.flat_map(|list| list.split(',').map(parse_integer));
         let layout = layout.collect::<StoreResult<Vec<_>>>()?;
@@ -193,6 +194,7 @@ impl BulkReads for SqlitePool {
         for (column, index) in columns.iter_mut().zip(1..) {
             *column = row.get::<Option<&[u8]>>(index)?.unwrap_or_default();
         }
+
         let mut versions = Vec::with_capacity(layout.len() / LAYOUT_FIELDS);
         let mut decoder = VersionDecoder::new(space);
         for &[position, body_bytes, ref lengths @ ..] in layout.as_chunks::<LAYOUT_FIELDS>().0 {
@@ -203,6 +205,7 @@ impl BulkReads for SqlitePool {
             let [name, key, envelope, note, body] = std::array::from_fn(|index| {
                 columns[index].split_off(..usize::try_from(lengths[index]).ok()?)
             });
+
             let mut decode = || {
                 let columns = VersionColumns {
                     id,
@@ -220,6 +223,7 @@ impl BulkReads for SqlitePool {
                 decode().unwrap_or_else(|| StoredVersion::damaged(id)),
             ));
         }
+
         versions.sort_by_key(|(position, _)| *position);
         Ok(versions.into_iter().map(|(_, version)| version).collect())
     }

@@ -108,6 +108,7 @@ impl<'a> SqliteTransaction<'a> {
             _ => (&backend.writer, None),
         };
         let mut inner = begin(pool).await?;
+
         let mut fenced_spaces = None;
         let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
@@ -121,6 +122,7 @@ impl<'a> SqliteTransaction<'a> {
             fenced_spaces = Some(rows);
             leases = &[];
         }
+
         for lease in leases {
             let sql = "SELECT term FROM leases WHERE shard = $1 AND holder = $2 AND term = $3";
             let params: Params = &[&lease.shard, &lease.holder, &lease.term];
@@ -131,6 +133,7 @@ impl<'a> SqliteTransaction<'a> {
                 return Err(StoreError::Fenced);
             }
         }
+
         Ok(SqliteTransaction {
             inner,
             detector: &backend.detector,

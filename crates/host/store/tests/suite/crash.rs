@@ -194,6 +194,7 @@ pub(crate) async fn kill_repeatedly(
     let mut models = Vec::new();
     models.resize_with(SPACES as usize, Model::default);
     let mut applied = 0;
+
     for _ in 0..kills {
         let reported = run_and_kill_child(location, &mut rng).await;
         let store = open().await;
@@ -202,12 +203,14 @@ pub(crate) async fn kill_repeatedly(
         for number in 0..SPACES {
             host_space(&store, number).await;
         }
+
         let complete = complete_batches(&store).await;
         assert!(
             complete > reported,
             "batch {reported} was committed but is missing"
         );
         check_subscription(&store, reported, complete).await;
+
         for batch in applied..complete {
             for model in &mut models {
                 model.apply(&nth_batch(batch));
@@ -217,6 +220,7 @@ pub(crate) async fn kill_repeatedly(
         for (number, model) in (0..).zip(&models) {
             model.check(&store, space(number)).await;
         }
+
         let unflushed = store
             .unflushed_versions(&space(0), usize::MAX)
             .await
@@ -227,6 +231,7 @@ pub(crate) async fn kill_repeatedly(
             all.eq(ids),
             "the unflushed versions differ from those written"
         );
+
         store.close().await;
     }
 }

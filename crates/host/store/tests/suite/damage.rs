@@ -66,6 +66,7 @@ impl Fixture {
         self.spaces += 1;
         let (space, lease) = host_space(&self.store, self.spaces).await;
         commit(&self.store, &lease, space, insert_batch(versions().into())).await;
+
         let assignment = match (&self.database, assignment) {
             (_, assignment) if assignment.contains('=') => assignment.to_owned(),
             (Database::Sqlite(_), column) => format!(
@@ -86,6 +87,7 @@ impl Fixture {
             "UPDATE {table} SET {assignment} WHERE (space, {column}) = (SELECT space, {column}
                 FROM versions WHERE timestamp = 1700000002 ORDER BY space DESC LIMIT 1)"
         ));
+
         let changed = match &self.database {
             Database::Sqlite(folder) => {
                 let options = SqliteConnectOptions::new()

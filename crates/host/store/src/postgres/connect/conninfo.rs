@@ -185,6 +185,7 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (servers, dbname) = rest.split_once('/').unwrap_or((rest, ""));
+
     let mut hosts = Vec::new();
     let mut ports = Vec::new();
     for server in servers.split(',') {
@@ -204,6 +205,7 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
         hosts.push(host);
         ports.push(port);
     }
+
     let mut values = BTreeMap::new();
     for (name, value) in [
         ("user", user),
@@ -216,6 +218,7 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
             values.insert(name.to_owned(), decode(value)?);
         }
     }
+
     for pair in query.split_terminator('&') {
         let (name, value) = match pair.split_once('=')? {
             // libpq accepts this JDBC spelling.
@@ -225,6 +228,7 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
         };
         values.insert(decode(name)?, decode(value)?);
     }
+
     Some(values)
 }
 

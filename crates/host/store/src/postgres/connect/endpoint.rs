@@ -75,6 +75,7 @@ impl Endpoint {
                 "names an abstract socket; use a socket directory",
             ));
         }
+
         let tls_name = host.and_then(|host| ServerName::try_from(host.to_owned()).ok());
         let transports = match tls::mode(info)? {
             // libpq never uses TLS on a Unix socket.
@@ -89,6 +90,7 @@ impl Endpoint {
             }
             _ => vec![Some(tls::connector(info)?)],
         };
+
         let passfile_host = host
             .or(ip)
             .filter(|host| *host != default_socket_directory());
@@ -166,6 +168,7 @@ fn driver_options(info: &ConnInfo, host: &str, port: &str) -> Result<PgConnectOp
         );
     }
     let driver: PgConnectOptions = url.parse().map_err(|_| OpenError::Url)?;
+
     let user = info.get("user").unwrap_or(driver.get_username()).to_owned();
     let database = info.get("dbname").unwrap_or(&user);
     let password = match (info.get("password"), locate(info, "passfile", ".pgpass")) {
@@ -178,6 +181,7 @@ fn driver_options(info: &ConnInfo, host: &str, port: &str) -> Result<PgConnectOp
         }
         (password, _) => password.map(str::to_owned),
     };
+
     let port = port.trim().parse().ok().filter(|port| *port != 0);
     let application = info
         .get("application_name")

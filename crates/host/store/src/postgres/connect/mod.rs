@@ -193,6 +193,7 @@ impl Plan {
                 ));
             }
         };
+
         for option in info.get("options").unwrap_or_default().split_whitespace() {
             let option = option.trim_start_matches("-c").trim_start_matches("--");
             let name = option
@@ -210,6 +211,7 @@ impl Plan {
                 return Err(invalid("options", problem));
             }
         }
+
         for (name, setting) in SETTING_VARIABLES {
             let value = variable(name)?.filter(|value| !value.eq_ignore_ascii_case("default"));
             session.settings.extend(value.map(|value| (setting, value)));
@@ -217,6 +219,7 @@ impl Plan {
         session.writable |= info
             .get("target_session_attrs")
             .is_some_and(|attrs| attrs != "any");
+
         Ok(Plan {
             endpoints: Endpoint::load_all(&info)?,
             timeout,

@@ -166,6 +166,7 @@ impl ServerCertVerifier for Verifier {
         let Some(trusted) = &self.trusted else {
             return Ok(ServerCertVerified::assertion());
         };
+
         let parsed = ParsedCertificate::try_from(certificate)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
@@ -190,6 +191,7 @@ impl ServerCertVerifier for Verifier {
             }
             result => result?,
         }
+
         if self.checks_name {
             verify_server_name(&parsed, name)?;
         }

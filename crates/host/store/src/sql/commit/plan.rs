@@ -358,6 +358,7 @@ fn insert_versions<'a>(
         };
         items.values().for_each(|change| sums.merge(change));
         collections.insert(name, number);
+
         let number = (space.space, number);
         let write = CollectionWrite { number, name, sums };
         if existing.is_some() {
@@ -370,6 +371,7 @@ fn insert_versions<'a>(
             writes.runs.add_collection(number, &items);
         }
     }
+
     let mut accounts: HashMap<Did, i32> = HashMap::new();
     let mut notes: HashMap<usize, i32> = HashMap::new();
     for (row, columns) in batch.inserts.iter().zip(&encoded.inserts) {
@@ -383,6 +385,7 @@ fn insert_versions<'a>(
                 }
             }
         });
+
         let note = row.proof.as_deref().zip(columns.note).map(|(note, index)| {
             *notes.entry(index).or_insert_with(|| {
                 let encoded_note = &encoded.notes[index];
@@ -404,6 +407,7 @@ fn insert_versions<'a>(
                 }
             })
         });
+
         writes.last_version += 1;
         space.last_version = writes.last_version;
         writes.versions.push(VersionWrite {

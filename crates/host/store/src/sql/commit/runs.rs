@@ -159,6 +159,7 @@ impl RunWrites {
                 pending.runs.insert(run.first, (run.sums, Some(span)));
             }
         }
+
         let mut long = Vec::new();
         for (&collection, PendingCollection { items, runs }) in &mut pending {
             for (item, change) in &*items {
@@ -168,6 +169,7 @@ impl RunWrites {
                 let (sums, _) = run.ok_or_else(|| corrupt("a collection has no runs"))?;
                 sums.merge(change);
             }
+
             for (&first, &(sums, span)) in &*runs {
                 let run = StoredRun { first, sums };
                 match span.filter(|_| sums.at(Depth::Full).count() > MAX_RUN_ITEMS as u64) {
@@ -180,12 +182,14 @@ impl RunWrites {
                 }
             }
         }
+
         let mut contents = vec![ItemSums::new(); long.len()];
         for row in tx.fetch_rows(&span_items(&long)).await? {
             let item = item(row.get(1)?, row.get(2)?)?;
             let sums = Sums::for_version(&item.id, row.get(3)?);
             contents[row.position(long.len())?].insert(item, sums);
         }
+
         for (long, mut items) in long.iter().zip(contents) {
             let changes = pending.get(&long.collection).into_iter();
             let changes = changes.flat_map(|pending| &pending.items);

@@ -65,12 +65,14 @@ fn conflicting_batches() -> Vec<(&'static str, Batch)> {
         records: vec![record],
         ..good()
     };
+
     let mut insert_twice = good();
     insert_twice.inserts.push(version(100));
     let mut insert_existing = good();
     insert_existing.inserts.push(version(1));
     let mut insert_existing_stub = good();
     insert_existing_stub.inserts.push(version(2));
+
     vec![
         ("inserts a stored version", insert_existing),
         ("inserts a version stored as a stub", insert_existing_stub),
@@ -394,6 +396,7 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
         listed_read_keys: vec![first_key, did(number)],
         ..insert_batch(rows)
     };
+
     let good = batch_for(space_id, keyed(vec![version(1)], 1));
     let bad = batch_for(space_id, keyed(vec![version(1)], 8));
     let results = store.commit(&[lease], &[good, bad]).await.unwrap();
@@ -402,6 +405,7 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
     assert_eq!(policy.read_key, Some(did(1)));
     let after = store.hosted_spaces(None, 10).await.unwrap();
     assert_eq!(after[0].revision, before[0].revision + 1);
+
     let cases = [
         (space_id, vec![did(8), first_key], Some(first_key)),
         (space_id, vec![first_key, did(1)], Some(did(1))),
@@ -420,6 +424,7 @@ pub(crate) async fn a_read_key_is_committed_with_its_batch(store: &Store) {
     assert_eq!(read_keys, cases.map(|(_, _, to_prove)| to_prove));
     let opened = store.open_space(&space_id).await.unwrap().unwrap();
     assert_eq!(opened.read_key, Some(did(1)));
+
     // Writing the same key again does not raise the revision.
     commit(store, &lease, space_id, keyed(vec![version(2)], 1)).await;
     let last = store.hosted_spaces(None, 10).await.unwrap();

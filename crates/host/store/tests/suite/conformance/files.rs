@@ -386,6 +386,7 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
         }
         subject.commit(drop_body_batch(2)).await;
         subject.check().await;
+
         if round == 0 {
             store
                 .quarantine(&subject.lease, &subject.space)
@@ -395,6 +396,7 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
             subject.check().await;
         }
     }
+
     let lease = subject.lease;
     let space_id = subject.space;
     assert!(store.unhost_space(&lease, &space_id).await.unwrap());
@@ -406,6 +408,7 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
         store.stored_file(&space_id, &file(2).id).await.unwrap(),
         None
     );
+
     assert!(store.begin_deleting(&lease, &space_id).await.unwrap());
     // Dropped files are deleted first, then every other file with data in the bucket, referenced or
     // not.
@@ -429,6 +432,7 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
     let mut expected = [(file(1), upload), (file(2), None), (file(4), None)];
     expected.sort();
     assert_eq!(deleted, expected);
+
     while !store.delete_rows(&lease, &space_id).await.unwrap() {}
     store.finish_deleting(&lease, &space_id).await.unwrap();
     store.host_space(&lease, &new_space(1)).await.unwrap();
@@ -465,6 +469,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
         };
         files.into_iter().map(size).collect::<Vec<_>>()
     };
+
     let mut batch = Batch::default();
     for row in model.versions.values() {
         if row.body.is_some() && rng.random_bool(0.3) {
@@ -482,6 +487,7 @@ fn random_batch(rng: &mut StdRng, model: &Model, next: &mut u64) -> Batch {
                 .push(version_files(row.id, &random_files(rng)));
         }
     }
+
     for _ in 0..rng.random_range(0..3) {
         let row = version(*next);
         *next += 1;
@@ -504,6 +510,7 @@ pub(crate) async fn random_file_operations_match_the_model(store: &Store) {
         for round in 0..150 {
             let picked = file(rng.random_range(1..5));
             let upload = ["a", "b"].choose(&mut rng).copied();
+
             match rng.random_range(0..10) {
                 0..3 => {
                     // Batches of one commit see each other.
@@ -536,6 +543,7 @@ pub(crate) async fn random_file_operations_match_the_model(store: &Store) {
                         .await
                 }
             }
+
             subject.check().await;
             let expected = other_spaces_pending + subject.model.files.to_fetch().len() as u64;
             assert_eq!(pending_file_count(store).await, expected);

@@ -102,6 +102,7 @@ pub(crate) async fn random_batches_match_the_model(store: &Store) {
 pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let mut model = Model::default();
+
     let at = |number: u64, timestamp: u64| VersionRow {
         timestamp,
         ..version(number)
@@ -115,6 +116,7 @@ pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(sto
         .map(|n| at(20_000 + n, 1_000_000 + n / 4))
         .collect();
     let one_before_all = vec![at(30_000, 0)];
+
     let lengths = [1, 2];
     for (index, rows) in [first_run, one_more, before_all, inside, one_before_all]
         .into_iter()
@@ -131,6 +133,7 @@ pub(crate) async fn runs_are_split_when_they_grow_at_the_end_front_or_middle(sto
             );
         }
     }
+
     // A run is split in half.
     let (other, _) = host_space(store, 2).await;
     commit(
@@ -156,11 +159,13 @@ pub(crate) async fn readers_never_see_a_partial_commit(store: &Store) {
         };
         (0..VERSIONS_PER_ROUND).map(spread).collect()
     };
+
     let writer = async {
         for round in 0..ROUNDS {
             commit(store, &lease, space_id, insert_batch(rows(round))).await;
         }
     };
+
     let reader = async {
         let mut seen = 0;
         while seen < ROUNDS * VERSIONS_PER_ROUND {
@@ -182,6 +187,7 @@ pub(crate) async fn readers_never_see_a_partial_commit(store: &Store) {
                 "{counts:?}"
             );
             seen = count;
+
             if let Some(last) = count
                 .checked_div(VERSIONS_PER_ROUND)
                 .and_then(|rounds| rounds.checked_sub(1))
@@ -192,6 +198,7 @@ pub(crate) async fn readers_never_see_a_partial_commit(store: &Store) {
             }
         }
     };
+
     tokio::join!(writer, reader);
 }
 

@@ -178,11 +178,13 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
         assert_eq!(changes[0].state, Some(HostingState { read_key, policy }));
         policy
     };
+
     let system = IngestPolicy {
         is_carry_space: true,
         mode: IngestMode::SystemOnly,
     };
     assert_eq!(policy_of(1).await, system);
+
     // A policy change raises the revision, so that the owning worker notices it.
     let revision = async || {
         let rows = store.hosted_spaces(None, 9).await.unwrap();
@@ -196,6 +198,7 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
         let before = std::mem::replace(&mut last, revision().await);
         last > before
     };
+
     add_pass(store, &lease, 2, &pass_target(1)).await;
     let all = IngestPolicy {
         mode: IngestMode::All,
@@ -205,11 +208,13 @@ pub(crate) async fn the_ingest_policy_follows_the_references(store: &Store) {
     assert!(revision_rose().await);
     store.admit_passes(&space(2), &[]).await.unwrap();
     assert!(!revision_rose().await);
+
     store.host_space(&lease, &new_space(1)).await.unwrap();
     assert_eq!(policy_of(1).await, all);
     store.unhost_space(&lease, &space(1)).await.unwrap();
     remove_pass(store, &lease, 2, 1, 9).await;
     assert_eq!(policy_of(1).await, system);
+
     // The same policy applies while the space is being restored.
     store.quarantine(&lease, &space(1)).await.unwrap();
     assert_eq!(policy_of(1).await, system);

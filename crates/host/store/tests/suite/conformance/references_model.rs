@@ -248,6 +248,7 @@ async fn random_change(
     let carry_space = rng.random_range(0..CARRY_SPACES);
     let subscription = rng.random_range(0..SUBSCRIPTIONS);
     let delete_at = now + rng.random_range(0..10);
+
     match rng.random_range(0..22) {
         0 | 1 => {
             attach(store, subscription, carry_space, delete_at).await;
@@ -270,6 +271,7 @@ async fn random_change(
                 ..pass_target(number)
             };
             add_pass(store, lease, carry_space, &target).await;
+
             if model.is_attached(carry_space) && carry_space != number {
                 model.add_pass(carry_space, number, target.is_waiting);
             }
@@ -288,6 +290,7 @@ async fn random_change(
             let id = space(carry_space);
             let written = store.admit_passes(&id, &wait);
             written.await.unwrap();
+
             for pass in model
                 .passes
                 .iter_mut()
@@ -313,6 +316,7 @@ async fn random_change(
             let changed = store
                 .set_suspended(&SuspensionTarget::Account(account), is_suspended)
                 .await;
+
             let suspended = &mut model.accounts_suspended;
             let expected = if is_suspended {
                 suspended.insert(account)
@@ -326,6 +330,7 @@ async fn random_change(
             let changed = store
                 .set_suspended(&SuspensionTarget::Space(space(number)), is_suspended)
                 .await;
+
             let suspended = &mut model.spaces_suspended;
             let expected = if is_suspended {
                 suspended.insert(number)
@@ -361,12 +366,14 @@ async fn random_change(
                 .collect();
             let id = space(carry_space);
             store.change_passes(&id, &changes, delete_at).await.unwrap();
+
             for number in numbers {
                 model.change_pass(carry_space, number, change, delete_at);
             }
         }
         _ => {}
     }
+
     model.create_rows();
 }
 

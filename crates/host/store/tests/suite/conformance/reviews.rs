@@ -230,6 +230,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
         (found.state, found.bytes)
     };
     let withheld = |retained| (PassState::Withheld { retained }, 500);
+
     let withhold = withhold(500);
     assert_eq!(change(withhold).await, withheld(Some(WITHHELD)));
     assert_eq!(hosted_numbers(store).await, [1]);
@@ -244,6 +245,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
         backup.unwrap().is_referenced,
         "a restore must find the space"
     );
+
     assert_eq!(change(PassChange::Release).await, withheld(None));
     assert!(
         store
@@ -254,6 +256,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
     while !store.delete_rows(&lease, &passed).await.unwrap() {}
     store.finish_deleting(&lease, &passed).await.unwrap();
     assert_eq!(change(PassChange::Release).await, withheld(None));
+
     assert_eq!(change(PassChange::Resume).await, (PassState::Hosted, 0));
     assert_eq!(hosted_numbers(store).await, [1, 7]);
 }

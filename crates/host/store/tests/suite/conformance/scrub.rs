@@ -243,6 +243,7 @@ pub(crate) async fn a_request_replaces_the_scrub_in_progress(store: &Store) {
             .unwrap()
     );
     assert_eq!(store.spaces_in_scrub().await.unwrap(), [space_id]);
+
     let end = ScrubEnd {
         result: Some("found".to_owned()),
         ..ScrubEnd::default()
@@ -261,6 +262,7 @@ pub(crate) async fn a_request_replaces_the_scrub_in_progress(store: &Store) {
     assert_eq!(row.schedule.cursor, None);
     let status = async || store.scrub_status(now, &[space_id]).await.unwrap();
     assert_eq!(status().await.pending_spaces, 1);
+
     assert!(
         store
             .finish_scrub(&lease, &space_id, now + 1, &end)

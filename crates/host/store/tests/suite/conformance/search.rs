@@ -48,6 +48,7 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &Store) {
         let change = SubscriptionChange::new(&subscription, None);
         store.write_subscription(&change).await.unwrap();
     }
+
     // A dollar lasts a month, and so does its grace.
     let payment = [Posting {
         key: "one".to_owned(),
@@ -57,6 +58,7 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &Store) {
         let appended = store.append_to_ledger(&id, priced.terms(&id, 0), &payment, NOW);
         appended.await.unwrap();
     }
+
     let formerly_free = Policy {
         charges_since: NOW - 5,
         ..priced.clone()
@@ -77,6 +79,7 @@ pub(crate) async fn the_state_filter_agrees_with_the_rules(store: &Store) {
         }),
         ..priced.clone()
     };
+
     let all = store.subscriptions(None, 99).await.unwrap();
     let boundaries = [NOW - 6, NOW, NOW + MONTH_SECONDS, NOW + 2 * MONTH_SECONDS];
     for policy in [

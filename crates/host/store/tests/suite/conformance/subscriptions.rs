@@ -256,6 +256,7 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
         let deleted = store.delete_subscription(&id(number), revision, NOW).await;
         deleted.unwrap()
     };
+
     for number in 1..4 {
         write(store, &at_revision(number, 5), None, None)
             .await
@@ -272,12 +273,14 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
             async |revision| store.is_subscription_backed_up(&id(number), revision).await;
         assert!(is_backed_up(3).await.unwrap() && is_backed_up(4).await.unwrap());
         assert!(!is_backed_up(5).await.unwrap());
+
         assert!(!delete(number, 4).await);
         assert!(delete(number, 5).await);
         assert!(!delete(number, 5).await);
         assert!(!is_backed_up(0).await.unwrap());
         assert_eq!(store.subscription(&id(number)).await.unwrap(), None);
     }
+
     assert_eq!(pending_deletions(store).await.len(), 3);
     assert_eq!(
         store
@@ -286,6 +289,7 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
             .unwrap(),
         []
     );
+
     write(store, &at_revision(1, 6), None, None).await.unwrap();
     store
         .mark_backed_up(
@@ -304,12 +308,15 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
         .await
         .unwrap();
     assert_eq!(pending_deletions(store).await, [(id(3), 5)]);
+
     assert!(delete(1, 6).await);
     assert!(pending_deletions(store).await.contains(&(id(1), 6)));
+
     // A recreated subscription gets a higher revision than any backup left in the bucket.
     write(store, &at_revision(1, 2), None, None).await.unwrap();
     let recreated = store.subscription(&id(1)).await.unwrap().unwrap();
     assert_eq!(recreated.revision, 7);
+
     // The same holds after the backup was deleted.
     write(store, &at_revision(2, 0), None, None).await.unwrap();
     assert_eq!(store.subscription_revision(&id(2)).await.unwrap(), Some(6));
@@ -367,10 +374,12 @@ impl Model {
             let found = store.subscription(&id(number)).await.unwrap();
             assert_eq!(found.as_ref(), expected);
         }
+
         for (request, until) in &self.requests {
             let found = store.has_accepted(request, request_time).await.unwrap();
             assert_eq!(found, *until >= request_time);
         }
+
         let was_free = Policy {
             charges_since: NOW - 14 * DAY,
             ..policy.clone()
@@ -388,6 +397,7 @@ impl Model {
             });
             assert_eq!([totals.active, totals.grace, totals.lapsed], expected);
         }
+
         let mut found = Vec::new();
         let mut after = None;
         loop {
@@ -438,6 +448,7 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
     let rng = &mut StdRng::seed_from_u64(1);
     let mut model = Model::default();
     let policy = Policy::paid();
+
     for round in 0..400 {
         let number = rng.random_range(0..IDS);
         let existing = model.subscriptions.get(&id(number).to_string());
@@ -451,9 +462,11 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
         let subscription = random_subscription(rng, number, revision);
         let accepted = request(rng.random_range(0..300), NOW + round * 5);
         let accepted = rng.random_bool(0.8).then_some(&accepted);
+
         let written = write(store, &subscription, replaces, accepted);
         let expected = model.write(&subscription, replaces, accepted);
         assert_eq!(written.await.unwrap(), expected);
+
         if rng.random_bool(0.5) {
             let backed_up = rng.random_range(0..=revision);
             let marked = store
@@ -469,6 +482,7 @@ pub(crate) async fn random_subscription_writes_match_the_model(store: &Store) {
                 model.backed_up.insert(id, backed_up);
             }
         }
+
         if round % 20 == 0 {
             let now = NOW + rng.random_range(0..3) - 1;
             model.check(store, &policy, now, NOW + round * 5).await;

@@ -43,6 +43,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
     let (operator_space, lease) = host_space(store, 6).await;
     attach_and_lease(store, 1, 1).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;
+
     // A space can be suspended before the host knows it.
     for number in [6, 7, 8] {
         let suspended = store
@@ -52,6 +53,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
     }
     store.host_space(&lease, &new_space(8)).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [1]);
+
     // The metadata backup still includes it, in case the database is lost.
     let pending = store
         .pending_metadata_backups(lease.shard, 9)
@@ -61,6 +63,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
         .iter()
         .find(|entry| entry.row.space == operator_space);
     assert!(backup.unwrap().is_referenced);
+
     remove_pass(store, &lease, 1, 7, 5).await;
     assert_eq!(store.orphaned_spaces(lease.shard, 9, 9).await.unwrap(), []);
     assert!(!store.begin_deleting(&lease, &operator_space).await.unwrap());
@@ -71,6 +74,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
         ..SpaceReferences::default()
     };
     assert_eq!(references, Some(expected));
+
     for number in [6, 7, 8] {
         let resumed = store
             .set_suspended(&SuspensionTarget::Space(space(number)), false)
@@ -82,6 +86,7 @@ pub(crate) async fn a_suspended_space_behaves_as_unhosted(store: &Store) {
         store.orphaned_spaces(lease.shard, 9, 9).await.unwrap(),
         [space(7)]
     );
+
     assert_eq!(store.references(&space(9)).await.unwrap(), None);
     let references = store.references(&space(1)).await.unwrap().unwrap();
     assert_eq!(

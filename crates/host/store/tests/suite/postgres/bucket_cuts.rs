@@ -73,6 +73,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
         assert_eq!(opened.needs_restore, expected);
     };
     let mut harness = CutHarness::start().await;
+
     harness
         .assert_atomic(
             async |store| lease_for(store, space(1)).await,
@@ -85,6 +86,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
             async |store, _| assert_needs_restore(store, true).await,
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {
@@ -100,6 +102,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
             async |store, _| assert_needs_restore(store, false).await,
         )
         .await;
+
     harness
         .assert_atomic(
             with_a_dropped_body,
@@ -107,6 +110,7 @@ async fn restore_and_quarantine_writes_are_atomic_when_cut() {
             async |store, _| assert_needs_restore(store, true).await,
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {
@@ -160,6 +164,7 @@ async fn compaction_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {
@@ -180,6 +185,7 @@ async fn compaction_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             with_a_dropped_body,
@@ -208,6 +214,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
         assert_eq!(!deleting.is_empty(), expected);
     };
     let mut harness = CutHarness::start().await;
+
     harness
         .assert_atomic(
             unhosted_space,
@@ -215,6 +222,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
             async |store, lease| assert_deleting(store, lease, true).await,
         )
         .await;
+
     let being_deleted = async |store: &Store| {
         let lease = unhosted_space(store).await;
         assert!(store.begin_deleting(&lease, &space(1)).await.unwrap());
@@ -227,6 +235,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
             async |store, _| assert_eq!(store.segments(&space(1)).await.unwrap(), []),
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {

@@ -121,6 +121,7 @@ impl CutHarness {
         let options = PostgresOptions::new(&self.proxy.url(), 1, AN_HOUR).unwrap();
         let mut changed_at = Vec::new();
         let mut statement = 1;
+
         loop {
             self.session.run(CLEAR_TABLES).await;
             let prepared = prepare(&*store).await;
@@ -128,6 +129,7 @@ impl CutHarness {
             let proxied = open_store(&options).await;
             // Connect first, so that connection setup does not count as part of the operation.
             proxied.host_property("any").await.unwrap();
+
             let before = self.dump().await;
             self.proxy.cut_at(statement, cut);
             let result = operation(&*proxied, &prepared).await;
@@ -136,6 +138,7 @@ impl CutHarness {
                 check(&*store, &prepared).await;
                 break;
             }
+
             assert!(
                 matches!(result, Err(StoreError::Unavailable(_))),
                 "cut {cut:?} {statement}: {result:?}"
@@ -144,10 +147,12 @@ impl CutHarness {
                 changed_at.push(statement);
                 check(&*store, &prepared).await;
             }
+
             operation(&*store, &prepared).await.unwrap();
             check(&*store, &prepared).await;
             statement += 1;
         }
+
         assert!(statement > 1);
         (changed_at, statement - 1)
     }
@@ -182,6 +187,7 @@ async fn prepare_commit(store: &Store, existing: u64) -> CommitFixture {
         commit(store, &acquired, space, batch).await;
         lease = Some(acquired);
     }
+
     let with_a_note = VersionRow {
         collection: "tasks".to_owned(),
         proof: Some(b"note".to_vec()),
@@ -196,6 +202,7 @@ async fn prepare_commit(store: &Store, existing: u64) -> CommitFixture {
         waiting: waiting_writes(1, 2),
         ..insert_batch(vec![version(3), with_a_note])
     };
+
     CommitFixture {
         lease: lease.unwrap(),
         models,
@@ -324,6 +331,7 @@ async fn a_cut_while_recording_a_segment_loses_no_unflushed_version() {
         bytes: 1_000,
         versions: vec![version(1).id, version(2).id],
     };
+
     let mut harness = CutHarness::start().await;
     harness
         .assert_atomic(
@@ -391,6 +399,7 @@ async fn lease_operations_are_atomic_when_cut() {
             async |store, before| assert_equal(acquire(store, 1).await.unwrap().term, before + 1),
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| acquire(store, 1).await.unwrap(),
@@ -404,6 +413,7 @@ async fn lease_operations_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| acquire(store, 1).await.unwrap(),

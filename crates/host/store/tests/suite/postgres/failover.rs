@@ -213,6 +213,7 @@ async fn a_process_that_only_reads_leaves_a_former_primary_whatever_that_answers
         let _listener = store.listen(Topic::Cluster, AN_HOUR);
         assert!(all_reach(&store, "old").await);
         store.cluster_snapshot().await.unwrap();
+
         match sign {
             "read-only" => {
                 old.run_sql("ALTER SYSTEM SET default_transaction_read_only = on");
@@ -224,6 +225,7 @@ async fn a_process_that_only_reads_leaves_a_former_primary_whatever_that_answers
                 new.fail_over();
             }
         }
+
         eventually!(all_reach(&store, "new").await);
         // The reserved connection has moved too.
         new.run_sql(
@@ -283,6 +285,7 @@ async fn no_statement_runs_in_place_of_another_when_a_pooler_changes_its_mode() 
         open(&pooler.url(), AN_HOUR).await,
         open(&pooler.url(), AN_HOUR).await,
     ];
+
     // Each store's sessions have another statement under the first name.
     let round = async || {
         let properties = join_all((0..8).map(|_| stores[0].host_property("a")));
@@ -300,6 +303,7 @@ async fn no_statement_runs_in_place_of_another_when_a_pooler_changes_its_mode() 
         }
         errors.len()
     };
+
     assert_eq!(round().await, 0);
     for mode in ["transaction", "statement"] {
         pooler.set_mode(&server, mode);

@@ -81,6 +81,7 @@ async fn upload_progress_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             with_partial_upload,
@@ -146,6 +147,7 @@ async fn file_deletion_steps_are_atomic_when_cut() {
         commit(store, &lease, space(1), drop_body_batch(1)).await;
         (lease, model)
     };
+
     let mut harness = CutHarness::start().await;
     harness
         .assert_atomic(
@@ -163,6 +165,7 @@ async fn file_deletion_steps_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {

@@ -27,6 +27,7 @@ async fn mailbox_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| put(store, "a", "1", 1).await.unwrap(),
@@ -37,6 +38,7 @@ async fn mailbox_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {

@@ -53,10 +53,12 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         chains: ids.clone(),
         ..RowQuery::default()
     };
+
     // Read first, as a host does, so that the first plans are made for empty tables.
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
     store.versions(&space_id, &ids, 1_000).await.unwrap();
+
     commit(store, lease, space_id, insert_batch(rows)).await;
     let changes = Batch {
         add_bodies: vec![(stub_row.id, b"body".to_vec())],
@@ -65,6 +67,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         ..insert_batch(vec![version(from + count + 1)])
     };
     commit(store, lease, space_id, changes).await;
+
     store.host_space(lease, &new_space(1)).await.unwrap();
     store.hosted_spaces(Some(space_id), 10).await.unwrap();
     store.read_policy(&space_id).await.unwrap();
@@ -79,6 +82,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.space_summaries(&listed).await.unwrap();
     store.open_space(&space_id).await.unwrap();
     store.read(&space_id, &wanted).await.unwrap();
+
     let at = |timestamp| Item {
         timestamp: 1_700_000_000 + timestamp,
         id: [0; 32],
@@ -99,6 +103,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         .await
         .unwrap();
     store.versions(&space_id, &ids, 1_000).await.unwrap();
+
     store.spaces_to_flush(lease.shard, 10).await.unwrap();
     store.backup_lag(&[lease.shard], 10).await.unwrap();
     let backed_up = BackedUpSpace {
@@ -122,6 +127,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         .await
         .unwrap();
     store.mark_restored(lease, &restored_id, &[]).await.unwrap();
+
     store
         .begin_scrub(&space_id, 1, None, u64::MAX)
         .await
@@ -136,6 +142,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         .finish_scrub(lease, &space_id, 1, &Default::default())
         .await)
         .unwrap();
+
     store.flush_backlog(&space_id).await.unwrap();
     store.pending_metadata_backup(&space_id).await.unwrap();
     store.unflushed_versions(&space_id, 1_000).await.unwrap();
@@ -158,6 +165,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
     store.store_writers(&space_id).await.unwrap();
     store.segments(&space_id).await.unwrap();
     store.segment_keys(&space_id).await.unwrap();
+
     let replacement = SegmentReplacement {
         new: vec![SegmentRow {
             counter: from + 2,
@@ -179,6 +187,7 @@ async fn exercise_spaces(store: &Store, space_id: ContentId, lease: &Lease, from
         .unwrap();
     store.replaced_segments(&space_id).await.unwrap();
     store.mark_compacted(lease, &space_id).await.unwrap();
+
     store.init_host_property("did", "one").await.unwrap();
     store.renew_lease(lease, AN_HOUR).await.unwrap();
 }
@@ -208,6 +217,7 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
     let upload = "upload";
     store.files_to_fetch(&space_id, None, 10).await.unwrap();
     commit(store, lease, space_id, batch_with_files(from..from + count)).await;
+
     for number in from..from + count {
         let file = file(number);
         let started = store.begin_file_upload(lease, &space_id, &file, writer, Some(upload));
@@ -216,11 +226,13 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
         assert!(recorded.await.unwrap());
         assert!(store.file_upload(&space_id, &file).await.unwrap().is_some());
     }
+
     let wanted = store.files_to_fetch(&space_id, None, 5).await.unwrap();
     let after = wanted.files.last();
     store.files_to_fetch(&space_id, after, 5).await.unwrap();
     let fetching = store.spaces_with_files_to_fetch(lease.shard, None, 5);
     assert!(!fetching.await.unwrap().is_empty());
+
     for number in from..from + count {
         let file = file(number);
         let stored = store
@@ -235,15 +247,18 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
                 .is_some()
         );
     }
+
     embargo_and_release(store, space_id, lease, from + 1_000_000, count).await;
     let stored = store.stored_files(&space_id, None, 5).await.unwrap();
     let after = stored.last().map(|stored| stored.file_ref.id);
     store.stored_files(&space_id, after, 5).await.unwrap();
+
     let lost = file(from);
     store
         .mark_file_lost(lease, &space_id, &lost.id)
         .await
         .unwrap();
+
     let drops = Batch {
         drop_bodies: (from..from + count)
             .map(|number| version(number).id)
@@ -251,6 +266,7 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
         ..Batch::default()
     };
     commit(store, lease, space_id, drops).await;
+
     let spaces = store
         .spaces_with_dropped_files(lease.shard, u64::MAX, 10)
         .await;
@@ -282,6 +298,7 @@ async fn embargo_and_release(
         ..insert_batch(numbers.clone().map(version).collect())
     };
     commit(store, lease, space_id, embargoed).await;
+
     let wanted = RowQuery {
         waiting: ids.clone(),
         ..RowQuery::default()
@@ -294,6 +311,7 @@ async fn embargo_and_release(
             .waiting
             .is_empty()
     );
+
     let page = store.embargoed_versions(&space_id, None, 5).await.unwrap();
     assert_eq!(page, ids[..5]);
     let page = store
@@ -301,12 +319,14 @@ async fn embargo_and_release(
         .await
         .unwrap();
     assert_eq!(page, ids[5..10]);
+
     let released = numbers.map(|number| version_files(version(number).id, &[file(number)]));
     let released = Batch {
         released: released.collect(),
         ..Batch::default()
     };
     commit(store, lease, space_id, released).await;
+
     let drops = Batch {
         drop_bodies: ids,
         ..Batch::default()
@@ -429,12 +449,14 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
     let account = account_of(&carry_space);
     let notice = QuotaNotice { since: 1, until: 2 };
     store.renew_quota_notice(&account, notice, 3).await.unwrap();
+
     store.request_reviews_for_space(&passed).await.unwrap();
     store.request_reviews_for_resized(0).await.unwrap();
     store
         .request_all_reviews("", Some(1), None, 3)
         .await
         .unwrap();
+
     store.record_usage(&id, 1, Some(1), None, 1).await.unwrap();
     store.usage_history(&id).await.unwrap();
     store.idle_deadline(&id).await.unwrap();
@@ -444,6 +466,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
         .recorded_readers(&[passed, carry_space])
         .await
         .unwrap();
+
     store.subscriptions_of(&account).await.unwrap();
     store.subscriptions_retaining(&passed, 3).await.unwrap();
     store.space_facts(&carry_space).await.unwrap();
@@ -461,6 +484,7 @@ async fn exercise_reviews(store: &Store, from: u32, passed: ContentId) {
         .deleted_revision(&store::RecordKey::subscription(&id))
         .await
         .unwrap();
+
     let due = store.due_reviews(1, 3).await.unwrap();
     for next_at in [Some(9), None] {
         store.finish_review(&due[0], next_at).await.unwrap();
@@ -484,6 +508,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
             is_waiting,
             ..pass_target(number)
         };
+
         let pending = store.changed_passes_in(&carry_space, 3).await.unwrap();
         assert_eq!(pending, std::slice::from_ref(&changed));
         assert_eq!(
@@ -496,10 +521,12 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         let keys = std::slice::from_ref(&changed.key);
         let versions = store.pass_versions(&carry_space, keys, None, 3).await;
         assert_eq!(versions.unwrap().len(), 1);
+
         apply_pass(store, &lease, &changed, Some(target)).await;
         assert_eq!(store.changed_passes(lease.shard, 3).await.unwrap(), []);
         assert!(store.references(&space(number)).await.unwrap().is_some());
     }
+
     exercise_stripping(store, &lease, from, count).await;
     let subscriptions = store.subscriptions_for(&carry_space).await.unwrap();
     assert_eq!(subscriptions.len(), 1);
@@ -515,8 +542,10 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
     let waiting = [find_passed(false)];
     let written = store.admit_passes(&carry_space, &waiting);
     written.await.unwrap();
+
     exercise_reviews(store, from, find_passed(true)).await;
     exercise_payers(store, &lease, from, find_passed(true)).await;
+
     for target in [
         SuspensionTarget::Space(space(from + 1)),
         SuspensionTarget::Address([10, 0, 0, 1].into()),
@@ -527,6 +556,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
             store.suspensions(None, 3).await.unwrap();
         }
     }
+
     store
         .track_quota_reached(&carry_space, true, 1)
         .await
@@ -536,6 +566,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
     store.orphan_unclaimed_spaces(0, 3).await.unwrap();
     let limit = store::RateLimit::per_day(9);
     store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
+
     for scope in [
         store::Scope::Subscription(id(from)),
         store::Scope::Space(space(u32::MAX)),
@@ -546,6 +577,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         let changes = store.pending_changes(lease.holder, space, 3).await.unwrap();
         store.complete_changes(&[changes[0].id]).await.unwrap();
     }
+
     remove_pass(store, &lease, from, from + 1, 0).await;
     let existing = store.subscription(&id(from)).await.unwrap().unwrap();
     let deleted = store.delete_subscription(&existing.id, existing.revision, 0);
@@ -556,6 +588,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         while !store.delete_rows(&lease, &space).await.unwrap() {}
         store.finish_deleting(&lease, &space).await.unwrap();
     }
+
     store
         .mark_backed_up(
             &store::RecordKey::subscription(&existing.id),
@@ -584,6 +617,7 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
         .carry_space_states(&[passed, carry_space])
         .await
         .unwrap();
+
     store.access_ids(&carry_space).await.unwrap();
     store.queue_unrecorded_passes(&carry_space).await.unwrap();
     store.spaces_waiting_since(lease.shard, 0, 3).await.unwrap();
@@ -593,6 +627,7 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
         .dequeue_passes(lease, &carry_space, &unchanged, true)
         .await
         .unwrap();
+
     let request = |space| store::StorageRequest {
         payer,
         space,
@@ -610,6 +645,7 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
         remaining.bytes <= room.bytes - 1_000,
         "the first reservation counts"
     );
+
     store.take_over_storage(&payer.id, &passed).await.unwrap();
     let file = minca_record::files::FileRef {
         id: minca_record::files::FileId::from_bytes([1; 32]),
@@ -661,6 +697,7 @@ async fn every_data_table_is_accessed_by_index() {
     let store = migrate_and_open(&server, 1).await;
     let mut session = SqlSession::connect(&server).await;
     let (space_id, lease) = host_space(&store, 1).await;
+
     exercise_spaces(&store, space_id, &lease, 0, 1_500).await;
     exercise_files(&store, space_id, &lease, 5_000, 20).await;
     exercise_subscriptions(&store, 0, 20).await;
@@ -677,6 +714,7 @@ async fn every_data_table_is_accessed_by_index() {
         .acquire_lease(lease.shard, holder(2), AN_HOUR)
         .await
         .unwrap();
+
     flush_statistics(&store, &mut session).await;
     let searched = sqlx::query(
         "SELECT regexp_replace(relname, '_[0-9]+$', ''), max(seq_scan), sum(idx_scan)::bigint
@@ -690,6 +728,7 @@ async fn every_data_table_is_accessed_by_index() {
     .fetch_all(&mut session.0)
     .await
     .unwrap();
+
     assert_eq!(searched.len(), 50);
     let counts = searched
         .iter()
@@ -735,14 +774,17 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     for other in 2..200 {
         store.host_space(&lease, &new_space(other)).await.unwrap();
     }
+
     for round in 0..2 {
         exercise_spaces(&store, space_id, &lease, round * 100, TOUCHED).await;
         exercise_files(&store, space_id, &lease, 500 + round * 100, TOUCHED).await;
     }
+
     exercise_subscriptions(&store, 0, 2_000).await;
     exercise_ledgers(&store, 7_000, 200).await;
     exercise_mailbox(&store, 1_000, 200).await;
     exercise_hosting(&store, 5_000, TOUCHED as u32).await;
+
     // Add background data: one carry space with passes for 200 spaces.
     let lease_of_many = attach_and_lease(&store, 6_000, 6_000).await;
     for passed in 6_001..6_201 {
@@ -763,11 +805,13 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     };
     let (other, _) = host_space(&store, 2).await;
     commit(&store, &lease, other, rarely_used_tables).await;
+
     // Pending statistics are flushed by the first statement that runs at least a second later.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     store.host_property("did").await.unwrap();
     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     session.run("SELECT pg_stat_reset()").await;
+
     exercise_spaces(&store, space_id, &lease, 10_000, TOUCHED).await;
     exercise_files(&store, space_id, &lease, 11_000, TOUCHED).await;
     exercise_subscriptions(&store, 3_000, TOUCHED as u32).await;
@@ -777,6 +821,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     for passed in 6_100..6_100 + TOUCHED as u32 {
         add_pass(&store, &lease_of_many, 6_000, &pass_target(passed)).await;
     }
+
     flush_statistics(&store, &mut session).await;
     let read: Vec<(String, i64)> = sqlx::query_as(
         "SELECT indexrelname::text, idx_tup_read FROM pg_stat_user_indexes WHERE idx_scan > 0",
@@ -785,6 +830,7 @@ async fn plans_made_for_empty_tables_stay_efficient_when_they_fill() {
     .await
     .unwrap();
     assert!(read.len() > 10);
+
     let limit = |index: &str| match index {
         // The search for resized spaces reads a whole page of them, by design.
         "spaces_pkey" => MAX_TUPLES_READ + 1_000,

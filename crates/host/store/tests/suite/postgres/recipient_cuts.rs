@@ -23,6 +23,7 @@ async fn recipient_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {
@@ -38,6 +39,7 @@ async fn recipient_writes_are_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {

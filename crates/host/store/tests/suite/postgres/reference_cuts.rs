@@ -295,6 +295,7 @@ async fn restoring_references_is_atomic_when_cut() {
         last_written_at: 1,
         by_operator: false,
     };
+
     harness
         .assert_atomic(
             async |_| (),
@@ -317,6 +318,7 @@ async fn restoring_references_is_atomic_when_cut() {
             },
         )
         .await;
+
     harness
         .assert_atomic(
             async |store| {

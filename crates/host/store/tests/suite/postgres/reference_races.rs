@@ -33,6 +33,7 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
     let carry_space = rng.random_range(0..CARRY_SPACES);
     let subscription = id(rng.random_range(0..SUBSCRIPTIONS));
     let flag = rng.random_bool(0.5);
+
     match rng.random_range(0..15) {
         0..=2 => {
             let existing = store.subscription(&subscription).await?;
@@ -160,6 +161,7 @@ async fn check(store: &Store, lease: &Lease) {
         let Some(references) = store.references(&space(number)).await.unwrap() else {
             continue;
         };
+
         let mut has_active_reference = references.by_operator;
         for (reference, is_waiting) in &references.by_subscriptions {
             let subscription = store::referencing_subscription(reference, &space(number)).unwrap();
@@ -172,6 +174,7 @@ async fn check(store: &Store, lease: &Lease) {
             let account = SuspensionTarget::Account(account_of(&carry.space));
             has_active_reference |= !is_waiting && !store.is_suspended(&account).await.unwrap();
         }
+
         let is_eligible = !references.is_suspended && !deleting.contains(&space(number));
         assert_eq!(
             references.is_hosted,
@@ -187,6 +190,7 @@ async fn check(store: &Store, lease: &Lease) {
             "space {number}: {references:?}"
         );
     }
+
     for number in 0..CARRY_SPACES {
         let subscriptions = store.subscriptions_for(&space(number)).await.unwrap();
         let references = store.references(&space(number)).await.unwrap();

@@ -248,6 +248,7 @@ impl Store {
         let op = Operation::new("scrub_status", "maintenance").with_kind(Read);
         self.run(op, async move {
             let mut status = ScrubStatus::default();
+
             // Read the results of the bucket listings before counting the spaces, because a listing can
             // discover spaces that then need a scrub too.
             if spaces.is_empty() {
@@ -255,6 +256,7 @@ impl Store {
                 status.pending_shards =
                     u64::from(self.shards()).saturating_sub(listed.len() as u64);
                 status.unknown_spaces = listed.iter().map(|(_, count)| count).sum();
+
                 let last_scrub = self.record_scrub().await?;
                 match last_scrub.filter(|scrub| scrub.started_at > requested_at) {
                     Some(scrub) => {
@@ -265,6 +267,7 @@ impl Store {
                 }
                 status.activity = hash(self.host_property(RECORD_SCRUB_PROGRESS).await?);
             }
+
             let params: Params = &[&requested_at, &spaces, &spaces.is_empty()];
             (status.spaces, status.pending_spaces) = self.read_one(COUNT_PENDING, params).await?;
             if status.pending_spaces == 0 {
@@ -276,6 +279,7 @@ impl Store {
                 }
                 return Ok(status);
             }
+
             for row in self.read_all::<Row>(ACTIVITY, params).await? {
                 status.activity += hash((row.get::<Option<&str>>(0)?, row.get::<Option<i64>>(1)?));
             }

@@ -293,12 +293,14 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
         shards: vec![None; shards as usize],
         ..ClusterSnapshot::default()
     };
+
     for row in rows {
         let Ok(remaining @ 1..) = u64::try_from(row.get::<i64>("remaining_ms")?) else {
             continue;
         };
         let holder = row.get("id")?;
         let expires_in = Duration::from_millis(remaining);
+
         if let Some(shard) = row.get("shard")? {
             let term = row.get("term")?;
             let lease = Lease {
@@ -315,6 +317,7 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             }
             continue;
         }
+
         if row.get::<i64>("term")? < 0 {
             // Replace an unreadable health report with the default. An error would fail the whole read of
             // the cluster's state, which routing and shard balancing depend on.
@@ -322,6 +325,7 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             snapshot.processes.push((holder, report));
             continue;
         }
+
         snapshot.workers.push(WorkerStatus {
             info: WorkerInfo {
                 id: holder,
@@ -344,11 +348,13 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
             expires_in,
         });
     }
+
     let available = snapshot.workers.iter().filter(|worker| !worker.is_draining);
     let best = available.map(|worker| worker.rank).min();
     for worker in &mut snapshot.workers {
         worker.is_unhealthy = best.is_some_and(|best| worker.rank > best);
     }
+
     snapshot.workers.sort_by_key(|worker| worker.info.id);
     snapshot.processes.sort_by_key(|(id, _)| *id);
     Ok(snapshot)

@@ -343,10 +343,12 @@ impl Store {
                 stopped_shared_spaces: row.get("stopped_shared_spaces")?,
                 ..Totals::default()
             };
+
             let stalled_by = now.saturating_sub(STALL_SECONDS);
             let row = self.read_totals(COUNT_STALLED, &[&stalled_by]).await?;
             totals.stalled_spaces = row.get("stalled_spaces")?;
             totals.spaces_behind_refusal = row.get("spaces_behind_refusal")?;
+
             let mut next = Some(0_i64);
             while let Some(after) = next {
                 let row = self
@@ -358,6 +360,7 @@ impl Store {
                 totals.file_bytes += row.get::<u64>("file_bytes")?;
                 totals.spaces_to_restore += row.get::<u64>("spaces_to_restore")?;
             }
+
             let active_from = if policy.is_free { 0 } else { now };
             // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
             // `max(1)` keeps that 0 below the earliest `paid_until` that is still in grace.
@@ -382,6 +385,7 @@ impl Store {
                 totals.free_plan += row.get::<u64>("free_plan")?;
                 totals.paid_plan += row.get::<u64>("paid_plan")?;
             }
+
             Ok(totals)
         })
     }

@@ -203,6 +203,7 @@ async fn insert_attachment(
     let Some(referrer) = subscription.referrer_id() else {
         return Ok(None);
     };
+
     let id = match (&subscription.carry, space) {
         (Some(carry), Some(space)) if carry.space == space.space => {
             let params: Params = &[

@@ -141,6 +141,7 @@ impl Store {
                 ..
             } = request;
             let now = self.now().await?;
+
             // If a paid plan has ended, the size that the payer stored at that time is added to the limit.
             // That size is a result of the query below, so the full limit is not known yet. In that case,
             // pass the query an unlimited value.
@@ -156,15 +157,18 @@ impl Store {
                 &paid_plan_ended_at,
                 &limit,
             ];
+
             if bytes == 0 {
                 return Ok(self
                     .read_one::<PayerStorage>(PAYER_STORAGE, params)
                     .await?
                     .room(&request));
             }
+
             let mut tx = self.begin(TransactionKind::Plain).await?;
             let overdrawn: u64 = tx.fetch_one(LOCK_USAGE, &[&payer.id]).await?;
             let storage: PayerStorage = tx.fetch_one(PAYER_STORAGE, params).await?;
+
             let mut room = storage.room(&request);
             let mut new_overdrawn = 0;
             if bytes > room.bytes && request.may_overdraw {
@@ -176,6 +180,7 @@ impl Store {
                 tx.roll_back().await?;
                 return Ok(room);
             }
+
             let params: Params = &[
                 &space,
                 &payer.id,
@@ -184,6 +189,7 @@ impl Store {
                 &(new_overdrawn > 0),
             ];
             tx.execute(RESERVE, params).await?;
+
             let params: Params = &[
                 &payer.id,
                 &(storage.total + bytes),

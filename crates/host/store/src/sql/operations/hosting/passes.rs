@@ -358,6 +358,7 @@ impl Store {
                 version,
             } = changed;
             self.check_shard(lease, carry_space)?;
+
             let now = match target {
                 Some(_) => 0,
                 None => self.now().await?,
@@ -365,6 +366,7 @@ impl Store {
             if target.is_none() {
                 Box::pin(self.record_deleted_pass(changed, now)).await?;
             }
+
             let kind = TransactionKind::ChangeReferences;
             let mut tx = self.begin_fenced(kind, lease, &[]).await?;
             tx.lock_carry_spaces(&[*carry_space]).await?;
@@ -374,6 +376,7 @@ impl Store {
             let Some(row): Option<Row> = row else {
                 return tx.roll_back().await;
             };
+
             let old_space: Option<ContentId> = row.get(0)?;
             let was_withdrawn = row.get::<bool>(1)?;
             let new_space = target.map(|target| target.space.space);
@@ -381,6 +384,7 @@ impl Store {
             if old_space.is_none() && new_space.is_none() {
                 restored = withdrawn_before_restore(&mut tx, carry_space, key).await?;
             }
+
             let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
             affected.extend(restored.iter().map(|(space, _)| space.space));
             affected.dedup();
@@ -394,10 +398,12 @@ impl Store {
             if !is_latest {
                 return tx.roll_back().await;
             }
+
             if let Some((space, at)) = &restored {
                 upsert(&mut tx, carry_space, key, space, QuotaWait::None).await?;
                 tx.execute(WITHDRAW_PASS, &[carry_space, key, at]).await?;
             }
+
             let unpaid_at = target.and_then(|target| target.unpaid_at);
             let keeps_row = match new_space {
                 Some(_) if was_withdrawn => {
@@ -417,6 +423,7 @@ impl Store {
                         .await?;
                 }
             }
+
             if let Some(PassTarget {
                 space,
                 is_waiting,
@@ -439,11 +446,13 @@ impl Store {
                     WHERE carry_space = $1 AND key = $2 AND reader_key IS DISTINCT FROM $3";
                 tx.execute(sql, &[carry_space, key, reader_key]).await?;
             }
+
             if let Some(at) = unpaid_at {
                 let oldest = at.saturating_sub(MAX_UNCLAIMED_SECONDS);
                 tx.execute(WITHHOLD_UNPAID, &[carry_space, key, &at, &oldest])
                     .await?;
             }
+
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
@@ -526,6 +535,7 @@ impl Store {
             tx.lock_spaces(&[*carry_space]).await?;
             tx.execute(DELETE_EXPIRED_LINKS, &[carry_space, &now])
                 .await?;
+
             let is_live = |link: &&HostedLink| link.until.is_none_or(|until| until > now);
             let mut inserts = Vec::new();
             for (ChangedPass { key, version, .. }, link) in links {
@@ -533,6 +543,7 @@ impl Store {
                 if !is_latest {
                     continue;
                 }
+
                 let link = link.as_ref().filter(is_live);
                 let written_at = link.map(|link| link.written_at);
                 let until = link.and_then(|link| link.until);
@@ -540,6 +551,7 @@ impl Store {
                 tx.execute(DELETE_CHANGED_LINK, params).await?;
                 inserts.extend(link.map(|link| (key, link)));
             }
+
             // Insert after all deletions, because those may bring the number of links below the limit.
             for (key, link) in inserts {
                 let HostedLink {
@@ -552,6 +564,7 @@ impl Store {
                     &[carry_space, key, written_at, until, topic, blob, &MAX_LINKS];
                 tx.execute(INSERT_LINK, params).await?;
             }
+
             tx.execute(TRIM_LINKS, &[carry_space, &MAX_LINKS]).await?;
             tx.commit().await
         })

@@ -175,6 +175,7 @@ impl Store {
                 if row.is_null("id")? {
                     continue;
                 }
+
                 let now = match self.clock {
                     Some(clock) => clock(),
                     None => row.get("now")?,
@@ -186,6 +187,7 @@ impl Store {
                 } else {
                     decode_usage(&row, now).ok()
                 };
+
                 let list = lists.entry(space).or_insert(Bounded::Within(Vec::new()));
                 match (SubscriptionMatch::from_row(row), list) {
                     (Ok(found), Bounded::Within(payers)) => {
@@ -195,6 +197,7 @@ impl Store {
                     (Err(error), _) => tracing::error!(%error, "skipping a damaged row"),
                 }
             }
+
             let lists = in_request_order(spaces, lists).into_iter();
             Ok(lists
                 .map(|list| list.unwrap_or(Bounded::Within(Vec::new())))

@@ -102,6 +102,7 @@ impl Store {
             else {
                 return Ok(Usage::default());
             };
+
             let mut by_position: BTreeMap<i64, RequestedSpace> = BTreeMap::new();
             let mut withdrawn = Vec::new();
             for row in self.read_all::<Row>(PASS_USAGE, &[carry_space]).await? {
@@ -113,6 +114,7 @@ impl Store {
                     withdrawn.push((row.get("space")?, at));
                     continue;
                 }
+
                 let state = match (row.get("is_waiting")?, row.get("is_withheld")?) {
                     (_, true) => PassState::Withheld {
                         retained: retained.map(|(cause, at)| Ending { cause, at }),
@@ -132,6 +134,7 @@ impl Store {
                 };
                 by_position.insert(row.get("pass")?, requested);
             }
+
             let dates = Option::zip(own.get("since")?, own.get("until")?);
             Ok(Usage {
                 carry_space_bytes: own.get("bytes")?,
@@ -180,6 +183,7 @@ impl Store {
             tx.lock_carry_spaces(&[*carry_space]).await?;
             let affected = column(changes, |(space, _)| *space);
             let locked = tx.lock_spaces(&affected).await?;
+
             for (space, change) in changes {
                 match *change {
                     PassChange::Withhold { bytes, ending } => {
@@ -202,6 +206,7 @@ impl Store {
                     }
                 }
             }
+
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
             // Request another review, because a space that is hosted again counts toward the quota with its
             // actual size, and no longer with the size recorded when it was withheld.

@@ -448,14 +448,17 @@ async fn update_subscribers(
             pauses.extend(PauseChange::prepare(tx, carry.space, None).await?);
         }
     }
+
     affected.extend(pauses.iter().flat_map(|pause| &pause.spaces));
     let locked = tx.lock_spaces(&affected).await?;
     for pause in pauses {
         pause.apply(tx, &locked).await?;
     }
+
     for subscription in &subscribers {
         reviews::request(tx, Some(&subscription.id), None).await?;
     }
+
     if let Some(space) = space {
         hosting_state::recompute(tx, &[space], &locked).await?;
         // For a space that is not hosted, a suspension may be the only reason to have a metadata backup.

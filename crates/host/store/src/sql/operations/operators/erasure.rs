@@ -117,12 +117,14 @@ impl Store {
             for planned in &mut plan.spaces {
                 planned.kept_because = planned.kept_because.or(kept.get(&planned.space).copied());
             }
+
             let renews = |subscription: &Subscription| !subscription.lifecycle.renewals.is_empty();
             if plan.fingerprint() != expected.fingerprint() || plan.subscriptions.iter().any(renews)
             {
                 tx.roll_back().await?;
                 return Ok(None);
             }
+
             let spaces: Vec<_> = plan.deleted_spaces().map(|planned| planned.space).collect();
             let erasure = Erasure {
                 subscriptions: column(&plan.subscriptions, |subscription| ErasedSubscription {
@@ -132,6 +134,7 @@ impl Store {
                 recipients: column(&plan.recipients, |id| ErasedRecipient(*id)),
                 spaces: describe_spaces(&mut tx, &spaces).await?,
             };
+
             // Erasing an account's last subscription also ends the account's admission. But a stranger's
             // subscription can name any account, and erasing that one must not end the admission. Only the
             // account can write a pass, so consider only the carry spaces that have one.
@@ -142,6 +145,7 @@ impl Store {
                     proven.push(carry);
                 }
             }
+
             let key =
                 decisions::make(&mut tx, DecisionContent::Erasure(erasure), None, by, at).await?;
             for carry in proven {
@@ -151,6 +155,7 @@ impl Store {
                     decisions::withdraw(&mut tx, &admission, None).await?;
                 }
             }
+
             tx.commit().await?;
             Ok(Some(key))
         })
@@ -247,6 +252,7 @@ pub(super) async fn apply(
         spaces.extend(rows.into_iter().filter(is_erased).map(|(space, _)| space));
         tombstones::raise(tx, &erased.digest, erased.revision).await?;
     }
+
     // Collect all affected spaces first and lock them in one call. A single call takes the row locks in the
     // same order as commits do, so this transaction cannot deadlock with a commit.
     let mut affected = spaces.clone();
@@ -262,6 +268,7 @@ pub(super) async fn apply(
         rows.push((erased, row.map(|(revision, _)| revision)));
     }
     tx.lock_spaces(&affected).await?;
+
     for (erased, revision) in rows {
         if revision <= Some(erased.revision) {
             erase_subscription(tx, erased, revision, delete_at).await?;
@@ -270,11 +277,13 @@ pub(super) async fn apply(
     for ErasedRecipient(id) in &erasure.recipients {
         recipients::remove(tx, id).await?;
     }
+
     for space in &spaces {
         for sql in ERASE_SPACE {
             tx.execute(sql, &[space]).await?;
         }
     }
+
     hosting_state::recompute_locked(tx, &spaces).await?;
     outbox::enqueue(tx, &spaces, ChangeKind::Reset).await
 }

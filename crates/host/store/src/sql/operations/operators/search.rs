@@ -71,6 +71,7 @@ impl Store {
             if search.text.contains('\0') || (is_unpaid && policy.is_free) {
                 return Ok(Vec::new());
             }
+
             let prefix = id_prefix(search.text);
             let after = search.after.map(|id| id.to_string()).unwrap_or_default();
             let start = after.as_str().max(&prefix);
@@ -93,11 +94,13 @@ impl Store {
                 &policy.charges_accounts_since(),
                 &grace_from,
             ];
+
             let ids = match SubscriptionId::parse(&prefix) {
                 Ok(id) => self.related_subscriptions(id, &after).await?,
                 Err(_) if is_unpaid => self.read_all(UNPAID, params).await?,
                 Err(_) => return self.read_intact(ALL_OR_ACTIVE, params).await,
             };
+
             let mut ids = ids.iter();
             let mut found = Vec::new();
             while found.len() < limit

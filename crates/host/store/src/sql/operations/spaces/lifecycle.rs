@@ -265,6 +265,7 @@ impl Store {
                     key,
                 }));
             }
+
             let statement = read_policies_statement(&offers);
             let mut policies = vec![None; lookups.len()];
             let mut listed = HashSet::new();
@@ -278,6 +279,7 @@ impl Store {
                     Some(_) => {}
                 }
             }
+
             for (index, (lookup, policy)) in lookups.iter().zip(&mut policies).enumerate() {
                 let mut claimed = lookup.read_keys.iter();
                 let earlier = claimed.find(|key| listed.contains(&(index, **key)));

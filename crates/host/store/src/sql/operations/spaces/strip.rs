@@ -170,6 +170,7 @@ pub(in crate::sql) async fn strip_one_run(
         tx.roll_back().await?;
         return Ok(true);
     };
+
     let params: Params = &[&number, &run.collection, &run.items];
     let versions: Vec<StrippedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
     // Drop the bodies through the regular commit code, because that code also releases the files that the
@@ -181,9 +182,11 @@ pub(in crate::sql) async fn strip_one_run(
     };
     commit::write_batch(&mut tx, lease, *space, batch).await?;
     remove_versions(&mut tx, number, &versions).await?;
+
     // Read the run again, because dropping the bodies has changed the sums of its shallow set.
     let run = tx.fetch_one(FIRST_RUN, &[&number, &now]).await?;
     remove_run(&mut tx, number, run).await?;
+
     let is_finished = tx.fetch_one(IS_FINISHED, &[&number]).await?;
     if is_finished {
         for sql in DELETE_UNUSED {
@@ -191,6 +194,7 @@ pub(in crate::sql) async fn strip_one_run(
         }
         tx.execute(quarantine::DELETE_COPIES, &[space]).await?;
     }
+
     tx.commit().await?;
     Ok(is_finished)
 }

@@ -565,6 +565,7 @@ impl Store {
                     key: query.records.get(nth),
                 }));
             }
+
             let mut found = vec![RowSet::default(); queries.len()];
             if !keys.is_empty() {
                 for row in self.backend.fetch_list(&read_statement(&keys)).await? {
@@ -574,6 +575,7 @@ impl Store {
                     }
                 }
             }
+
             for ((space, query), found) in queries.iter().zip(&mut found) {
                 let mut checked = query.checked.clone();
                 checked.retain(|id| found.versions.contains_key(id));
@@ -586,6 +588,7 @@ impl Store {
                     let damaged = versions.iter().filter(|version| version.is_damaged());
                     found.damaged.extend(damaged.map(|version| version.id));
                 }
+
                 for (id, column) in self.read_by_id(BODIES, space, &query.bodies).await? {
                     match decode_body(&id, &column) {
                         Some(body) => {
@@ -594,11 +597,13 @@ impl Store {
                         None => found.damaged.push(id),
                     }
                 }
+
                 found.chains = self.read_chains(space, &query.chains).await?;
                 found.waiting = self
                     .read_by_id(WAITING_VERSIONS, space, &query.waiting)
                     .await?;
             }
+
             Ok(found)
         })
     }
@@ -731,6 +736,7 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     let mut has_pending_files = false;
     let mut outsider_bytes = 0;
     let mut dids = DidCache::default();
+
     for row in rows {
         match row.get(0)? {
             SPACE => space_row = Some(row),
@@ -750,6 +756,7 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
             _ => return Err(corrupt("a query returned an unknown row kind")),
         }
     }
+
     let Some(row) = space_row else {
         return Ok(None);
     };
