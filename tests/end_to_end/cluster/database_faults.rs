@@ -54,7 +54,8 @@ impl DatabaseFault {
                 tokio::time::sleep(2 * STALL).await;
             }
             DatabaseFault::InterruptedCommits(function) => {
-                // Otherwise it would record that no standby is synchronous, and none could be promoted.
+                // Otherwise it would record that no standby is synchronous, and none could be
+                // promoted.
                 patroni.kill_patroni(old);
                 standbys().for_each(|index| kill(patroni, index));
                 let interrupt = format!(

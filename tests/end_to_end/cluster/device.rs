@@ -66,7 +66,8 @@ impl Device {
         }
     }
 
-    /// Disconnects. The next connection identifies itself with a note that expires after `lifetime`.
+    /// Disconnects. The next connection identifies itself with a note that expires after
+    /// `lifetime`.
     pub fn use_short_note(&mut self, lifetime: Duration) {
         self.disconnect();
         let device = self.replica.device();

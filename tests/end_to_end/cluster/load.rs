@@ -100,7 +100,8 @@ impl Load {
             .expect("the load outlasts the test");
     }
 
-    /// Waits until all devices are connected and no version has been waiting since before this call.
+    /// Waits until all devices are connected and no version has been waiting since before this
+    /// call.
     pub async fn until_served(&mut self) {
         let Progress { at, sent, .. } = *self.progress.borrow();
         let waiting = self.progress.wait_for(|now| {

@@ -1,7 +1,7 @@
 //! Injects faults in rounds. The seed determines their kinds, targets, order and spacing.
 //!
-//! A [`Campaign`] selects the kinds. They are dealt from shuffled decks, so each occurs within a fixed
-//! number of rounds. Service must return after each part of a round.
+//! A [`Campaign`] selects the kinds. They are dealt from shuffled decks, so each occurs within a
+//! fixed number of rounds. Service must return after each part of a round.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,8 +22,9 @@ use super::{log, until};
 /// delete objects from the bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Campaign {
-    /// A round begins with five faults: one cuts a worker off until its leases are taken over, three
-    /// others overlap with it, and one changes the number of workers. Then the database has a fault.
+    /// A round begins with five faults: one cuts a worker off until its leases are taken over,
+    /// three others overlap with it, and one changes the number of workers. Then the database has a
+    /// fault.
     Outages,
     /// In each round, one worker has a partition until the others serve its spaces.
     Partitions,
@@ -110,7 +111,8 @@ const DELETED_KINDS: [&str; 5] = [
 /// The number of workers after each round of outages. It starts at 3.
 const WORKER_COUNTS: [usize; 4] = [1, 4, 2, 3];
 
-/// The number of workers during each round of partitions. A single worker would have nobody to hand over to.
+/// The number of workers during each round of partitions. A single worker would have nobody to hand
+/// over to.
 const PARTITION_WORKER_COUNTS: [usize; LASTING_FAULTS.len()] = [4, 4, 4, 4, 3, 3, 3, 2, 2];
 
 pub struct Nemesis {
@@ -191,7 +193,8 @@ impl Nemesis {
             self.until_recovered(cluster, load).await;
         }
 
-        // The workers take turns, because one that fails again soon waits longer before it takes shards.
+        // The workers take turns, because one that fails again soon waits longer before it takes
+        // shards.
         running.rotate_left(step % worker_count);
         let fault = deal(&mut self.lasting_deck, &LASTING_FAULTS, &mut self.rng);
         self.record(fault, &cluster[running[0]].process_name());
@@ -217,7 +220,8 @@ impl Nemesis {
         load.until_served().await;
     }
 
-    /// Deletes objects as a lifecycle rule would. The missing owner record is what starts a scrub early.
+    /// Deletes objects as a lifecycle rule would. The missing owner record is what starts a scrub
+    /// early.
     async fn delete_objects(&mut self, cluster: &Cluster) {
         self.record(Fault::DeleteObjects, "");
         let bucket = cluster.bucket();

@@ -1,4 +1,5 @@
-//! A host on a copy of the database, with production's bucket, whose supervisor keeps restarting it.
+//! A host on a copy of the database, with production's bucket, whose supervisor keeps restarting
+//! it.
 
 use std::time::Duration;
 

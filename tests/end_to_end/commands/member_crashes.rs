@@ -1,9 +1,9 @@
 //! Kills `holdfast member` at each of its file system changes, and checks that the folder stays
 //! usable.
 //!
-//! A first run under strace lists the command's changes. Then, for each one, strace kills the command
-//! on a fresh copy of the device just before that system call. A killed `write` is also checked with
-//! half of its bytes written. To cover another command, prepare a [`Device`] and call
+//! A first run under strace lists the command's changes. Then, for each one, strace kills the
+//! command on a fresh copy of the device just before that system call. A killed `write` is also
+//! checked with half of its bytes written. To cover another command, prepare a [`Device`] and call
 //! [`Device::kill_at_every_change`]. If the command writes to a host, use [`assert_resumes`].
 #![allow(
     clippy::print_stdout,
@@ -204,9 +204,9 @@ fn refresh_change_stamps(account: &Path) {
     let _ = fs::remove_file(account.join("origin"));
 }
 
-/// Calls `check` after a complete run of the command, and then after each way of interrupting it, up
-/// to `limit` kills. Each run gets its own device from `prepare`. The second argument of `check` is
-/// whether the command began to print.
+/// Calls `check` after a complete run of the command, and then after each way of interrupting it,
+/// up to `limit` kills. Each run gets its own device from `prepare`. The second argument of `check`
+/// is whether the command began to print.
 async fn kill_at_changes(
     prepare: impl AsyncFn() -> Device,
     arguments: &[&str],
@@ -286,8 +286,8 @@ fn kill_limit(quick: usize) -> usize {
     testkit::sample_or_all(quick, usize::MAX)
 }
 
-/// Describes each space, including the account's own: its hosts, and the collections of the versions
-/// that this device wrote. No join may be pending.
+/// Describes each space, including the account's own: its hosts, and the collections of the
+/// versions that this device wrote. No join may be pending.
 fn sync_state(folder: &MemberFolder) -> Vec<String> {
     let describe = |entry: SpaceEntry| {
         let replica = folder.replica(&entry).unwrap();

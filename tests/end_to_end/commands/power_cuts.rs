@@ -1,4 +1,5 @@
-//! Cuts the power to the disk of a host, a device, a mirror and a hub folder, right after each has reported success.
+//! Cuts the power to the disk of a host, a device, a mirror and a hub folder, right after each has
+//! reported success.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -66,7 +67,8 @@ impl Site {
     }
 }
 
-/// A script that creates an account on `device`, with a note and a file, and saves its recovery code and the file's key.
+/// A script that creates an account on `device`, with a note and a file, and saves its recovery
+/// code and the file's key.
 fn create_account(device: &str) -> String {
     format!(
         r#"member {device} init

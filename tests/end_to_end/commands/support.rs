@@ -1,4 +1,5 @@
-//! Support requests through `holdfast admin`, judged by what devices see and by what the host stores.
+//! Support requests through `holdfast admin`, judged by what devices see and by what the host
+//! stores.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

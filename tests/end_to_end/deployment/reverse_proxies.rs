@@ -1,4 +1,5 @@
-//! Runs nginx and Caddy in front of the binary, with the configurations of `docs/operations/tls.md`.
+//! Runs nginx and Caddy in front of the binary, with the configurations of
+//! `docs/operations/tls.md`.
 //!
 //! The tests replace only the guide's host name, ports and certificate.
 
@@ -116,8 +117,8 @@ struct Deployment {
     certificate: SelfSigned,
     /// The proxy's address, such as `https://localhost:8443`.
     origin: String,
-    /// The proxy's name in the guide, with its port. No resolver knows this name, so only the `Host`
-    /// header of a browser uses it.
+    /// The proxy's name in the guide, with its port. No resolver knows this name, so only the
+    /// `Host` header of a browser uses it.
     public_authority: String,
     folder: TempDir,
     _reserved_port: ReservedPort,
@@ -287,7 +288,8 @@ async fn assert_the_largest_body_reaches_the_host(deployment: &Deployment) {
     assert_eq!(response.text().await.unwrap(), r#"{"error":"not found"}"#);
 }
 
-/// One client exhausts its limit on unsigned requests while it forges addresses. Another is unaffected.
+/// One client exhausts its limit on unsigned requests while it forges addresses. Another is
+/// unaffected.
 async fn assert_limits_apply_to_each_client(deployment: &Deployment) {
     let did = identity_key(&[7; 32]).did();
     let url = deployment.url(&format!("/host/subscriptions/{did}/carry"));

@@ -111,7 +111,8 @@ async fn a_cluster_is_served_administered_and_restored_without_a_writable_disk()
     let logs = tempfile::tempdir().unwrap();
     let start = |logs: &Path| {
         let processes = nodes.map(|node| {
-            // `doctor` finds a process without a data folder at the metrics address of its settings.
+            // `doctor` finds a process without a data folder at the metrics address of its
+            // settings.
             let metrics = format!("--metrics-listen={}", cluster[node].metrics_address());
             Process::spawn(stateless(&cluster, node, "serve"), logs, &[&metrics])
         });

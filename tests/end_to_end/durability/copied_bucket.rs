@@ -195,8 +195,8 @@ async fn survives_copies(first: Storage, second: Storage) {
     assert_eq!(host.restore(&second).await, original);
     host.assert_serves(&["first-credit"]).await;
 
-    // The host changes the copy, which then goes back over the original. That leaves an outdated head
-    // in the native spelling, and the current one in the foreign spelling.
+    // The host changes the copy, which then goes back over the original. That leaves an outdated
+    // head in the native spelling, and the current one in the foreign spelling.
     host.admin(&["credit", &host.subscription, "7", "--key", "second-credit"])
         .await;
     host.admin(&["quota", &host.subscription, "123456789"])
@@ -292,7 +292,8 @@ async fn a_misnamed_record_fails_the_commands_and_stops_the_sweep() {
     );
     let error = Operator::new(&host.kit).run(&["sweep"]).await.unwrap_err();
     assert!(error.contains("misnamed"), "{error}");
-    // The host's own sweep raises `HoldfastJobFailing`. After a restart it need not wait for the restore.
+    // The host's own sweep raises `HoldfastJobFailing`. After a restart it need not wait for the
+    // restore.
     host.kit.restart().await;
     let failing = "minca_host_job_failing_items{name=\"sweep\"} 1\n";
     eventually!(host.kit.metrics().await.contains(failing));

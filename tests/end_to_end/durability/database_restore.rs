@@ -112,7 +112,8 @@ async fn a_host_with_a_lost_database_refuses_to_start_until_it_is_restored() {
 
     let restored = recovery::restore(&kit.config(), false).await.unwrap();
     assert_eq!((restored.listed, restored.scheduled), (2, 2));
-    // An operator discards the old bucket once `verify` passes, so it must not pass unchecked spaces.
+    // An operator discards the old bucket once `verify` passes, so it must not pass unchecked
+    // spaces.
     let output = run_holdfast(&kit.config().data, &["verify"]).await;
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(

@@ -1,8 +1,10 @@
-//! Every release's data must still be served: a database, its bucket, a member's folders and a hub folder.
+//! Every release's data must still be served: a database, its bucket, a member's folders and a hub
+//! folder.
 //!
-//! `tests/upgrade/fixtures` has one archive per release and database. With `WRITE_FIXTURES=1`, these tests
-//! add those of the current version. The clients remember their host's URL and their own paths, so each
-//! database's test has a fixed port and a fixed folder. Writing an archive needs `tests/evm/install`.
+//! `tests/upgrade/fixtures` has one archive per release and database. With `WRITE_FIXTURES=1`,
+//! these tests add those of the current version. The clients remember their host's URL and their
+//! own paths, so each database's test has a fixed port and a fixed folder. Writing an archive needs
+//! `tests/evm/install`.
 
 mod devices;
 mod wallet;
@@ -122,7 +124,8 @@ impl Site {
         self.run(guest, &format!("hub clone {} {target}", link.trim()));
     }
 
-    /// Uses every kind of stored data. A change here must keep [`Site::check`] true for the old archives.
+    /// Uses every kind of stored data. A change here must keep [`Site::check`] true for the old
+    /// archives.
     fn populate(&self, archive: &Path) {
         self.migrate();
         let flags = [
@@ -197,8 +200,8 @@ impl Site {
         expect_success(tar.arg(".").current_dir(&self.root));
     }
 
-    /// Since 0.2.0: a public body in member order, a subscription with two addresses, and the former spaces
-    /// of an account that has left the host and returned.
+    /// Since 0.2.0: a public body in member order, a subscription with two addresses, and the
+    /// former spaces of an account that has left the host and returned.
     fn populate_accounts(&self) {
         let url = self.url();
         let dana = |line: &str| self.run("dana", &format!("holdfast member {line}"));
@@ -228,8 +231,8 @@ impl Site {
         assert!(status.contains("with the same subscription"), "{status}");
     }
 
-    /// Since 0.2.0: a pruned hub folder with its ledger, a modification time, a sibling, a mirror, and a
-    /// device that has not moved yet.
+    /// Since 0.2.0: a pruned hub folder with its ledger, a modification time, a sibling, a mirror,
+    /// and a device that has not moved yet.
     fn populate_pruned_folder(&self) {
         self.run("erin", &format!("hub init pruned --host {}", self.url()));
         self.write("pruned/edited.txt", "base\n");
@@ -242,7 +245,8 @@ impl Site {
         self.share("erin", "pruned", "fred", "unmoved");
         self.run("erin", "hub -C pruned prune --yes");
 
-        // The device learns of the prune now, so that it does not depend on the old space's retention.
+        // The device learns of the prune now, so that it does not depend on the old space's
+        // retention.
         let refusal = expect_failure(&mut self.command("fred", "hub -C unmoved sync"));
         assert!(refusal.contains("hub prune"), "{refusal}");
         self.write("unmoved/late.txt", "late\n");
@@ -288,8 +292,8 @@ impl Site {
         assert!(host.stop());
     }
 
-    /// Only release 0.3.0 converts the journals of earlier releases. Without them, a device reads its data folder,
-    /// which 0.3.0 leaves as those releases wrote it.
+    /// Only release 0.3.0 converts the journals of earlier releases. Without them, a device reads
+    /// its data folder, which 0.3.0 leaves as those releases wrote it.
     fn check_refusal_and_delete_journals(&self) {
         for (device, line) in [
             ("alice", "holdfast member list"),

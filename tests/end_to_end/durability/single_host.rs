@@ -1,4 +1,5 @@
-//! A host on SQLite and S3: it is quiet when idle, starts without its bucket, and is told from its clone.
+//! A host on SQLite and S3: it is quiet when idle, starts without its bucket, and is told from its
+//! clone.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -131,7 +132,8 @@ async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_w
     let host = deployment.start();
     tenant.write(&host.url, "c").await;
     assert_eq!(tenant.read(&host.url).await, "a,c");
-    // Only the bucket knows the newer space, so the host must not tell its member that it is no reader.
+    // Only the bucket knows the newer space, so the host must not tell its member that it is no
+    // reader.
     let opened = Connection::open(&host.url, &mut device, Options::default()).await;
     let error = opened.err().unwrap().to_string();
     assert!(error.contains("1013"), "{error}");

@@ -1,4 +1,5 @@
-//! A host and its devices under libfaketime. SQLite runs in the host's process, so it shares the clock.
+//! A host and its devices under libfaketime. SQLite runs in the host's process, so it shares the
+//! clock.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -38,7 +38,8 @@ async fn share_file(pair: &mut Pair) -> SealedFile {
     file
 }
 
-/// Attaches a file on Alice's device without syncing. Bob then sends the hosts a record that references it.
+/// Attaches a file on Alice's device without syncing. Bob then sends the hosts a record that
+/// references it.
 async fn share_record_only(pair: &mut Pair) -> SealedFile {
     let source = pair.alice.space(pair.space).unwrap();
     let file = attach(&source);

@@ -1,8 +1,8 @@
-//! Three devices use the library's API at random, with cancelled calls, crashes, restored directories and a
-//! removal.
+//! Three devices use the library's API at random, with cancelled calls, crashes, restored
+//! directories and a removal.
 //!
-//! Every write that returned `Ok` must reach all devices, unless it was replaced, its author was removed, or its
-//! only copy was rolled back. `SEEDS=10..20` selects the seeds.
+//! Every write that returned `Ok` must reach all devices, unless it was replaced, its author was
+//! removed, or its only copy was rolled back. `SEEDS=10..20` selects the seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

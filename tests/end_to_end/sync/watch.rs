@@ -19,7 +19,8 @@ use crate::support::{FREE_HOSTING, Kit, member, open_folder, state_dir};
 
 const NOTES: &str = "app.note";
 
-/// Only a failing test waits this long. It exceeds the time after which a silent connection counts as dead.
+/// Only a failing test waits this long. It exceeds the time after which a silent connection counts
+/// as dead.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Alice, who subscribes to the hosts, and Bob, who has joined her space.

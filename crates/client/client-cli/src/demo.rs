@@ -1,5 +1,5 @@
-//! The scenario behind `holdfast try`: two devices sync a private space through a host, and each step
-//! is printed. The caller starts the host and adds the space to it.
+//! The scenario behind `holdfast try`: two devices sync a private space through a host, and each
+//! step is printed. The caller starts the host and adds the space to it.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -41,10 +41,11 @@ pub struct BucketObject {
     pub bytes: u64,
 }
 
-/// Runs the demo against the host at `url`, and prints each step to `out`. Returns the summary, for the caller to print
-/// after its cleanup.
+/// Runs the demo against the host at `url`, and prints each step to `out`. Returns the summary, for
+/// the caller to print after its cleanup.
 ///
-/// The demo calls `host_space` to have its new space hosted, and `list_bucket` to list that space's objects.
+/// The demo calls `host_space` to have its new space hosted, and `list_bucket` to list that space's
+/// objects.
 pub async fn run_demo(
     url: &NodeUrl,
     options: DemoOptions,

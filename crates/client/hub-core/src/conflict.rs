@@ -12,8 +12,8 @@ pub struct Conflict {
     /// The details.
     pub kind: ConflictKind,
     /// Whether the conflict needs no more attention: both sides made the same change, or a
-    /// [`Payload::Resolve`] names it. A conflict that hides no content is also settled by a later move, edit
-    /// or delete of the node that has seen both sides.
+    /// [`Payload::Resolve`] names it. A conflict that hides no content is also settled by a later
+    /// move, edit or delete of the node that has seen both sides.
     pub settled: bool,
 }
 
@@ -51,11 +51,11 @@ pub enum ConflictKind {
         delete: OpId,
         blob: BlobId,
     },
-    /// The op `placed` put the node into a directory, which was deleted by an author who had not seen it
-    /// there. hub's original design deletes such a node without a conflict.
+    /// The op `placed` put the node into a directory, which was deleted by an author who had not
+    /// seen it there. hub's original design deletes such a node without a conflict.
     DeletedUnseen { placed: OpId, delete: OpId },
-    /// A merge could not include all of the edit `loser`, so the file `sibling` has that edit's content.
-    /// Deleting either file or moving the sibling ends the conflict.
+    /// A merge could not include all of the edit `loser`, so the file `sibling` has that edit's
+    /// content. Deleting either file or moving the sibling ends the conflict.
     Sibling { sibling: NodeId, loser: OpId },
 }
 
@@ -142,8 +142,8 @@ pub(crate) enum Fate<'a> {
     Unknown,
 }
 
-/// Whether the ops settle a conflict without a [`Payload::Resolve`]. Conflicts of content are decided by
-/// their [lineage](crate::lineage).
+/// Whether the ops settle a conflict without a [`Payload::Resolve`]. Conflicts of content are
+/// decided by their [lineage](crate::lineage).
 pub(crate) fn is_settled(
     history: &History,
     steps: &[Step],

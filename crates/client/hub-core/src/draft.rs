@@ -21,8 +21,8 @@ pub enum DraftError {
 ///
 /// A node that an edit has revived is still deleted in the fold, and would disappear with that
 /// edit's file. A change in or to such a node is therefore preceded by a move that restores it
-/// explicitly, so one change can produce several ops. A change to a node also applies to the nodes that are
-/// [merged](Tree::merged_nodes) with it.
+/// explicitly, so one change can produce several ops. A change to a node also applies to the nodes
+/// that are [merged](Tree::merged_nodes) with it.
 #[derive(Debug)]
 pub struct Draft<'a> {
     base: &'a Tree,
@@ -99,8 +99,9 @@ impl<'a> Draft<'a> {
         self.derive_content(node, blob, Vec::new())
     }
 
-    /// Gives a file a content that was derived from `replaces`, which are contents of the file's earlier
-    /// edits. If they omit the current content, that content becomes the loser of a conflict.
+    /// Gives a file a content that was derived from `replaces`, which are contents of the file's
+    /// earlier edits. If they omit the current content, that content becomes the loser of a
+    /// conflict.
     pub fn derive_content(
         &mut self,
         node: NodeId,
@@ -148,8 +149,9 @@ impl<'a> Draft<'a> {
         self.push(Payload::Resolve { node: file, loser });
     }
 
-    /// Creates the [sibling](ConflictKind::Sibling) that keeps `blob`, the content of the edit `loser` of
-    /// `file`. The sibling gets the directory and the executable bit that `file` has in the base.
+    /// Creates the [sibling](ConflictKind::Sibling) that keeps `blob`, the content of the edit
+    /// `loser` of `file`. The sibling gets the directory and the executable bit that `file` has in
+    /// the base.
     pub fn create_sibling(
         &mut self,
         file: NodeId,

@@ -1,8 +1,9 @@
-//! Siblings that several devices created independently, and that a tree shows as one node (hub §1.5).
+//! Siblings that several devices created independently, and that a tree shows as one node (hub
+//! §1.5).
 //!
 //! hub's original design gives all but one of them a suffix. Merging is derived from the ops and
-//! not recorded, so it needs no write access, and a device that has not seen the other sibling can still
-//! rename or delete its own.
+//! not recorded, so it needs no write access, and a device that has not seen the other sibling can
+//! still rename or delete its own.
 
 use std::collections::HashMap;
 
@@ -91,8 +92,9 @@ impl Duplicates {
     }
 }
 
-/// Whether `shown` can stand for its sibling `other`. That holds for directories that were created with
-/// one name, for equal files, and for files created with one name if `shown` once had the other's content.
+/// Whether `shown` can stand for its sibling `other`. That holds for directories that were created
+/// with one name, for equal files, and for files created with one name if `shown` once had the
+/// other's content.
 fn includes(history: &History, steps: &[Step], shown: &Slot, other: &Slot) -> bool {
     let payload = |op| history.get(op).map(|op| &op.payload);
     let first_name = |node: &Slot| match payload(node.id) {

@@ -1,19 +1,20 @@
 //! The lineage of a file's contents: the earlier edits from which each edit was derived (hub §2.3).
 //!
 //! hub's original design lets any later edit settle a conflict, although its author saw only the
-//! winning content. Here an edit supersedes only the content that it was derived from, so the losing
-//! content stays in a conflict until a merge includes it or a user resolves the conflict.
+//! winning content. Here an edit supersedes only the content that it was derived from, so the
+//! losing content stays in a conflict until a merge includes it or a user resolves the conflict.
 //!
-//! A content *includes* the edits that have this content, and all edits that those were derived from. A merge
-//! adds no change of its own, so merging means applying each other edit that the result lacks, exactly once.
+//! A content *includes* the edits that have this content, and all edits that those were derived
+//! from. A merge adds no change of its own, so merging means applying each other edit that the
+//! result lacks, exactly once.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crate::fold::{Slot, Step, edit_steps};
 use crate::{BlobId, ConflictKind, History, OpId, Payload};
 
-/// How many of the latest edits with one content are considered. The limit keeps the lineage of a file that
-/// alternates between two contents linear in size.
+/// How many of the latest edits with one content are considered. The limit keeps the lineage of a
+/// file that alternates between two contents linear in size.
 const MAX_EQUAL_EDITS: usize = 32;
 
 #[derive(Clone, Debug)]
@@ -88,8 +89,8 @@ impl Lineage {
         Some(lineage)
     }
 
-    /// Returns a conflict for each edit that is neither current nor superseded, and whether an equal edit or
-    /// `is_resolved` settles that conflict.
+    /// Returns a conflict for each edit that is neither current nor superseded, and whether an
+    /// equal edit or `is_resolved` settles that conflict.
     pub(crate) fn conflicts(
         &self,
         history: &History,
@@ -99,8 +100,8 @@ impl Lineage {
             return Vec::new();
         };
 
-        // An equal edit can settle a conflict only if it is accounted for itself. Otherwise two losers could
-        // settle each other, and their changes would be in no file.
+        // An equal edit can settle a conflict only if it is accounted for itself. Otherwise two
+        // losers could settle each other, and their changes would be in no file.
         let mut is_handled = vec![false; self.edits.len()];
         for (at, edit) in self.edits.iter().enumerate() {
             if edit.op == winner.op || is_resolved(edit.op) {
@@ -115,8 +116,9 @@ impl Lineage {
         for (at, loser) in edits.filter(|(_, edit)| !edit.is_superseded) {
             let stands_for_loser = |equal: usize| {
                 let other = &self.edits[equal];
-                // An earlier state that the loser went back to does not count as an equal edit. Nor does an edit
-                // whose successors would miss a change that the losing side has made and undone.
+                // An earlier state that the loser went back to does not count as an equal edit. Nor
+                // does an edit whose successors would miss a change that the losing side has made
+                // and undone.
                 is_handled[equal]
                     && !history.precedes(other.op, loser.op)
                     && (is_resolved(other.op)
@@ -141,18 +143,21 @@ impl Lineage {
 
     /// See [`Tree::patches`](crate::Tree::patches).
     ///
-    /// If the two sides have one latest common content, the only patch leads from that content to `theirs`. Such a
-    /// patch does not bring back the changes that an earlier merge has left to a sibling.
+    /// If the two sides have one latest common content, the only patch leads from that content to
+    /// `theirs`. Such a patch does not bring back the changes that an earlier merge has left to a
+    /// sibling.
     ///
-    /// After two devices have merged each other's earlier edits, no single content is a valid base for a three-way
-    /// merge. The patches are then the missing edits themselves, with consecutive ones combined.
+    /// After two devices have merged each other's earlier edits, no single content is a valid base
+    /// for a three-way merge. The patches are then the missing edits themselves, with consecutive
+    /// ones combined.
     pub(crate) fn patches(&self, ours: &[BlobId], theirs: BlobId) -> Vec<[BlobId; 2]> {
         let mut is_ours = self.included_in(ours);
         let is_theirs = self.included_in(&[theirs]);
         let their_edits = || (0..self.edits.len()).filter(|&at| is_theirs[at]);
 
         for at in their_edits().rev() {
-            // Equal edits count as one, unless this edit undoes a change that we have and the equal edit lacks.
+            // Equal edits count as one, unless this edit undoes a change that we have and the equal
+            // edit lacks.
             let stands_for_edit = |equal: usize| {
                 is_ours[equal] && !self.changes_only_in(at, equal).any(|own| is_ours[own])
             };
@@ -197,7 +202,8 @@ impl Lineage {
         edits.all(|(at, edit)| !is_included[at] || is_current[at] || edit.base.is_none())
     }
 
-    /// Returns the positions before `end` of the edits that have the content `blob`, the latest first.
+    /// Returns the positions before `end` of the edits that have the content `blob`, the latest
+    /// first.
     fn with_content(&self, blob: &BlobId, end: usize) -> impl Iterator<Item = usize> {
         let positions = self.by_blob.get(blob).map_or(&[][..], Vec::as_slice);
         let count = positions.partition_point(|&at| at < end);
@@ -220,7 +226,8 @@ impl Lineage {
         marked
     }
 
-    /// Marks `edit` and all edits that it was derived from. The ancestors of a marked edit must be marked.
+    /// Marks `edit` and all edits that it was derived from. The ancestors of a marked edit must be
+    /// marked.
     fn mark_with_ancestors(&self, edit: usize, marked: &mut [bool]) {
         let mut pending = vec![edit];
         while let Some(at) = pending.pop() {
@@ -230,8 +237,8 @@ impl Lineage {
         }
     }
 
-    /// Returns `edit` and the edits that it was derived from, without merges, and without `other` and the edits
-    /// that `other` was derived from.
+    /// Returns `edit` and the edits that it was derived from, without merges, and without `other`
+    /// and the edits that `other` was derived from.
     fn changes_only_in(&self, edit: usize, other: usize) -> impl Iterator<Item = usize> {
         // The edits to visit, and whether `other` has them.
         let mut pending = BTreeMap::from([(edit, false)]);

@@ -6,8 +6,8 @@ use crate::{BlobId, Frontier, NodeId, OpId};
 
 /// The most by which a counter may exceed the counters that it depends on.
 ///
-/// hub's original design has no such limit. Without it, one op with the counter `u64::MAX` would leave
-/// no valid counter for any later op.
+/// hub's original design has no such limit. Without it, one op with the counter `u64::MAX` would
+/// leave no valid counter for any later op.
 pub const MAX_COUNTER_GAP: u64 = 1 << 24;
 
 /// The immutable type of a node. The root counts as a directory.
@@ -42,13 +42,15 @@ pub enum Payload {
     SetContent {
         node: NodeId,
         blob: BlobId,
-        /// The contents from which the author derived `blob`: an outdated one, or several for a merge.
-        /// Empty if that is the file's content in the op's dependencies.
+        /// The contents from which the author derived `blob`: an outdated one, or several for a
+        /// merge. Empty if that is the file's content in the op's dependencies.
         replaces: Vec<BlobId>,
     },
-    /// Sets or clears a file's executable bit. The op with the greatest id wins, without a conflict.
+    /// Sets or clears a file's executable bit. The op with the greatest id wins, without a
+    /// conflict.
     SetExecutable { node: NodeId, executable: bool },
-    /// Settles the conflicts of `node` in which `loser` did not prevail. It does not change the tree.
+    /// Settles the conflicts of `node` in which `loser` did not prevail. It does not change the
+    /// tree.
     Resolve { node: NodeId, loser: OpId },
 }
 

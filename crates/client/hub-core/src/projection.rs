@@ -74,7 +74,8 @@ impl Projection {
         (self.entries.iter()).map(|(path, entry)| (path.as_str(), entry))
     }
 
-    /// A copy without the paths that `is_omitted` accepts. It must accept everything below an omitted directory.
+    /// A copy without the paths that `is_omitted` accepts. It must accept everything below an
+    /// omitted directory.
     #[must_use]
     pub fn without(&self, is_omitted: impl Fn(&str) -> bool) -> Self {
         let entries = self.entries.iter().filter(|(path, _)| !is_omitted(path));
@@ -94,7 +95,8 @@ impl Projection {
         self.entries.is_empty()
     }
 
-    /// Whether the node has no path because it was untracked, so that a checkout must leave its file alone.
+    /// Whether the node has no path because it was untracked, so that a checkout must leave its
+    /// file alone.
     pub fn is_untracked(&self, node: NodeId) -> bool {
         self.untracked.binary_search(&node).is_ok()
     }
@@ -136,7 +138,8 @@ impl Projection {
     }
 }
 
-/// Splits a name into its stem and its extension, which includes the dot. Only files have an extension.
+/// Splits a name into its stem and its extension, which includes the dot. Only files have an
+/// extension.
 pub(crate) fn split_extension(name: &str, kind: Kind) -> (&str, &str) {
     let dot = name.rfind('.').filter(|&at| at > 0 && kind == Kind::File);
     let stem = dot.map_or(name, |at| {

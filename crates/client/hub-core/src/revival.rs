@@ -1,5 +1,5 @@
-//! Deletes and their concurrent ops: nodes that survive because of an edit (hub §2.3) or a move (hub §2.5),
-//! and nodes that are deleted unseen.
+//! Deletes and their concurrent ops: nodes that survive because of an edit (hub §2.3) or a move
+//! (hub §2.5), and nodes that are deleted unseen.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
@@ -29,7 +29,8 @@ impl Tops {
 }
 
 /// Restores the deleted nodes that contain an edit that the delete had not seen, and reports the
-/// conflicts. Returns, for each slot, the root or its ancestor-or-self that is then directly in the trash.
+/// conflicts. Returns, for each slot, the root or its ancestor-or-self that is then directly in the
+/// trash.
 pub(crate) fn revive_edited(
     history: &History,
     steps: &[Step],
@@ -98,8 +99,9 @@ pub(crate) fn is_untracked(history: &History, steps: &[Step], node: &Slot) -> bo
     op.is_some_and(|op| op.payload == Payload::Untrack { node: node.id })
 }
 
-/// Reports the top-most files and non-empty directories that were deleted with an ancestor, although no
-/// delete of that ancestor had seen them there. `tops` is the result of [`revive_edited`].
+/// Reports the top-most files and non-empty directories that were deleted with an ancestor,
+/// although no delete of that ancestor had seen them there. `tops` is the result of
+/// [`revive_edited`].
 pub(crate) fn report_unseen(
     history: &History,
     steps: &[Step],

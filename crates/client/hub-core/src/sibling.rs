@@ -1,8 +1,9 @@
 //! Conflict siblings: the files that keep the losing content of overlapping edits in the folder.
 //!
-//! A sibling is an ordinary file. The op after its creation is a [`Payload::Resolve`] that names the sibling
-//! and the losing edit, which marks the file without a new kind of op. Devices that merge the same conflict
-//! concurrently each create a *copy* of the sibling. Equal copies are [shown as one](crate::duplicates).
+//! A sibling is an ordinary file. The op after its creation is a [`Payload::Resolve`] that names
+//! the sibling and the losing edit, which marks the file without a new kind of op. Devices that
+//! merge the same conflict concurrently each create a *copy* of the sibling. Equal copies are
+//! [shown as one](crate::duplicates).
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -16,9 +17,9 @@ const MAX_NAME_BYTES: usize = 255;
 /// The maximum length in bytes of a file extension that stays at the end of a sibling's name.
 const MAX_EXTENSION_BYTES: usize = 64;
 
-/// Returns the name of the sibling that keeps the edit `loser` of the file `name`. This is the first of
-/// `stem~OP.ext`, `stem~OP.1.ext` and so on that is not taken. The stem is shortened if the name would
-/// exceed 255 bytes.
+/// Returns the name of the sibling that keeps the edit `loser` of the file `name`. This is the
+/// first of `stem~OP.ext`, `stem~OP.1.ext` and so on that is not taken. The stem is shortened if
+/// the name would exceed 255 bytes.
 pub fn sibling_name(name: &str, loser: OpId, is_taken: impl Fn(&str) -> bool) -> String {
     let (stem, extension) = match split_extension(name, Kind::File) {
         (_, extension) if extension.len() > MAX_EXTENSION_BYTES => (name, ""),
@@ -39,8 +40,8 @@ pub fn sibling_name(name: &str, loser: OpId, is_taken: impl Fn(&str) -> bool) ->
     }
 }
 
-/// Returns the name of the file for which [`sibling_name`] makes `name` on its first attempt, or `None` if `name`
-/// has another form. A stem that was shortened stays so.
+/// Returns the name of the file for which [`sibling_name`] makes `name` on its first attempt, or
+/// `None` if `name` has another form. A stem that was shortened stays so.
 pub fn sibling_original(name: &str) -> Option<String> {
     name.rmatch_indices('~').find_map(|(at, _)| {
         let (counter, rest) = name[at + 1..].split_once('-')?;
@@ -134,7 +135,8 @@ pub(crate) fn find(
     found
 }
 
-/// Returns whether `op` comes exactly `offset` ops after the creation of `node`, from the same replica.
+/// Returns whether `op` comes exactly `offset` ops after the creation of `node`, from the same
+/// replica.
 fn is_at_offset(node: NodeId, offset: u64, op: OpId) -> bool {
     op.replica == node.replica && op.counter.checked_sub(node.counter) == Some(offset)
 }

@@ -144,16 +144,18 @@ impl Tree {
         &self.version
     }
 
-    /// Returns the changes that the content `theirs` of `file` includes, and that none of its contents `ours`
-    /// includes. Each is the content before and after the change, and the oldest comes first. The list is empty
-    /// unless `file` has an open [conflict of contents](ConflictKind::Content).
+    /// Returns the changes that the content `theirs` of `file` includes, and that none of its
+    /// contents `ours` includes. Each is the content before and after the change, and the oldest
+    /// comes first. The list is empty unless `file` has an open
+    /// [conflict of contents](ConflictKind::Content).
     pub fn patches(&self, file: NodeId, ours: &[BlobId], theirs: BlobId) -> Vec<[BlobId; 2]> {
         let lineage = self.lineages.get(&file);
         lineage.map_or_else(Vec::new, |lineage| lineage.patches(ours, theirs))
     }
 
-    /// Returns whether a device that has the content `on_disk` of `file` should keep it until the next merge. The
-    /// current content lacks some of its changes, and an edit of the lines without them would overlap them.
+    /// Returns whether a device that has the content `on_disk` of `file` should keep it until the
+    /// next merge. The current content lacks some of its changes, and an edit of the lines without
+    /// them would overlap them.
     pub fn awaits_merge(&self, file: NodeId, on_disk: BlobId) -> bool {
         let lineage = self.lineages.get(&file);
         lineage.is_some_and(|lineage| !lineage.is_current_derived_from(on_disk))
@@ -184,15 +186,16 @@ impl Tree {
         std::iter::successors(Some(id), |id| self.node(*id)?.parent)
     }
 
-    /// The unchanged [conflict siblings](ConflictKind::Sibling) that repeat one which a user has already
-    /// moved or deleted. They come from a device that merged the same conflict concurrently, and should be
-    /// deleted.
+    /// The unchanged [conflict siblings](ConflictKind::Sibling) that repeat one which a user has
+    /// already moved or deleted. They come from a device that merged the same conflict
+    /// concurrently, and should be deleted.
     pub fn redundant_siblings(&self) -> &[NodeId] {
         &self.redundant_siblings
     }
 
-    /// The nodes that the tree shows as one with `id`: directories that were created with one name, or
-    /// equal files. The list starts with the node in the projection, and is just `id` for most nodes.
+    /// The nodes that the tree shows as one with `id`: directories that were created with one name,
+    /// or equal files. The list starts with the node in the projection, and is just `id` for most
+    /// nodes.
     pub fn merged_nodes(&self, id: NodeId) -> Vec<NodeId> {
         let slot = slot_of(&self.slots, id).filter(|_| !self.duplicates.is_empty());
         match slot.map_or(&[][..], |slot| self.duplicates.group(slot)) {

@@ -76,8 +76,9 @@ pub enum ResolveError {
     Ambiguous(Vec<VersionId>),
 }
 
-/// Returns the version whose id starts with `prefix`, in either case. The candidates are the empty version, the
-/// version that ends at each op, and `extra`, such as heads, merges and checkpoints. This computes one hash per op.
+/// Returns the version whose id starts with `prefix`, in either case. The candidates are the empty
+/// version, the version that ends at each op, and `extra`, such as heads, merges and checkpoints.
+/// This computes one hash per op.
 pub fn resolve_id(
     history: &History,
     extra: impl IntoIterator<Item = Frontier>,

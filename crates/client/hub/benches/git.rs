@@ -204,8 +204,8 @@ async fn run(files: usize) -> usize {
     report.misses
 }
 
-/// Measures the bytes on the wire for a small change to a large file, and for a clone with a large history.
-/// Returns the number of missed targets.
+/// Measures the bytes on the wire for a small change to a large file, and for a clone with a large
+/// history. Returns the number of missed targets.
 async fn transfers() -> usize {
     let host = Host::start(&[]);
     let proxy = TcpProxy::start(host.address());

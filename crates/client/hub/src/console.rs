@@ -38,8 +38,8 @@ const DAMAGED_UPLOAD: &str = "Changes that depend on it cannot reach other devic
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     json: bool,
-    /// The `--folder` and `--state` flags that select this working directory's account. They are inserted
-    /// into the `hub member` commands that messages suggest.
+    /// The `--folder` and `--state` flags that select this working directory's account. They are
+    /// inserted into the `hub member` commands that messages suggest.
     member_flags: Arc<OnceLock<String>>,
     disks: Arc<OnceLock<Disks>>,
 }
@@ -65,8 +65,8 @@ impl Console {
         self.disks.get_or_init(|| disks);
     }
 
-    /// Prints a result to standard output. A slow reader can block this call, so release the repository's
-    /// lock first.
+    /// Prints a result to standard output. A slow reader can block this call, so release the
+    /// repository's lock first.
     pub(crate) fn print(&self, report: &(impl Serialize + Display)) -> io::Result<()> {
         let mut out = BufWriter::new(io::stdout().lock());
         if self.json {
@@ -100,8 +100,8 @@ impl Console {
             Some(ClientError::Offline { .. } | ClientError::Deleted { .. }) => {
                 (add_hint(error), None)
             }
-            // Do not call `add_hint` for this error. Its hint tells the user to leave the space, which
-            // would delete the folder's history.
+            // Do not call `add_hint` for this error. Its hint tells the user to leave the space,
+            // which would delete the folder's history.
             Some(cause) if cause.is_admission_denied() || cause.is_former_member() => {
                 (error, Some(NOT_ADMITTED))
             }
@@ -117,8 +117,8 @@ impl Console {
 
     /// Adds the full directory and the remedy to an error's message, if the error is a full disk.
     pub(crate) fn add_disk_advice(&self, message: String) -> String {
-        // Search the message. Walking the chain of causes would miss some cases, because several variants
-        // of `ClientError` do not expose their I/O error as a source.
+        // Search the message. Walking the chain of causes would miss some cases, because several
+        // variants of `ClientError` do not expose their I/O error as a source.
         let causes = [
             Errno::NOSPC.to_string(),
             Errno::DQUOT.to_string(),
@@ -139,8 +139,9 @@ impl Console {
         }
     }
 
-    /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this working
-    /// directory's account, and its advice to delete data, which frees nothing without a prune. Rewriting a message twice does not change it further.
+    /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this
+    /// working directory's account, and its advice to delete data, which frees nothing without a
+    /// prune. Rewriting a message twice does not change it further.
     fn adapt(&self, message: &str) -> String {
         let flags = self.member_flags.get().map_or("", String::as_str);
         let qualified = format!("`hub member {flags}");
@@ -154,7 +155,8 @@ impl Console {
             )
             .replace("`hub member sync`", "`hub sync`")
             .replace("`hub member ", &qualified)
-            // With the flags, this command would manage the account's mirrors, not the working directory's.
+            // With the flags, this command would manage the account's mirrors, not the working
+            // directory's.
             .replace(&format!("{qualified}mirror "), "`hub member mirror ")
     }
 }
@@ -169,8 +171,8 @@ fn write_remedy(error: &WriteError) -> Option<&'static str> {
     })
 }
 
-/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the `Progress`
-/// removes the bar from the terminal.
+/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the
+/// `Progress` removes the bar from the terminal.
 pub(crate) struct Progress {
     template: String,
     started: Instant,
@@ -208,8 +210,8 @@ impl Progress {
     }
 }
 
-/// Abbreviates the id of a folder version to twelve digits. That is almost always unique, even in a history
-/// with millions of operations.
+/// Abbreviates the id of a folder version to twelve digits. That is almost always unique, even in a
+/// history with millions of operations.
 pub(crate) fn short(id: impl Display) -> String {
     format!("{id:.12}")
 }
@@ -227,8 +229,8 @@ pub(crate) fn describe_changes(changes: usize, deleted_files: usize) -> String {
     }
 }
 
-/// Returns a node URL without the part after `#`, which pins the host's key. Messages show this shorter
-/// form.
+/// Returns a node URL without the part after `#`, which pins the host's key. Messages show this
+/// shorter form.
 pub(crate) fn address(node: &str) -> &str {
     node.split_once('#').map_or(node, |(address, _)| address)
 }

@@ -1,13 +1,15 @@
-//! Finds out which of a working directory's two disks is full, and tells the user what to do about it.
+//! Finds out which of a working directory's two disks is full, and tells the user what to do about
+//! it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A disk with less free space can have caused a failed write. A disk need not be completely full afterwards,
-/// because hub removes a partly written file.
+/// A disk with less free space can have caused a failed write. A disk need not be completely full
+/// afterwards, because hub removes a partly written file.
 const NEARLY_FULL_BYTES: u64 = 64 << 20;
 
-/// The disks of a working directory and of its data folder, which has a second copy of the contents.
+/// The disks of a working directory and of its data folder, which has a second copy of the
+/// contents.
 #[derive(Clone, Debug)]
 pub(crate) struct Disks {
     state_directory: PathBuf,
@@ -38,8 +40,8 @@ impl Disks {
         self.free_bytes() < NEARLY_FULL_BYTES
     }
 
-    /// Names the directory on the fuller disk, and the remedy. The text has no amounts, because `watch` repeats
-    /// a problem whose text has changed.
+    /// Names the directory on the fuller disk, and the remedy. The text has no amounts, because
+    /// `watch` repeats a problem whose text has changed.
     pub(crate) fn advice(&self) -> String {
         const MOVE: &str = "free some space there, or move the data folder to another disk, and then run \
             `hub sync --folder NEW_PATH` in each working directory";

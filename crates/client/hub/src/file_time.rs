@@ -12,13 +12,15 @@ const SECOND: i64 = 1_000_000_000;
 /// The fraction of a second, in nanoseconds, that marks a time as an estimate.
 const ESTIMATE_FRACTION: i64 = 1_000;
 
-/// A time in nanoseconds since the Unix epoch. Every value is valid, and the range covers the years 1678 to
+/// A time in nanoseconds since the Unix epoch. Every value is valid, and the range covers the years
+/// 1678 to
 /// 2261. Times outside that range are clamped to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileTime(i64);
 
 impl FileTime {
-    /// Returns the time that is `nanoseconds` after the Unix epoch, or before it for a negative number.
+    /// Returns the time that is `nanoseconds` after the Unix epoch, or before it for a negative
+    /// number.
     pub fn from_nanoseconds(nanoseconds: i64) -> FileTime {
         FileTime(nanoseconds)
     }
@@ -38,8 +40,8 @@ impl FileTime {
 
     /// Returns a substitute for a modification time that is unknown, in the second `unix_seconds`.
     ///
-    /// An estimate has a fixed fraction of a second. hub can therefore recognize the files that it has
-    /// given an estimate, and correct their times later, without keeping a list of those files.
+    /// An estimate has a fixed fraction of a second. hub can therefore recognize the files that it
+    /// has given an estimate, and correct their times later, without keeping a list of those files.
     pub fn estimate(unix_seconds: u64) -> FileTime {
         let seconds = i64::try_from(unix_seconds).unwrap_or(i64::MAX);
         FileTime(seconds.min(i64::MAX / SECOND) * SECOND + ESTIMATE_FRACTION)
@@ -50,8 +52,8 @@ impl FileTime {
         self.0 % SECOND == ESTIMATE_FRACTION
     }
 
-    /// Makes this the modification time of `file`, unless it is in the future. An estimate in the future
-    /// is replaced by one for the current second, so that it can still be corrected.
+    /// Makes this the modification time of `file`, unless it is in the future. An estimate in the
+    /// future is replaced by one for the current second, so that it can still be corrected.
     ///
     /// # Errors
     /// The file system's error, for example if another user owns the file.

@@ -30,8 +30,8 @@ pub enum StateError {
     },
 }
 
-/// Reads a file that [`write_state`] wrote with the same `format` tag. Returns `None` if the file is
-/// missing.
+/// Reads a file that [`write_state`] wrote with the same `format` tag. Returns `None` if the file
+/// is missing.
 pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Option<T>, StateError> {
     let Some(bytes) = ignore_not_found(fs::read(path)).map_err(io_error(path))? else {
         return Ok(None);
@@ -45,8 +45,8 @@ pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Opti
         .ok_or_else(|| StateError::Damaged { path: path.into() })
 }
 
-/// Atomically replaces the state file at `path` with `value`. `format` is a tag such as `hub/index/1`. The
-/// caller must hold a lock that excludes other writers of `path`.
+/// Atomically replaces the state file at `path` with `value`. `format` is a tag such as
+/// `hub/index/1`. The caller must hold a lock that excludes other writers of `path`.
 pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result<(), StateError> {
     let mut bytes = postcard::to_extend(value, format!("{format}\n").into_bytes())
         .map_err(|error| io_error(path)(io::Error::other(error)))?;
@@ -55,7 +55,8 @@ pub fn write_state<T: Serialize>(path: &Path, format: &str, value: &T) -> Result
     write_atomic(path, &bytes)
 }
 
-/// Reads a state file that can be rebuilt. Returns the default value if the file is missing or unreadable.
+/// Reads a state file that can be rebuilt. Returns the default value if the file is missing or
+/// unreadable.
 pub fn read_cache<T: DeserializeOwned + Default>(path: &Path, format: &str) -> T {
     read_state(path, format).ok().flatten().unwrap_or_default()
 }

@@ -7,7 +7,8 @@ use client_cli::member::escape_control;
 /// Joins the first `limit` of `items` with commas, and counts the others.
 pub(crate) fn list_some(items: &[impl ToString], limit: usize) -> String {
     let named: Vec<_> = items.iter().take(limit).map(ToString::to_string).collect();
-    // Escape control characters, because a line break in a path would start a new line of the message.
+    // Escape control characters, because a line break in a path would start a new line of the
+    // message.
     let named = escape_control(&named.join(", "));
     match items.len().saturating_sub(limit) {
         0 => named,

@@ -1,5 +1,6 @@
-//! The library's lower layers, for a program that needs a space's raw versions or drives a connection itself.
-//! Holdfast's folder sync and command line use them. Most apps need only the crate's root.
+//! The library's lower layers, for a program that needs a space's raw versions or drives a
+//! connection itself. Holdfast's folder sync and command line use them. Most apps need only the
+//! crate's root.
 //!
 //! | Task | Call |
 //! | --- | --- |
@@ -9,8 +10,8 @@
 //! | Speak the protocol without an account's folder | [`Replica::in_memory`](replica::Replica::in_memory), [`Connection`](connection::Connection) |
 //!
 //! The owner of a replica does what a handle would do. It [sends](Session::send) its writes,
-//! [maintains](Manual::maintain) the space after each sync, and [replaces](Manual::replace_reused_key) a retired
-//! device key.
+//! [maintains](Manual::maintain) the space after each sync, and
+//! [replaces](Manual::replace_reused_key) a retired device key.
 
 pub use crate::account::nodes_to_dial;
 pub use crate::api::membership::resolve_invite;

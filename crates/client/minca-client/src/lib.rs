@@ -33,8 +33,8 @@
 //! | Test an app without a host or a disk | [`Client::in_memory`] |
 //! | Restore an account on a new device | [`Account::recovery_code`], [`Account::from_recovery_code`], [`Hosts::recover`], [`Client::restore`] |
 //!
-//! The library logs through `tracing`, and uses the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY`.
-//! The module [`advanced`] has its lower layers.
+//! The library logs through `tracing`, and uses the proxy in `HTTPS_PROXY`, `HTTP_PROXY` or
+//! `ALL_PROXY`. The module [`advanced`] has its lower layers.
 
 #![warn(
     missing_docs,
@@ -44,11 +44,13 @@
     clippy::missing_errors_doc
 )]
 
-// The implementation. Each group depends only on those above it, and `tests/lint/imports` checks this list:
+// The implementation. Each group depends only on those above it, and `tests/lint/imports` checks
+// this list:
 //
 //   model     Identities, a space's constitution and keys, and typed bodies
 //   storage   The database and the file cache
-//   replica   One space on this device: records, access changes, keys, mirrors and the protocol's state machine
+//   replica   One space on this device: records, access changes, keys, mirrors and the protocol's
+//             state machine
 //   folder    The layout of the data folder and of the state directory
 //   network   The WebSocket connection and the hosting API of one host
 //   reports   Errors, notices and events
@@ -115,7 +117,8 @@ pub mod error {
     };
 }
 
-/// Files that are attached to records. See [`Collection::create_with_file`] and [`SpaceHandle::read_file`].
+/// Files that are attached to records. See [`Collection::create_with_file`] and
+/// [`SpaceHandle::read_file`].
 ///
 /// A sync uploads files, but downloads only records unless the device has a mirror.
 /// [`SpaceHandle::absent_files`] lists the files that this device
@@ -150,7 +153,8 @@ pub mod files {
     };
 }
 
-/// The state of an account's mirrors, and the versions that no copy has. See [`MemberFolder::add_mirror`].
+/// The state of an account's mirrors, and the versions that no copy has. See
+/// [`MemberFolder::add_mirror`].
 pub mod copies {
     #[doc(inline)]
     pub use {

@@ -1,8 +1,8 @@
 //! Authenticates operators by their tokens, and checks their roles.
 //!
 //! A named operator's token is `<name>.<256 random bits>`, of which the database has only the hash.
-//! The bootstrap token comes from the host key or from a file. It has the role `admin`, and needs no
-//! database.
+//! The bootstrap token comes from the host key or from a file. It has the role `admin`, and needs
+//! no database.
 
 use std::sync::Arc;
 
@@ -27,9 +27,9 @@ pub(super) const BOOTSTRAP_ACTOR: &str = "bootstrap";
 /// The name that the audit log shows for a caller whose token was refused.
 pub(super) const UNKNOWN_ACTOR: &str = "unknown";
 
-/// The hourly limit on failed logins across the cluster. Further failures get HTTP 429 and no audit entry.
-/// The limit never blocks a valid token, because otherwise anyone who can reach the admin port could lock
-/// the operators out.
+/// The hourly limit on failed logins across the cluster. Further failures get HTTP 429 and no audit
+/// entry. The limit never blocks a valid token, because otherwise anyone who can reach the admin
+/// port could lock the operators out.
 const FAILED_LOGINS_PER_HOUR: u32 = 20;
 
 /// The hash of the bootstrap token, which has the role `admin` and is not stored in the database.
@@ -60,12 +60,12 @@ impl Authenticator {
         Ok(found.filter(|operator| (self.context.clock)() < operator.expires_at))
     }
 
-    /// Returns the operator who holds `token`. A refusal is recorded in the audit log, unless the limit on
-    /// failed logins is exceeded.
+    /// Returns the operator who holds `token`. A refusal is recorded in the audit log, unless the
+    /// limit on failed logins is exceeded.
     ///
     /// # Errors
-    /// HTTP 401 if the token is not valid, or 429 if it is not valid and too many logins have failed
-    /// recently.
+    /// HTTP 401 if the token is not valid, or 429 if it is not valid and too many logins have
+    /// failed recently.
     pub(super) async fn authenticate(&self, token: &str) -> Result<Operator, AdminError> {
         let hash = ContentId::of(token.as_bytes());
         if are_equal(hash.digest(), self.bootstrap.0.digest()) {
@@ -83,8 +83,8 @@ impl Authenticator {
         }
     }
 
-    /// Fails as [`Authenticator::authenticate`] does for an invalid token. `name` is the operator whom the
-    /// token claims to belong to.
+    /// Fails as [`Authenticator::authenticate`] does for an invalid token. `name` is the operator
+    /// whom the token claims to belong to.
     pub(super) async fn refuse_login<T: Send + 'static>(
         &self,
         name: Option<String>,
@@ -130,8 +130,8 @@ impl Authenticator {
 #[derive(Clone)]
 pub(super) struct Caller(pub(super) Arc<Admin>);
 
-/// Restricts `handlers` to the operators whose role is at least `role`. A handler receives its [`Admin`]
-/// only through this function, so a route without a role can perform no operation.
+/// Restricts `handlers` to the operators whose role is at least `role`. A handler receives its
+/// [`Admin`] only through this function, so a route without a role can perform no operation.
 pub(super) fn with_role<S>(role: Role, handlers: MethodRouter<S>) -> MethodRouter<S>
 where
     S: Clone + Send + Sync + 'static,
@@ -141,9 +141,9 @@ where
 
 /// Middleware that checks the caller's role, and adds the [`Admin`] to the request.
 ///
-/// Also refuses requests that change data, except those below `/admin/cluster`, if this process has not
-/// reached the bucket since it started. Without the bucket, the process cannot tell whether its database is
-/// out of date.
+/// Also refuses requests that change data, except those below `/admin/cluster`, if this process has
+/// not reached the bucket since it started. Without the bucket, the process cannot tell whether its
+/// database is out of date.
 async fn authorize(
     State(required): State<Role>,
     Extension(Caller(admin)): Extension<Caller>,
@@ -169,8 +169,8 @@ async fn authorize(
     Ok(next.run(request).await)
 }
 
-/// Middleware that rejects a request without a valid bearer token, before its body is read. It adds the
-/// [`Caller`] to the request.
+/// Middleware that rejects a request without a valid bearer token, before its body is read. It adds
+/// the [`Caller`] to the request.
 pub(super) async fn require_token(
     State(authenticator): State<Authenticator>,
     mut request: Request,

@@ -65,7 +65,8 @@ pub(super) struct ListAccountsQuery {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AllowQuery {
-    /// One line of up to 500 characters, for other operators. An empty note removes the existing one. Without this parameter, the existing note stays.
+    /// One line of up to 500 characters, for other operators. An empty note removes the existing
+    /// one. Without this parameter, the existing note stays.
     #[serde(default)]
     pub(super) note: Option<String>,
 }
@@ -127,7 +128,8 @@ pub(super) async fn allow_account(
         .ok_or_else(|| AdminError::conflict("another operator has just denied the account"))
 }
 
-/// Removes an account's pending request or its admission. An admitted account's service ends, with the usual notice.
+/// Removes an account's pending request or its admission. An admitted account's service ends, with
+/// the usual notice.
 #[utoipa::path(
     delete,
     path = "/admin/accounts/{account}",

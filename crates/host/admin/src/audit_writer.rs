@@ -65,9 +65,9 @@ impl AdminContext {
     }
 }
 
-/// Records `event` in the audit log, runs `work` and records its outcome. The work runs to completion even
-/// if the client disconnects. `work` is boxed because each handler's future has its own type, and the
-/// compiler would otherwise generate a copy of this function for each type.
+/// Records `event` in the audit log, runs `work` and records its outcome. The work runs to
+/// completion even if the client disconnects. `work` is boxed because each handler's future has its
+/// own type, and the compiler would otherwise generate a copy of this function for each type.
 async fn audited<T: Send + 'static>(
     audit_log: Arc<Store>,
     clock: fn() -> u64,
@@ -124,9 +124,9 @@ mod tests {
         }
     }
 
-    /// Runs `work` as an audited request, on a store whose operation named `failing` always fails. Returns
-    /// the result and the outcome of each audit entry: `None` if unfinished, `Some(None)` for a success,
-    /// and otherwise the error message.
+    /// Runs `work` as an audited request, on a store whose operation named `failing` always fails.
+    /// Returns the result and the outcome of each audit entry: `None` if unfinished, `Some(None)`
+    /// for a success, and otherwise the error message.
     async fn run_audited(
         failing: &'static str,
         work: impl Future<Output = Result<(), AdminError>> + Send + 'static,

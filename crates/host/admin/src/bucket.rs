@@ -1,5 +1,5 @@
-//! The routes that flush to the bucket, repair the bucket and pause its maintenance. Each acts on all
-//! workers.
+//! The routes that flush to the bucket, repair the bucket and pause its maintenance. Each acts on
+//! all workers.
 
 use std::sync::Arc;
 
@@ -44,8 +44,8 @@ async fn flush_everything(
     Ok(())
 }
 
-/// Pauses compaction, deletion and scrubbing, and backs up everything committed so far. If that backup
-/// fails, the response is an error and the pause stays in effect.
+/// Pauses compaction, deletion and scrubbing, and backs up everything committed so far. If that
+/// backup fails, the response is an error and the pause stays in effect.
 #[utoipa::path(post, path = "/admin/bucket/pause", responses((status = NO_CONTENT), AdminError))]
 pub(super) async fn pause_bucket(
     Extension(admin): Extension<Arc<Admin>>,

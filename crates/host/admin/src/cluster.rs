@@ -13,8 +13,8 @@ use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 
-/// The minimum length of an id prefix that selects a worker. If shorter prefixes were allowed, a mistyped
-/// worker name could match another worker's id by accident.
+/// The minimum length of an id prefix that selects a worker. If shorter prefixes were allowed, a
+/// mistyped worker name could match another worker's id by accident.
 const MIN_ID_PREFIX: usize = 4;
 const UNKNOWN_WORKER: &str = "no live worker has this name, address or id prefix (at least 4 \
     characters); `holdfast admin cluster` lists the workers";
@@ -41,7 +41,8 @@ pub struct ClusterView {
     pub fronts: Vec<FrontView>,
     /// The hosting and billing settings on which the processes disagree.
     pub differing_settings: Vec<String>,
-    /// One sentence for each reason why some devices cannot sync records or files. Empty in a healthy cluster.
+    /// One sentence for each reason why some devices cannot sync records or files. Empty in a
+    /// healthy cluster.
     pub outages: Vec<String>,
     /// One sentence for each other fault that needs attention.
     pub warnings: Vec<String>,
@@ -327,7 +328,8 @@ async fn set_draining(
 
     let mut others = snapshot.workers.iter().filter(|other| other.info.id != id);
     let is_last = others.all(|other| !other.is_active());
-    // A worker that has suspended its drain has already cleared its flag, so it would not notice an undo.
+    // A worker that has suspended its drain has already cleared its flag, so it would not notice an
+    // undo.
     let is_suspended = !worker.is_draining && snapshot.is_drain_suspended(id);
 
     let event = AuditEvent::new(if draining { "drain" } else { "drain undo" });

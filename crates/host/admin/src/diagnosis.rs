@@ -20,7 +20,8 @@ use super::{
     Admin, ClusterView, HostStatus, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView,
 };
 
-/// A subscription gets a warning if none of its spaces has had a connection or a write for this long.
+/// A subscription gets a warning if none of its spaces has had a connection or a write for this
+/// long.
 const INACTIVE_SECONDS: u64 = 7 * 24 * 60 * 60;
 
 /// The number of spaces whose need for memory is measured, beginning with the one that has the most
@@ -64,7 +65,8 @@ pub struct SpaceStateView {
     pub space: String,
     /// Whether it is the subscription's carry space.
     pub is_carry_space: bool,
-    /// `hosted`, `stalled`, `restoring`, `too large`, `taken down`, `being deleted` or `not hosted`.
+    /// `hosted`, `stalled`, `restoring`, `too large`, `taken down`, `being deleted` or
+    /// `not hosted`.
     pub state: String,
     /// The reason for that state. Null if this subscription hosts the space and nothing is wrong.
     pub reason: Option<String>,
@@ -74,7 +76,8 @@ pub struct SpaceStateView {
     pub bytes: u64,
     /// The deletion date of a space that is retained but not hosted, in seconds since 1970.
     pub keep_until: Option<u64>,
-    /// When any device last connected to the space or wrote to it, in seconds since 1970. Null if none has since the space was last restored.
+    /// When any device last connected to the space or wrote to it, in seconds since 1970. Null if
+    /// none has since the space was last restored.
     pub active_at: Option<u64>,
 }
 
@@ -86,7 +89,8 @@ impl FindingView {
 }
 
 impl Admin {
-    /// Checks the host, the subscription and each of its spaces. `details` describes `subscription`.
+    /// Checks the host, the subscription and each of its spaces. `details` describes
+    /// `subscription`.
     pub(super) async fn diagnose(
         &self,
         subscription: &Subscription,
@@ -107,7 +111,8 @@ impl Admin {
             let mut text =
                 "No problem was found: the subscription is in service, and the host serves its spaces."
                     .to_owned();
-            // The host does not record a user's IP address, so it cannot tell whom such a suspension affects.
+            // The host does not record a user's IP address, so it cannot tell whom such a
+            // suspension affects.
             if !self.store.suspended_addresses().await?.is_empty() {
                 text.push_str(
                     " If the user gets HTTP 429, look for their IP address in the list of suspensions.",
@@ -233,8 +238,8 @@ impl Admin {
     }
 }
 
-/// Returns the faults of this process and of the cluster, the most severe first. The console's overview and
-/// every subscription's diagnosis show this list.
+/// Returns the faults of this process and of the cluster, the most severe first. The console's
+/// overview and every subscription's diagnosis show this list.
 pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<FindingView> {
     let mut findings = Vec::new();
     for text in describe_outages(cluster) {
@@ -263,8 +268,8 @@ pub(super) fn describe_outages(cluster: &ClusterView) -> Vec<String> {
     cluster.outages.iter().map(describe).collect()
 }
 
-/// Combines the state of a space with the subscription's effect on it. `condition` is `None` if the host
-/// stores nothing of the space.
+/// Combines the state of a space with the subscription's effect on it. `condition` is `None` if the
+/// host stores nothing of the space.
 fn space_state(
     subscription: &Subscription,
     usage: &SpaceUsageView,
@@ -285,8 +290,8 @@ fn space_state(
     let (severity, reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
     } else if !references.is_hosted {
-        // A user who deletes a pass does not expect its space to sync. The spaces of a subscription that
-        // has ended are retained too, but their passes remain.
+        // A user who deletes a pass does not expect its space to sync. The spaces of a subscription
+        // that has ended are retained too, but their passes remain.
         let has_ended = subscription.lifecycle.ending().is_some();
         let severity = match usage.state {
             QuotaState::Retained if !has_ended => Severity::Warning,

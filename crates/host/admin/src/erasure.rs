@@ -56,7 +56,8 @@ pub struct ErasureRequest {
     pub confirmation: String,
 }
 
-/// Shows what erasing a subscription would delete. `id` is anything that the search resolves to one subscription.
+/// Shows what erasing a subscription would delete. `id` is anything that the search resolves to one
+/// subscription.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}/erasure",
@@ -69,7 +70,8 @@ pub(super) async fn preview_erasure(
     Ok(Json(admin.plan_erasure(&id).await?.1))
 }
 
-/// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted in the background.
+/// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted
+/// in the background.
 #[utoipa::path(
     post,
     path = "/admin/subscriptions/{id}/erasure",
@@ -159,8 +161,9 @@ impl Admin {
             .iter()
             .find_map(|erased| erased.carry.as_ref())
         {
-            // Anyone with an invite can attach a carry space in an account's name. Trust the account
-            // only if the carry space has or had a pass, which shows that the account uses it.
+            // Anyone with an invite can attach a carry space in an account's name. Trust the
+            // account only if the carry space has or had a pass, which shows that the account uses
+            // it.
             let usage = self.store.usage(&carry.space).await?;
             let has_pass = !usage.passed.is_empty() || !usage.withdrawn.is_empty();
             account = has_pass.then_some(carry.account);
@@ -177,8 +180,9 @@ impl Admin {
             planned.kept_because = match self.membership(account.as_ref(), &status.row).await? {
                 Membership::OnlyMember => None,
                 Membership::NotAMember => Some(KeepReason::NotAMember),
-                // Keep a space whose retention period has not ended. The host does not record to whom it
-                // promised that period, so erasing the space now could break a promise to another member.
+                // Keep a space whose retention period has not ended. The host does not record to
+                // whom it promised that period, so erasing the space now could break a promise to
+                // another member.
                 Membership::Member | Membership::Unknown => {
                     (planned.retain_until > now).then_some(KeepReason::Retained)
                 }
@@ -260,8 +264,8 @@ impl Admin {
 }
 
 impl ErasureView {
-    /// Returns one sentence for each thing that the erasure deletes, and then one for each space that
-    /// the erasure keeps.
+    /// Returns one sentence for each thing that the erasure deletes, and then one for each space
+    /// that the erasure keeps.
     pub fn effects(&self) -> Vec<String> {
         let mut lines = Vec::new();
         lines.extend(

@@ -11,8 +11,8 @@ use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
 
-/// A failed admin request. The message may identify a user's account or space, because only operators read
-/// it.
+/// A failed admin request. The message may identify a user's account or space, because only
+/// operators read it.
 #[derive(Clone, Debug)]
 pub(super) struct AdminError {
     pub(super) status: StatusCode,
@@ -95,8 +95,9 @@ impl IntoResponse for AdminError {
     }
 }
 
-/// Documents the same error responses for all routes in the OpenAPI document. A list for each handler would
-/// be incomplete, because axum's extractors can reject any request before its handler runs.
+/// Documents the same error responses for all routes in the OpenAPI document. A list for each
+/// handler would be incomplete, because axum's extractors can reject any request before its handler
+/// runs.
 impl IntoResponses for AdminError {
     fn responses() -> BTreeMap<String, RefOr<ResponseSpec>> {
         let text = ContentBuilder::new().schema(Some(String::schema()));

@@ -46,12 +46,15 @@ const CHUNK_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ExportQuery {
-    /// Finish the archive even if versions or files are damaged or missing. Its `host/account.json` counts them.
+    /// Finish the archive even if versions or files are damaged or missing. Its `host/account.json`
+    /// counts them.
     #[serde(default)]
     allow_incomplete: bool,
 }
 
-/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id` is as for an erasure. The response is aborted if the export fails or is incomplete, and the audit log has the cause.
+/// Streams a tar archive of one subscription, with its spaces, ledger and reminder addresses. `id`
+/// is as for an erasure. The response is aborted if the export fails or is incomplete, and the
+/// audit log has the cause.
 #[utoipa::path(
     post,
     path = "/admin/subscriptions/{id}/export",
@@ -88,8 +91,8 @@ pub(super) async fn export_space(
     stream_archive(admin, event, "space", spaces, Vec::new(), query)
 }
 
-/// Starts an export that the audit log records as `event`, and returns the response that streams the
-/// archive. The file's name begins with `name`.
+/// Starts an export that the audit log records as `event`, and returns the response that streams
+/// the archive. The file's name begins with `name`.
 fn stream_archive(
     admin: Arc<Admin>,
     event: AuditEvent,
@@ -109,8 +112,8 @@ fn stream_archive(
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
         let _permit = EXPORT_PERMITS.acquire().await;
-        // Write the archive on a blocking thread, because writes to the pipe block while the client is not
-        // reading.
+        // Write the archive on a blocking thread, because writes to the pipe block while the client
+        // is not reading.
         let write = move || {
             Handle::current().block_on(caller.write_archive(out, spaces, description, query))
         };
@@ -132,8 +135,8 @@ fn stream_archive(
     };
 
     let task = tokio::spawn(async move { admin.audited(event, export).await });
-    // End the stream with an error if the export failed. That aborts the response, so a client cannot
-    // mistake a partial archive for a complete one.
+    // End the stream with an error if the export failed. That aborts the response, so a client
+    // cannot mistake a partial archive for a complete one.
     let outcome = stream::once(async {
         // Wait for the task, so that the audit log has the outcome before the response ends.
         let _ = task.await;
@@ -162,8 +165,8 @@ struct SpaceSelection {
 }
 
 impl Admin {
-    /// Returns the spaces to export, and a JSON description of each subscription. A description lists
-    /// the spaces that are left out because the subscriber cannot read them.
+    /// Returns the spaces to export, and a JSON description of each subscription. A description
+    /// lists the spaces that are left out because the subscriber cannot read them.
     async fn describe_account(
         &self,
         ids: &[SubscriptionId],
@@ -184,8 +187,8 @@ impl Admin {
         Ok((spaces, descriptions))
     }
 
-    /// Divides a subscription's spaces by whether the subscriber could read them through sync. Leaves
-    /// out the spaces that are taken down, or that the subscription has never hosted.
+    /// Divides a subscription's spaces by whether the subscriber could read them through sync.
+    /// Leaves out the spaces that are taken down, or that the subscription has never hosted.
     async fn select_spaces(
         &self,
         subscription: &Subscription,
@@ -212,11 +215,12 @@ impl Admin {
                 candidates.push(passed.space);
             }
         }
-        // Include the spaces of deleted passes. An app deletes its passes when its user stops using this
-        // host, and that user may still want to export those spaces.
+        // Include the spaces of deleted passes. An app deletes its passes when its user stops using
+        // this host, and that user may still want to export those spaces.
         candidates.extend(usage.withdrawn.iter().map(|(space, _)| *space));
-        // Export the carry space only if it has or had a pass, which shows that the account uses it.
-        // Otherwise it may be someone else's space that the subscriber has attached with an invite.
+        // Export the carry space only if it has or had a pass, which shows that the account uses
+        // it. Otherwise it may be someone else's space that the subscriber has attached with an
+        // invite.
         if !usage.passed.is_empty() || !usage.withdrawn.is_empty() {
             candidates.push(referrer);
         }
@@ -246,8 +250,9 @@ impl Admin {
         Ok(selection)
     }
 
-    /// Whether a subscriber may read `space`. That is so if the space is public, if the subscriber's
-    /// `read_key` is the space's current read key, or if the subscriber's `account` is a member (04 §6.3).
+    /// Whether a subscriber may read `space`. That is so if the space is public, if the
+    /// subscriber's `read_key` is the space's current read key, or if the subscriber's `account` is
+    /// a member (04 §6.3).
     async fn can_read(
         &self,
         account: Option<&Did>,
@@ -269,9 +274,9 @@ impl Admin {
         }
     }
 
-    /// Writes the archive to `out`, and returns the counts of damaged or missing versions and files. If
-    /// there are any and `query.allow_incomplete` is false, the archive gets no manifest, so that no import
-    /// accepts it.
+    /// Writes the archive to `out`, and returns the counts of damaged or missing versions and
+    /// files. If there are any and `query.allow_incomplete` is false, the archive gets no manifest,
+    /// so that no import accepts it.
     async fn write_archive(
         &self,
         out: File,
@@ -286,8 +291,8 @@ impl Admin {
         for space in spaces {
             let mut writer = [0; 16];
             getrandom::fill(&mut writer)?;
-            // Open new database readers for each space. A reader keeps a read transaction open, and no
-            // transaction should last for the whole export.
+            // Open new database readers for each space. A reader keeps a read transaction open, and
+            // no transaction should last for the whole export.
             let readers = [(self.open_reader)().await?, (self.open_reader)().await?];
             let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
                 continue;

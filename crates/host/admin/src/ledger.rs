@@ -20,7 +20,8 @@ use super::{Admin, PAGE_SIZE};
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;
 
-/// The prefixes of Stripe's ids for a payment, a refund or a dispute, and for the events that report them.
+/// The prefixes of Stripe's ids for a payment, a refund or a dispute, and for the events that
+/// report them.
 const STRIPE_PREFIXES: [&str; 11] = [
     "cs_", "in_", "inpay_", "pi_", "ch_", "py_", "re_", "pyr_", "dp_", "du_", "evt_",
 ];
@@ -137,8 +138,8 @@ pub(super) async fn add_credit(
 }
 
 impl Admin {
-    /// Returns a subscription's balance and up to `limit` ledger entries with numbers below `before`,
-    /// newest first.
+    /// Returns a subscription's balance and up to `limit` ledger entries with numbers below
+    /// `before`, newest first.
     pub(super) async fn statement(
         &self,
         id: &SubscriptionId,
@@ -150,8 +151,8 @@ impl Admin {
             self.require_subscription(id).await?;
         }
 
-        // Compute the balance and the lines from the same entries, so that a concurrent payment is in
-        // both or in neither.
+        // Compute the balance and the lines from the same entries, so that a concurrent payment is
+        // in both or in neither.
         let state = LedgerState::fold(entries.clone());
         let balance = state.balance().amount((self.clock)());
         let lines = statement(entries);
@@ -168,8 +169,8 @@ impl Admin {
         })
     }
 
-    /// Adds a credit to a subscription's ledger, and backs up the ledger. Adds nothing if the ledger
-    /// already has a credit with the request's idempotency key.
+    /// Adds a credit to a subscription's ledger, and backs up the ledger. Adds nothing if the
+    /// ledger already has a credit with the request's idempotency key.
     pub(super) async fn credit(
         self: &Arc<Self>,
         id: SubscriptionId,
@@ -194,8 +195,8 @@ impl Admin {
         let event = AuditEvent::new("credit")
             .target(id)
             .detail(detail.trim_end());
-        // On a host that takes no payments, a credit is the only way to pay. There the whole credit may
-        // pay for the time offline of spaces that the subscription did not host before.
+        // On a host that takes no payments, a credit is the only way to pay. There the whole credit
+        // may pay for the time offline of spaces that the subscription did not host before.
         let purpose = PaymentPurpose {
             started_at: u64::MAX,
             offer: (!service.takes_payments()).then(|| posting.event.amount()),
@@ -226,8 +227,8 @@ impl Admin {
         credited.await
     }
 
-    /// Fails if `id` is the DID of an account instead of the id of that account's subscription. Crediting
-    /// the DID would create a new subscription that nobody uses.
+    /// Fails if `id` is the DID of an account instead of the id of that account's subscription.
+    /// Crediting the DID would create a new subscription that nobody uses.
     async fn reject_account(&self, id: &SubscriptionId) -> Result<(), AdminError> {
         let resolved = self.resolve(&id.to_string()).await?;
         if resolved != *id {
@@ -237,8 +238,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Fails if the ledger of subscription `id` already has an entry with the same idempotency key as
-    /// `posting`, but with a different amount.
+    /// Fails if the ledger of subscription `id` already has an entry with the same idempotency key
+    /// as `posting`, but with a different amount.
     async fn check_repetition(
         &self,
         id: &SubscriptionId,

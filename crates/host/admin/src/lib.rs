@@ -1,9 +1,9 @@
 //! The admin API, served on its own port by every process.
 //!
-//! Every request needs an operator's token, whose role decides which routes it may call. The exception is
-//! the proof that commands ask for before they send a token. Logins and requests that change or export
-//! data are recorded in the audit log. The operator console, on the same port, offers the common
-//! operations to a browser.
+//! Every request needs an operator's token, whose role decides which routes it may call. The
+//! exception is the proof that commands ask for before they send a token. Logins and requests that
+//! change or export data are recorded in the audit log. The operator console, on the same port,
+//! offers the common operations to a browser.
 
 mod access;
 mod addresses;
@@ -93,8 +93,8 @@ pub struct AdminContext {
     pub addresses: Arc<AddressList>,
     /// The subscription operations. `None` if hosting is disabled.
     pub service: Option<Arc<SubscriptionService>>,
-    /// The service that backs up the operators' decisions. Unlike `service`, it exists even if hosting
-    /// is disabled.
+    /// The service that backs up the operators' decisions. Unlike `service`, it exists even if
+    /// hosting is disabled.
     pub records: Arc<SubscriptionService>,
     /// Opens a reader on the database, for an export.
     pub open_reader: OpenReader,
@@ -112,8 +112,8 @@ pub struct AdminContext {
     pub max_backup_lag: Duration,
 }
 
-/// Performs admin operations on behalf of one authenticated operator. Handlers receive this handle as a
-/// request extension, which only [`access::with_role`] adds.
+/// Performs admin operations on behalf of one authenticated operator. Handlers receive this handle
+/// as a request extension, which only [`access::with_role`] adds.
 struct Admin {
     context: Arc<AdminContext>,
     operator: Operator,
@@ -147,8 +147,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Withdraws an operator's decision, and backs up the withdrawal. Returns whether the decision was
-    /// in force.
+    /// Withdraws an operator's decision, and backs up the withdrawal. Returns whether the decision
+    /// was in force.
     async fn withdraw(&self, content: &DecisionContent) -> Result<bool, AdminError> {
         let was_in_force = self.store.withdraw(content).await?;
         let key = content.key();

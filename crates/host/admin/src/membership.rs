@@ -1,5 +1,5 @@
-//! Determines whether a subscriber is a member of a space. A pass does not prove membership, because
-//! anyone who knows a space's constitution can write a pass for the space.
+//! Determines whether a subscriber is a member of a space. A pass does not prove membership,
+//! because anyone who knows a space's constitution can write a pass for the space.
 
 use backup::{HistoryError, load_stored_history};
 use minca_record::did::Did;
@@ -17,13 +17,14 @@ pub(super) enum Membership {
     Member,
     /// The account is not a current member.
     NotAMember,
-    /// Membership cannot be determined, because the space's access history or constitution is damaged.
+    /// Membership cannot be determined, because the space's access history or constitution is
+    /// damaged.
     Unknown,
 }
 
 impl Admin {
-    /// Returns the membership of `account`, by replaying the access history of `space`. `account` is
-    /// `None` if the subscriber has not proven an account.
+    /// Returns the membership of `account`, by replaying the access history of `space`. `account`
+    /// is `None` if the subscriber has not proven an account.
     pub(super) async fn membership(
         &self,
         account: Option<&Did>,

@@ -1,5 +1,5 @@
-//! The routes that list the payers with the highest usage, and that read and set the cap on new free
-//! accounts.
+//! The routes that list the payers with the highest usage, and that read and set the cap on new
+//! free accounts.
 
 use std::sync::Arc;
 use std::time::Duration;

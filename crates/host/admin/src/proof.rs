@@ -1,11 +1,13 @@
-//! The exchange by which a command learns that a server already knows its token, before it sends the token.
+//! The exchange by which a command learns that a server already knows its token, before it sends
+//! the token.
 //!
 //! Another program can bind the admin port while the host is stopped. Both messages are therefore
-//! authenticated with the token's hash, which only the host has. The command authenticates first, so a
-//! caller without a token obtains nothing against which to test guesses.
+//! authenticated with the token's hash, which only the host has. The command authenticates first,
+//! so a caller without a token obtains nothing against which to test guesses.
 //!
-//! The proof does not cover the client's address, because it must pass through an SSH tunnel and `kubectl port-forward`.
-//! A program that holds the port while the host restarts can therefore relay it.
+//! The proof does not cover the client's address, because it must pass through an SSH tunnel and
+//! `kubectl port-forward`. A program that holds the port while the host restarts can therefore
+//! relay it.
 
 use std::net::SocketAddr;
 
@@ -38,8 +40,8 @@ pub struct Challenge {
 /// The host's answer to a [`Challenge`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Proof {
-    /// The address at which the host accepted the connection. It exposes a program that forwards the
-    /// challenge from another port.
+    /// The address at which the host accepted the connection. It exposes a program that forwards
+    /// the challenge from another port.
     address: Option<SocketAddr>,
     mac: String,
 }
@@ -52,8 +54,8 @@ impl Challenge {
         Challenge { nonce, mac }
     }
 
-    /// Whether `proof` comes from a server that knows `token`. If `address` is given, that server must also
-    /// have accepted the connection at that address.
+    /// Whether `proof` comes from a server that knows `token`. If `address` is given, that server
+    /// must also have accepted the connection at that address.
     pub fn is_met_by(&self, proof: &Proof, token: &str, address: Option<SocketAddr>) -> bool {
         let expected = self.answer(&ContentId::of(token.as_bytes()), proof.address);
         are_equal(expected.mac.as_bytes(), proof.mac.as_bytes())
@@ -83,8 +85,8 @@ fn mac(token_hash: &ContentId, message: &str) -> String {
     base64url::encode(hmac::sign(&key, message.as_bytes()).as_ref())
 }
 
-/// Answers a challenge. One for an unknown token counts as a failed login. An expired token gets its proof,
-/// and is refused in the request that follows.
+/// Answers a challenge. One for an unknown token counts as a failed login. An expired token gets
+/// its proof, and is refused in the request that follows.
 pub(super) async fn prove(
     State(authenticator): State<Authenticator>,
     extensions: Extensions,

@@ -122,12 +122,12 @@ impl Admin {
     }
 
     /// Resolves `text` to the id of one subscription, which need not exist. `text` is a complete
-    /// subscription id, account DID, space id, payment id or reminder address. A space id resolves to the
-    /// space's own subscription.
+    /// subscription id, account DID, space id, payment id or reminder address. A space id resolves
+    /// to the space's own subscription.
     ///
     /// If several subscriptions name an account, the account's DID is rejected as ambiguous. Those
-    /// subscriptions may belong to different people, because anyone with one of the account's view-only
-    /// invites can subscribe in the account's name.
+    /// subscriptions may belong to different people, because anyone with one of the account's
+    /// view-only invites can subscribe in the account's name.
     ///
     /// # Errors
     /// The identifier matches nothing, or several subscriptions.
@@ -141,8 +141,8 @@ impl Admin {
                     "subscription not found: expected its id, its account's DID, a payment id or a \
                      reminder address",
                 )),
-                // Anyone can pay for a space or get its reminders, so a payment id or an address does
-                // not identify the space's owner.
+                // Anyone can pay for a space or get its reminders, so a payment id or an address
+                // does not identify the space's owner.
                 [id @ SubscriptionId::Space(_)] => Err(AdminError::conflict(format!(
                     "this belongs to the subscription of a shared space: name it as {id}"
                 ))),

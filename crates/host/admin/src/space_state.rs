@@ -22,12 +22,13 @@ use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, ClusterView, PAGE_SIZE, SuspendedView};
 
-/// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because describing
-/// each subscriber takes several queries.
+/// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because
+/// describing each subscriber takes several queries.
 const LISTED_SUBSCRIBERS: usize = 50;
 
-/// The size, in bytes, of the largest access history that the API replays to explain a space. Replaying a
-/// larger history would take too much memory and time from a process that also serves clients.
+/// The size, in bytes, of the largest access history that the API replays to explain a space.
+/// Replaying a larger history would take too much memory and time from a process that also serves
+/// clients.
 const MAX_EXPLAINED_BYTES: u64 = 2 << 20;
 
 /// The reason that a hosted space without any problem shows.
@@ -156,7 +157,8 @@ pub(super) async fn get_space(
     admin.space(parse_space(&space)?).await.map(Json)
 }
 
-/// Returns what `holdfast explain` prints about a hosted space: its members, refused access changes and pending files.
+/// Returns what `holdfast explain` prints about a hosted space: its members, refused access changes
+/// and pending files.
 #[utoipa::path(
     get,
     path = "/admin/spaces/{space}/explanation",
@@ -319,8 +321,8 @@ impl Admin {
         Ok(warnings)
     }
 
-    /// Returns why the subscription `id`, which references `space`, does not host that space. Returns
-    /// `None` if there is no obstacle.
+    /// Returns why the subscription `id`, which references `space`, does not host that space.
+    /// Returns `None` if there is no obstacle.
     async fn obstacle(
         &self,
         id: &SubscriptionId,

@@ -111,8 +111,8 @@ pub(super) async fn add_space(
     let hosted = admin.audited(event, async move {
         let hosted = control.host_space(&space).await?;
         if has_explicit_key && hosted.read_key != space.read_key {
-            // If only subscriptions referenced the space, the first `host_space` call added the operator's
-            // reference but kept the old read key. A second call sets the requested key.
+            // If only subscriptions referenced the space, the first `host_space` call added the
+            // operator's reference but kept the old read key. A second call sets the requested key.
             return Ok(control.host_space(&space).await?);
         }
         Ok(hosted)

@@ -1,4 +1,5 @@
-//! Whether devices can use a process. systemd, `health`, `doctor` and the console all show this status.
+//! Whether devices can use a process. systemd, `health`, `doctor` and the console all show this
+//! status.
 
 use std::pin::Pin;
 
@@ -25,9 +26,11 @@ pub struct HostStatus {
     pub url: Option<String>,
     /// Why devices cannot use this process.
     pub faults: Vec<String>,
-    /// Why some devices cannot sync, according to the cluster's state. Another process may be the cause.
+    /// Why some devices cannot sync, according to the cluster's state. Another process may be the
+    /// cause.
     pub outages: Vec<String>,
-    /// Why the process could not reach the host at `url`. Devices on another network may still reach it.
+    /// Why the process could not reach the host at `url`. Devices on another network may still
+    /// reach it.
     pub url_warning: Option<String>,
     /// Whether a proxy at `url` damages WebSocket requests, so that no device can sync through it.
     /// `url_warning` then has the remedy.

@@ -102,8 +102,9 @@ impl SubscriptionView {
     }
 }
 
-/// Returns why a subscription is out of service, or else its payment state `state`. The payment state
-/// alone would mislead, because it stays `active` during a suspension and after the account has left.
+/// Returns why a subscription is out of service, or else its payment state `state`. The payment
+/// state alone would mislead, because it stays `active` during a suspension and after the account
+/// has left.
 fn badge(subscription: &Subscription, state: State) -> &'static str {
     if subscription.lifecycle.is_on_hold() {
         return "suspended";
@@ -127,7 +128,8 @@ pub struct SubscriptionDetails {
     /// What keeps it from syncing. Only the response to a GET of one subscription has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub diagnosis: Option<DiagnosisView>,
-    /// Its confirmed reminder addresses. Only that response has them, and only for the role `support` or `admin`.
+    /// Its confirmed reminder addresses. Only that response has them, and only for the role
+    /// `support` or `admin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reminder_addresses: Option<Vec<String>>,
 }

@@ -23,8 +23,8 @@ use super::subscription_views::{
 use super::suspensions::targets_of;
 use super::{Admin, PAGE_SIZE};
 
-/// The page size for listing the payers that have reached a limit. The page is small, because describing
-/// each payer takes several queries.
+/// The page size for listing the payers that have reached a limit. The page is small, because
+/// describing each payer takes several queries.
 const LIMITED_PAGE_SIZE: usize = 50;
 
 #[derive(Deserialize, IntoParams)]
@@ -69,7 +69,8 @@ pub(super) async fn list_subscriptions(
     admin.search(&search, PAGE_SIZE).await.map(Json)
 }
 
-/// Returns a subscription, its storage usage and what keeps it from syncing. `id` is anything that the search resolves to one subscription.
+/// Returns a subscription, its storage usage and what keeps it from syncing. `id` is anything that
+/// the search resolves to one subscription.
 #[utoipa::path(
     get,
     path = "/admin/subscriptions/{id}",
@@ -264,8 +265,9 @@ impl Admin {
         })
     }
 
-    /// Returns [`Admin::details`] with the diagnosis and, if the operator's role allows it, the reminder
-    /// addresses. The result quotes operators' reasons, so it must never go into a user's export.
+    /// Returns [`Admin::details`] with the diagnosis and, if the operator's role allows it, the
+    /// reminder addresses. The result quotes operators' reasons, so it must never go into a user's
+    /// export.
     pub(super) async fn details_for_support(
         self: &Arc<Self>,
         id: &SubscriptionId,
@@ -304,7 +306,8 @@ impl Admin {
                 .is_suspension_pending(&targets_of(subscription))
                 .await?;
 
-        // `quota_usage` reports no size for a space whose pass was deleted, so look up the size separately.
+        // `quota_usage` reports no size for a space whose pass was deleted, so look up the size
+        // separately.
         for space in view
             .spaces
             .iter_mut()
@@ -366,10 +369,10 @@ impl Admin {
                 let paid_until = subscription.paid_until;
                 change(&mut subscription);
                 if subscription.paid_until < paid_until {
-                    // Finish any pending backup of the subscription before shortening its paid period. If
-                    // the bucket has a backup that the database has not recorded yet, the host concludes
-                    // that the database was rolled back. The host then merges that backup into the
-                    // subscription, which would restore the longer period.
+                    // Finish any pending backup of the subscription before shortening its paid
+                    // period. If the bucket has a backup that the database has not recorded yet,
+                    // the host concludes that the database was rolled back. The host then merges
+                    // that backup into the subscription, which would restore the longer period.
                     let _ = service.backups().back_up(&id).await;
                 }
 

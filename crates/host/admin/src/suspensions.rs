@@ -21,8 +21,8 @@ use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, PAGE_SIZE, SpaceView};
 
-/// In a suspension's target, this prefix marks a DID as a subscription's id. A DID without the prefix
-/// always means an account.
+/// In a suspension's target, this prefix marks a DID as a subscription's id. A DID without the
+/// prefix always means an account.
 const SUBSCRIPTION_PREFIX: &str = "subscription:";
 
 const MAX_REASON_LENGTH: usize = 500;
@@ -30,15 +30,17 @@ const MAX_REASON_LENGTH: usize = 500;
 /// A suspension.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SuspendedView {
-    /// The kind of target. A suspended account cannot attach, and its carry spaces and passes have no
-    /// effect. A suspended space is not served, but its data is kept. Connections from a suspended
-    /// address are closed and refused.
+    /// The kind of target. A suspended account cannot attach, and its carry spaces and passes have
+    /// no effect. A suspended space is not served, but its data is kept. Connections from a
+    /// suspended address are closed and refused.
     pub kind: SuspendedKind,
-    /// The account's DID, `subscription:` and its DID, the space's id or the IP address. An IPv6 address covers its /64.
+    /// The account's DID, `subscription:` and its DID, the space's id or the IP address. An IPv6
+    /// address covers its /64.
     pub id: String,
     /// The reason that the operator gave. Users do not see it.
     pub reason: Option<String>,
-    /// The operator who suspended the target or, in the response to a lift, who lifted the suspension.
+    /// The operator who suspended the target or, in the response to a lift, who lifted the
+    /// suspension.
     pub by: String,
     /// When that happened, in seconds since 1970.
     pub at: u64,
@@ -142,7 +144,8 @@ pub(super) async fn list_suspensions(
     Ok(Json(views.collect()))
 }
 
-/// Suspends an account (by its DID), one subscription (as `subscription:DID`), a space or an IP address.
+/// Suspends an account (by its DID), one subscription (as `subscription:DID`), a space or an IP
+/// address.
 #[utoipa::path(
     put,
     path = "/admin/suspensions/{target}",
@@ -162,7 +165,8 @@ pub(super) async fn suspend(
         .map(Json)
 }
 
-/// Suspends a known space with a reason, and optionally erases it. Lifting the suspension ends the takedown.
+/// Suspends a known space with a reason, and optionally erases it. Lifting the suspension ends the
+/// takedown.
 #[utoipa::path(
     post,
     path = "/admin/spaces/{space}/takedown",
@@ -288,8 +292,8 @@ impl Admin {
         let admin = Arc::clone(self);
         let update = self.audited(AuditEvent::new("resume").target(&view.id), async move {
             if let (SuspensionTarget::Space(space), Some(service)) = (&target, &admin.service) {
-                // The space's references may have ended during the suspension, so give the space a new
-                // retention period.
+                // The space's references may have ended during the suspension, so give the space a
+                // new retention period.
                 admin
                     .store
                     .retain_space(space, service.time().delete_at().await?)
@@ -303,9 +307,9 @@ impl Admin {
         update.await.map(|()| view)
     }
 
-    /// Applies a stored suspension of `target`, or its lifting, and waits until it is in effect. Call this
-    /// even if the request stored no change. An earlier request may have stored the same change and then
-    /// timed out in this function, so the change may not be in effect yet.
+    /// Applies a stored suspension of `target`, or its lifting, and waits until it is in effect.
+    /// Call this even if the request stored no change. An earlier request may have stored the same
+    /// change and then timed out in this function, so the change may not be in effect yet.
     async fn propagate(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let own = async |id| {
             let found = self.store.subscription(&id).await;
@@ -334,8 +338,8 @@ impl Admin {
         Ok(self.control.wait_applied(scope).await?)
     }
 
-    /// Reviews and backs up `subscriptions` after an operator's decision that affects them. The review
-    /// stops or resumes their service and their charges.
+    /// Reviews and backs up `subscriptions` after an operator's decision that affects them. The
+    /// review stops or resumes their service and their charges.
     pub(super) async fn review_all(
         &self,
         subscriptions: Vec<Subscription>,
@@ -350,8 +354,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Fails if `target` is an account whose DID actually belongs to a subscription, or is a subscription
-    /// that does not exist. Suspending such a target would have no effect.
+    /// Fails if `target` is an account whose DID actually belongs to a subscription, or is a
+    /// subscription that does not exist. Suspending such a target would have no effect.
     async fn check_kind(&self, target: SuspensionTarget) -> Result<(), AdminError> {
         let (SuspensionTarget::Account(did) | SuspensionTarget::Subscription(did)) = target else {
             return Ok(());

@@ -34,7 +34,8 @@ pub struct TransferView {
     pub state: String,
     /// The subscription of an assigned or credited transfer.
     pub subscription: Option<String>,
-    /// For an unmatched or dismissed transfer: up to five earlier invoices with a close amount, the likeliest first.
+    /// For an unmatched or dismissed transfer: up to five earlier invoices with a close amount, the
+    /// likeliest first.
     #[serde(default)]
     pub likely_payers: Vec<LikelyPayer>,
 }
@@ -66,7 +67,8 @@ pub struct AssignRequest {
 pub struct RescanRequest {
     /// How far to go back: 1 to 30 days.
     pub days: u64,
-    /// Whether the host stops retrying the earlier blocks that the node has refused. Payments in them are never credited.
+    /// Whether the host stops retrying the earlier blocks that the node has refused. Payments in
+    /// them are never credited.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub give_up_skipped: bool,
 }
@@ -139,7 +141,8 @@ pub(super) async fn dismiss_transfer(
     admin.transfer(id).await.map(Json)
 }
 
-/// Makes the leader read the last days of the chain again, in place of any unfinished rescan. No transfer counts twice.
+/// Makes the leader read the last days of the chain again, in place of any unfinished rescan. No
+/// transfer counts twice.
 #[utoipa::path(
     post,
     path = "/admin/transfers/rescan",
@@ -215,8 +218,8 @@ impl Admin {
         self.transfer_view(&self.transfer_record(id).await?).await
     }
 
-    /// Returns the subscription that `text` names. It must exist or be known from `transfer`, because an
-    /// assignment to a mistaken id could not be undone.
+    /// Returns the subscription that `text` names. It must exist or be known from `transfer`,
+    /// because an assignment to a mistaken id could not be undone.
     pub(super) async fn resolve_payee(
         &self,
         transfer: &TransferView,

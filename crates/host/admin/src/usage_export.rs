@@ -37,14 +37,15 @@ pub(super) async fn export_usage(
         (header::CONTENT_DISPOSITION, &disposition),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    // An error aborts the response, so that a client cannot mistake a partial file for a complete one.
+    // An error aborts the response, so that a client cannot mistake a partial file for a complete
+    // one.
     let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
     let body = stream::iter([Ok(Vec::from(HEADER))]).chain(rows);
     Ok((headers, Body::from_stream(body)).into_response())
 }
 
-/// Returns the CSV rows that follow the subscription `after`, and the next cursor. Returns `None` after
-/// the last page.
+/// Returns the CSV rows that follow the subscription `after`, and the next cursor. Returns `None`
+/// after the last page.
 async fn next_page(
     admin: Arc<Admin>,
     after: Option<SubscriptionId>,
@@ -66,8 +67,8 @@ async fn next_page(
     Ok(Some((writer.into_inner()?, Some(cursor))))
 }
 
-/// Writes one subscription's CSV row. The fields need no escaping against spreadsheet formulas, because
-/// none of them contains text that a user can choose freely.
+/// Writes one subscription's CSV row. The fields need no escaping against spreadsheet formulas,
+/// because none of them contains text that a user can choose freely.
 fn write_row(writer: &mut csv::Writer<Vec<u8>>, view: SubscriptionView) -> csv::Result<()> {
     let dollars = |micros: Option<i64>| micros.map(|micros| Money::from_micros(micros).to_string());
     writer.serialize((

@@ -1,10 +1,11 @@
 //! Deletes a space that is no longer hosted, first from the bucket and then from the store
 //! (08 §16).
 //!
-//! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket until the
-//! deletion is complete. A process can be frozen and lose its lease, and the space can be hosted again in
-//! the meantime. To keep such a process from deleting the new data, the deletion repeats
-//! `Store::begin_deleting` before each delete request. That call fails if the lease is lost.
+//! Only objects of the host's own store writers are deleted. A purge marker stays in the bucket
+//! until the deletion is complete. A process can be frozen and lose its lease, and the space can be
+//! hosted again in the meantime. To keep such a process from deleting the new data, the deletion
+//! repeats `Store::begin_deleting` before each delete request. That call fails if the lease is
+//! lost.
 
 use minca_record::content_id::ContentId;
 use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
@@ -15,12 +16,13 @@ use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
 
-/// The number of objects that are deleted after each check of the shard's lease. It is the most that one
-/// bulk delete request accepts.
+/// The number of objects that are deleted after each check of the shard's lease. It is the most
+/// that one bulk delete request accepts.
 const DELETE_BATCH_SIZE: usize = 1_000;
 
-/// The maximum number of times that a deletion lists a space's objects and deletes those that remain. The
-/// limit is needed because a stale listing can keep returning objects that are already deleted.
+/// The maximum number of times that a deletion lists a space's objects and deletes those that
+/// remain. The limit is needed because a stale listing can keep returning objects that are already
+/// deleted.
 const MAX_LISTINGS: usize = 3;
 
 /// Deletes all data of a space for which [`store::Store::begin_deleting`] was called. Safe to
@@ -36,8 +38,8 @@ pub async fn delete_space(
 ) -> Result<bool, BackupError> {
     match store.pending_deletion(lease, space).await {
         Ok(Some(PendingDeletion::Space)) => {}
-        // Only a quarantined copy of the space's rows is to be deleted. Delete those rows without reading
-        // them, because they may be too damaged to decode.
+        // Only a quarantined copy of the space's rows is to be deleted. Delete those rows without
+        // reading them, because they may be too damaged to decode.
         Ok(Some(PendingDeletion::QuarantinedCopy)) => {
             while !store.delete_rows(lease, space).await? {}
             store.finish_deleting(lease, space).await?;
@@ -48,9 +50,9 @@ pub async fn delete_space(
         Err(error) => return Err(error.into()),
     }
 
-    // Stop if the database was rolled back and the metadata backup is unreadable. That backup may be the
-    // only evidence that the space is hosted again. If there was no rollback, an unreadable backup is
-    // deleted like any other object.
+    // Stop if the database was rolled back and the metadata backup is unreadable. That backup may
+    // be the only evidence that the space is hosted again. If there was no rollback, an unreadable
+    // backup is deleted like any other object.
     if let Err(error @ BucketError::InvalidDocument(_)) = bucket.get_metadata(space).await
         && store.needs_restore(space).await?
     {
@@ -58,8 +60,9 @@ pub async fn delete_space(
     }
 
     let writers = Writers::read(store, bucket, space).await?;
-    // After a database rollback, an erasure is applied again to the old rows. If the space was hosted
-    // again after the erasure, the bucket has its new data, which must be restored instead of deleted.
+    // After a database rollback, an erasure is applied again to the old rows. If the space was
+    // hosted again after the erasure, the bucket has its new data, which must be restored instead
+    // of deleted.
     if writers.is_hosted_again && store.restore_after_erasure(lease, space).await? {
         return Ok(false);
     }
@@ -67,15 +70,15 @@ pub async fn delete_space(
     let own = &(&writers.own | &writers.deleted) | &writers.undecided;
     bucket.put_purge_marker(space, own.iter(), now).await?;
 
-    // The metadata backup is normally deleted when the host stops hosting the space. Delete it here too,
-    // because the responsible process may have exited before it did so.
+    // The metadata backup is normally deleted when the host stops hosting the space. Delete it here
+    // too, because the responsible process may have exited before it did so.
     store.begin_deleting(lease, space).await?;
     bucket.delete_metadata(space).await?;
     bucket.delete_quarantined_metadata(space).await?;
 
-    // Start with the segments that the database records, which need no listing. After a restore, the
-    // database can also record segments of store writers that are not the host's own. Those segments must
-    // not be deleted, so filter them out.
+    // Start with the segments that the database records, which need no listing. After a restore,
+    // the database can also record segments of store writers that are not the host's own. Those
+    // segments must not be deleted, so filter them out.
     let mut to_delete = store.replaced_segments(space).await?;
     to_delete.extend(store.segments(space).await?.iter().map(SegmentKey::from));
     to_delete.retain(|segment| own.contains(&segment.writer));

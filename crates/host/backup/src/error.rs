@@ -15,8 +15,9 @@ pub enum BackupError {
     Bucket(#[from] BucketError),
 }
 
-/// Converts the error so that a bucket write can report a database failure. A bucket write queries the
-/// database first, to check that this installation owns the bucket and to advance the checkpoint.
+/// Converts the error so that a bucket write can report a database failure. A bucket write queries
+/// the database first, to check that this installation owns the bucket and to advance the
+/// checkpoint.
 impl From<BackupError> for BucketError {
     fn from(error: BackupError) -> BucketError {
         match error {
@@ -27,8 +28,8 @@ impl From<BackupError> for BucketError {
 }
 
 impl BackupError {
-    /// Returns whether the bucket has refused a request. A provider does that for all objects if the
-    /// credentials are wrong, and for single objects that it has archived.
+    /// Returns whether the bucket has refused a request. A provider does that for all objects if
+    /// the credentials are wrong, and for single objects that it has archived.
     pub fn is_denial(&self) -> bool {
         matches!(self, BackupError::Bucket(BucketError::Denied(_)))
     }

@@ -7,18 +7,18 @@ use store::{HostedSpace, Store, StoreError};
 
 use crate::scrub::metadata::parse_constitution;
 
-/// The size limit in bytes of one page of access changes that is read from the database. A larger access
-/// change gets a page of its own.
+/// The size limit in bytes of one page of access changes that is read from the database. A larger
+/// access change gets a page of its own.
 pub const HISTORY_PAGE_BYTES: usize = 1 << 20;
 
 const PAGE_VERSIONS: usize = 500;
 
-/// The amount of replay work that one [`HistoryStep`] may do, in steps (the unit in which the engine meters
-/// a replay). This much work takes a few milliseconds.
+/// The amount of replay work that one [`HistoryStep`] may do, in steps (the unit in which the
+/// engine meters a replay). This much work takes a few milliseconds.
 const REPLAY_STEPS: u64 = 200_000;
 
-/// A short piece of CPU-bound work that loads or replays part of an access history. Returns the updated
-/// [`Judge`], or `None` if a version is corrupt.
+/// A short piece of CPU-bound work that loads or replays part of an access history. Returns the
+/// updated [`Judge`], or `None` if a version is corrupt.
 pub type HistoryStep = Box<dyn FnOnce() -> Option<Box<Judge>> + Send>;
 
 /// The reason why [`load_history`] failed.
@@ -69,8 +69,9 @@ where
             let last = page
                 .last()
                 .and_then(|last| requested.iter().position(|id| *id == last.id));
-            // An empty page means that none of the requested access changes exists any more. Access changes
-            // are only deleted together with their space, so the space must have been deleted.
+            // An empty page means that none of the requested access changes exists any more. Access
+            // changes are only deleted together with their space, so the space must have been
+            // deleted.
             remaining = &remaining[last.ok_or(StoreError::NotHosted)? + 1..];
         }
 
@@ -78,8 +79,8 @@ where
         let is_complete = remaining.is_empty();
         let step = run(Box::new(move || {
             judge.load(&page).ok()?;
-            // Replay only once all pages are loaded, because the replay of a partial history would have
-            // to be undone.
+            // Replay only once all pages are loaded, because the replay of a partial history would
+            // have to be undone.
             if is_complete {
                 judge.advance(REPLAY_STEPS);
             }
@@ -92,8 +93,8 @@ where
     Ok(*judge)
 }
 
-/// Calls [`load_history`] for a hosted or retained space, and runs the CPU-bound work on Tokio's blocking
-/// threads.
+/// Calls [`load_history`] for a hosted or retained space, and runs the CPU-bound work on Tokio's
+/// blocking threads.
 ///
 /// # Errors
 /// [`HistoryError`]. A damaged constitution counts as [`HistoryError::Corrupt`].

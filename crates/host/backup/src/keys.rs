@@ -42,12 +42,12 @@ pub(crate) const HEARTBEATS: &str = "host/heartbeats";
 /// The folder in which the protocol's reference implementation stores each subscription's balance.
 pub(crate) const FUNDS: &str = "host/funds";
 
-/// The folder in which the protocol's reference implementation records the payments that it has credited.
-/// Each object stands for one payment, and contains a subscription id.
+/// The folder in which the protocol's reference implementation records the payments that it has
+/// credited. Each object stands for one payment, and contains a subscription id.
 pub(crate) const SPENT_PAYMENTS: &str = "host/wallet/spent";
 
-/// The key of a marker that exists while a bucket of the protocol's reference implementation is being
-/// converted to Holdfast's layout.
+/// The key of a marker that exists while a bucket of the protocol's reference implementation is
+/// being converted to Holdfast's layout.
 pub(crate) const MIGRATION: &str = "host/migration";
 
 /// Revisions of reminder recipients, in a folder per recipient.

@@ -6,8 +6,8 @@
 //! - `progress` has the phase and the count of a running restore ([`RestoreProgress`]).
 //! - `history` loads a space's access history ([`load_history`]).
 //! - `host_bucket` has the [`HostBucket`] handle, with its ownership checks and checkpoints.
-//! - `records` backs up subscriptions, ledgers and reminder addresses ([`Records`]), and compares them
-//!   with their backups ([`RecordPass`]).
+//! - `records` backs up subscriptions, ledgers and reminder addresses ([`Records`]), and compares
+//!   them with their backups ([`RecordPass`]).
 //! - `metadata` stores the host's own documents, such as [`SpaceMetadata`].
 //! - `strays` finds objects whose names are not part of the layout ([`Strays`]).
 //! - `files` uploads, reads and garbage-collects files.

@@ -1,8 +1,8 @@
 //! Finds the objects whose names are not part of the bucket's layout (08 §14.1).
 //!
-//! When the host lists the bucket, it skips objects with such names. Skipping is correct if the object
-//! belongs to another program. However, a tool that copied the bucket may have renamed one of the host's
-//! own objects, and a restore would then silently miss that object.
+//! When the host lists the bucket, it skips objects with such names. Skipping is correct if the
+//! object belongs to another program. However, a tool that copied the bucket may have renamed one
+//! of the host's own objects, and a restore would then silently miss that object.
 
 use std::sync::LazyLock;
 
@@ -43,9 +43,9 @@ const LISTED_FOLDERS: [&str; 12] = [
     keys::REFERENCE_REMINDERS,
 ];
 
-/// The valid names directly below `host/` other than those in [`LISTED_FOLDERS`]. Some are written by the
-/// protocol's reference implementation of a host. A restore parses no names inside these folders, so any
-/// name inside them is accepted.
+/// The valid names directly below `host/` other than those in [`LISTED_FOLDERS`]. Some are written
+/// by the protocol's reference implementation of a host. A restore parses no names inside these
+/// folders, so any name inside them is accepted.
 const OTHER_HOST_NAMES: [&str; 11] = [
     "owner.json",
     "account.json",
@@ -78,14 +78,14 @@ pub enum StrayScope {
 /// The objects in the bucket whose names do not follow the host's naming scheme.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Strays {
-    /// Objects that resemble the host's own, and entries in the host's folders that cannot be read as
-    /// objects, such as symbolic links. A restore would miss their contents.
+    /// Objects that resemble the host's own, and entries in the host's folders that cannot be read
+    /// as objects, such as symbolic links. A restore would miss their contents.
     pub misnamed: NameSample,
     /// Other programs' objects, which are harmless.
     pub unrelated: NameSample,
-    /// Folders inside the bucket that contain a newer copy of the same host's bucket. `cp -r` creates such
-    /// a nested copy if its target directory exists. The objects in these folders are counted in
-    /// `unrelated`.
+    /// Folders inside the bucket that contain a newer copy of the same host's bucket. `cp -r`
+    /// creates such a nested copy if its target directory exists. The objects in these folders are
+    /// counted in `unrelated`.
     pub newer_copies: NameSample,
 }
 
@@ -94,8 +94,9 @@ pub struct Strays {
 pub struct NameSample {
     /// The number of objects.
     pub count: u64,
-    /// The names of up to 20 of the objects, as the storage backend lists them. If the problem is not the
-    /// name, the cause follows in parentheses. The names may identify tenants, so do not log them.
+    /// The names of up to 20 of the objects, as the storage backend lists them. If the problem is
+    /// not the name, the cause follows in parentheses. The names may identify tenants, so do not
+    /// log them.
     pub names: Vec<String>,
 }
 
@@ -109,9 +110,9 @@ impl NameSample {
 }
 
 impl HostBucket {
-    /// Lists the part of the bucket that `scope` selects, and reports the objects whose names do not
-    /// follow the host's naming scheme. Reads the contents of objects only if the listing finds a copy of
-    /// a bucket nested inside this bucket.
+    /// Lists the part of the bucket that `scope` selects, and reports the objects whose names do
+    /// not follow the host's naming scheme. Reads the contents of objects only if the listing finds
+    /// a copy of a bucket nested inside this bucket.
     ///
     /// # Errors
     /// The bucket failed.
@@ -161,14 +162,14 @@ impl HostBucket {
         Ok(strays)
     }
 
-    /// Returns `true` if the folder `prefix` holds a copy of this host's bucket with a later checkpoint
-    /// than the bucket itself has. Returns `false` for another host's bucket or an older copy, because
-    /// neither has anything that a restore needs.
+    /// Returns `true` if the folder `prefix` holds a copy of this host's bucket with a later
+    /// checkpoint than the bucket itself has. Returns `false` for another host's bucket or an older
+    /// copy, because neither has anything that a restore needs.
     async fn is_newer_copy(&self, prefix: &str) -> Result<bool, BucketError> {
         let key = format!("{prefix}{}", keys::OWNER_KEY);
         let nested = self.get_confirmed(&key, decode_with_checksum::<OwnerRecord>);
-        // Treat a failed read as "not a newer copy". The nested bucket may belong to another host, whose
-        // objects this host may have no permission to read.
+        // Treat a failed read as "not a newer copy". The nested bucket may belong to another host,
+        // whose objects this host may have no permission to read.
         let Ok(ReadOutcome::Valid(nested)) = nested.await else {
             return Ok(false);
         };
@@ -199,8 +200,8 @@ fn classify(name: &str, size: u64, obstacle: Option<Obstacle>) -> Class {
     let is_file = matches!(obstacle, None | Some(Obstacle::InvalidName));
     // Some storages and tools represent a directory by an empty object.
     let is_directory = is_file && size == 0 && !file_name(name).contains('.');
-    // A folder cannot read names that end in `.tmp`. Apply the same rule to object storage, which may hold
-    // a copy of a folder.
+    // A folder cannot read names that end in `.tmp`. Apply the same rule to object storage, which
+    // may hold a copy of a folder.
     let is_readable =
         obstacle.is_none() && !name.split('/').any(|part| part.ends_with(TEMP_SUFFIX));
     if is_staged_write(name) || is_probe_object(name) || is_directory {
@@ -219,9 +220,9 @@ fn classify(name: &str, size: u64, obstacle: Option<Obstacle>) -> Class {
     }
 }
 
-/// Whether `name` is one of the host's own unfinished writes, possibly left by a crash. A folder bucket
-/// stages every write as `<writer>.tmp/<number>.tmp` or `_uploads.tmp/<hex id>.tmp`, and a copy of the
-/// folder may include these files.
+/// Whether `name` is one of the host's own unfinished writes, possibly left by a crash. A folder
+/// bucket stages every write as `<writer>.tmp/<number>.tmp` or `_uploads.tmp/<hex id>.tmp`, and a
+/// copy of the folder may include these files.
 fn is_staged_write(name: &str) -> bool {
     let Some((directory, file)) = name.split_once('/') else {
         return false;
@@ -230,25 +231,25 @@ fn is_staged_write(name: &str) -> bool {
     directory.ends_with(TEMP_SUFFIX) && file.strip_suffix(TEMP_SUFFIX).is_some_and(is_number)
 }
 
-/// Whether `name` is a test object of the bucket's health check. Such an object remains if the host stops
-/// during a check, and a copy of a running host's bucket may include one.
+/// Whether `name` is a test object of the bucket's health check. Such an object remains if the host
+/// stops during a check, and a copy of a running host's bucket may include one.
 fn is_probe_object(name: &str) -> bool {
     static FOLDER: LazyLock<String> = LazyLock::new(|| keys::probe_space().to_string());
     let in_space = below(name, keys::FILES).unwrap_or(name);
     below(in_space, &FOLDER).is_some()
 }
 
-/// Whether `name` is, or is inside, one of the host's top-level folders: `host`, `files` or the folder of a
-/// space. The folder's name may have gained `.tmp` or an escaped character at its end.
+/// Whether `name` is, or is inside, one of the host's top-level folders: `host`, `files` or the
+/// folder of a space. The folder's name may have gained `.tmp` or an escaped character at its end.
 fn is_in_own_folder(name: &str) -> bool {
     let folder = name.split(['/', '\\']).next().unwrap_or(name);
     let folder = folder.strip_suffix(TEMP_SUFFIX).unwrap_or(folder);
     matches!(folder, keys::HOST | keys::FILES) || ContentId::parse(folder).is_ok()
 }
 
-/// Whether a file manager or a file system created the object `name`, such as `.DS_Store` or a thumbnail
-/// in `@eaDir`. The name of such an object may include the name of one of the host's objects, and must not
-/// be mistaken for a renamed object.
+/// Whether a file manager or a file system created the object `name`, such as `.DS_Store` or a
+/// thumbnail in `@eaDir`. The name of such an object may include the name of one of the host's
+/// objects, and must not be mistaken for a renamed object.
 pub(crate) fn is_left_by_system(name: &str) -> bool {
     name.split('/').any(|part| {
         // A listing escapes the carriage return in the name of macOS's icon file.
@@ -273,8 +274,8 @@ fn is_in_layout(key: &str) -> bool {
         [space, writer, name] => {
             is_space(space) && is_writer(writer) && SegmentName::parse(name).is_some()
         }
-        // Accept an archive's constitutions and manifest too, because an unpacked archive can serve as a
-        // bucket.
+        // Accept an archive's constitutions and manifest too, because an unpacked archive can serve
+        // as a bucket.
         [space, keys::ARCHIVE_CONSTITUTION] => is_space(space),
         [keys::ARCHIVE_MANIFEST] => true,
         _ => false,
@@ -297,15 +298,16 @@ fn is_host_key(key: &str) -> bool {
     }
 }
 
-/// Splits `key` into the entry of [`LISTED_FOLDERS`] that contains it and the path inside that folder.
+/// Splits `key` into the entry of [`LISTED_FOLDERS`] that contains it and the path inside that
+/// folder.
 fn split_listed_folder(key: &str) -> Option<(&'static str, &str)> {
     let mut folders = LISTED_FOLDERS.into_iter();
     folders.find_map(|folder| Some((folder, below(key, folder)?)))
 }
 
 /// Whether `name` is a valid object name except that its top folder was renamed or nested, as in
-/// `files (1)/` or `files/files/` instead of `files/`. Copy tools create such folders when the target
-/// already exists.
+/// `files (1)/` or `files/files/` instead of `files/`. Copy tools create such folders when the
+/// target already exists.
 fn is_in_renamed_folder(name: &str) -> bool {
     let Some((first, rest)) = name.split_once('/') else {
         return false;
@@ -323,8 +325,8 @@ fn is_in_renamed_folder(name: &str) -> bool {
     })
 }
 
-/// Whether a lower-case object name is inside one of the host's folders and looks like a name that the
-/// host writes.
+/// Whether a lower-case object name is inside one of the host's folders and looks like a name that
+/// the host writes.
 fn resembles_layout(name: &str) -> bool {
     let in_space = below(name, keys::FILES).unwrap_or(name).split_once('/');
     let relative = match (split_listed_folder(name), in_space) {
@@ -339,14 +341,15 @@ fn resembles_layout(name: &str) -> bool {
         .split('.')
         .skip(1)
         .any(|extension| (EXTENSIONS.iter()).any(|known| extension.starts_with(known)));
-    // In the subfolder of one host record or store writer, the host's file names need not contain an id.
-    // There, a name looks like the host's if it has a known extension, or no extension, as is the case for
-    // ledger entries and stored files.
+    // In the subfolder of one host record or store writer, the host's file names need not contain
+    // an id. There, a name looks like the host's if it has a known extension, or no extension, as
+    // is the case for ledger entries and stored files.
     let is_nested = relative.contains('/');
     resembles_id(file) || (is_nested && (has_extension || !file.contains('.')))
 }
 
-/// Whether a lower-case name contains a hash or starts like a subscription id, with any kind of escaping.
+/// Whether a lower-case name contains a hash or starts like a subscription id, with any kind of
+/// escaping.
 fn resembles_id(name: &str) -> bool {
     let mut words = name.split(|character: char| !character.is_ascii_alphanumeric());
     matches!(words.next(), Some("did" | "space")) || resembles_hash(name)

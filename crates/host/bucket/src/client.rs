@@ -55,8 +55,8 @@ impl<T> ReadOutcome<T> {
 /// An entry of [`Bucket::list_names`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedName {
-    /// The name as the storage has it, relative to the listed folder. See [`possible_keys`]. A part that a
-    /// path cannot represent is escaped with backslashes.
+    /// The name as the storage has it, relative to the listed folder. See [`possible_keys`]. A part
+    /// that a path cannot represent is escaped with backslashes.
     pub name: String,
     /// The size in bytes.
     pub size: u64,
@@ -68,8 +68,8 @@ pub struct ListedName {
 ///
 /// A key with a character outside `a-z 0-9 . _ -` has one name in a folder and another in object
 /// storage, and a copy of a bucket keeps the names of its source. The methods that take a key
-/// therefore read, list and delete both spellings. A write uses the storage's own, *native* spelling,
-/// and removes the object of the *foreign* one.
+/// therefore read, list and delete both spellings. A write uses the storage's own, *native*
+/// spelling, and removes the object of the *foreign* one.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: Arc<dyn ObjectBackend>,
@@ -121,7 +121,8 @@ impl Bucket {
     }
 
     /// Makes every change through this handle, including those through [`Self::store`], depend on
-    /// `guard`. Call this after [`Self::with_metrics`], so that a refusal does not count as a request.
+    /// `guard`. Call this after [`Self::with_metrics`], so that a refusal does not count as a
+    /// request.
     #[must_use]
     pub fn with_guard(self, guard: Arc<dyn WriteGuard>) -> Self {
         Self {
@@ -174,10 +175,11 @@ impl Bucket {
             .await
     }
 
-    /// Like [`Bucket::put`], but sends a duplicate of a small request that gets no answer for a few seconds.
+    /// Like [`Bucket::put`], but sends a duplicate of a small request that gets no answer for a few
+    /// seconds.
     ///
-    /// One of the two requests may take effect after this call has returned. Use this method only if that
-    /// is harmless, even after a later write or deletion of `key`.
+    /// One of the two requests may take effect after this call has returned. Use this method only
+    /// if that is harmless, even after a later write or deletion of `key`.
     pub async fn put_hedged(&self, key: &str, bytes: impl Into<Bytes>) -> Result<(), BucketError> {
         self.put_with(key, bytes.into(), HedgedPut.into()).await
     }
@@ -325,8 +327,8 @@ impl Bucket {
         listed
     }
 
-    /// Lists the objects below one spelling of `folder`, except the foreign ones whose key also has a
-    /// native object.
+    /// Lists the objects below one spelling of `folder`, except the foreign ones whose key also has
+    /// a native object.
     fn list_spelling<T: Send + 'static>(
         &self,
         folder: &str,
@@ -367,7 +369,8 @@ impl Bucket {
     }
 
     /// Lists everything below `folder`, or the whole bucket if `folder` is empty. Unlike the other
-    /// listings, this one includes the entries that cannot be read as objects, such as symbolic links.
+    /// listings, this one includes the entries that cannot be read as objects, such as symbolic
+    /// links.
     pub fn list_names(&self, folder: &str) -> BoxStream<'static, Result<ListedName, BucketError>> {
         let listed = self.list_below(self.verbatim_path(folder, self.native));
         let names = listed.map_ok(|(name, object)| {
@@ -381,8 +384,8 @@ impl Bucket {
         names.boxed()
     }
 
-    /// Lists the objects and placeholders below a path of `self.verbatim`, with their names relative to
-    /// that path.
+    /// Lists the objects and placeholders below a path of `self.verbatim`, with their names
+    /// relative to that path.
     fn list_below(
         &self,
         path: Path,

@@ -1,17 +1,18 @@
 //! Placeholders, which represent in a listing the entries that no key can address.
 //!
-//! A backend cannot list a symbolic link, or a name with a control character, as an object. But such an
-//! entry may hold data that a restore needs, so the backend must not omit it either. It lists a
-//! placeholder instead: the entry's escaped name, followed by a part that names the [`Obstacle`].
-//! [`Bucket::list_names`](crate::Bucket::list_names) reports placeholders, and other listings drop them.
+//! A backend cannot list a symbolic link, or a name with a control character, as an object. But
+//! such an entry may hold data that a restore needs, so the backend must not omit it either. It
+//! lists a placeholder instead: the entry's escaped name, followed by a part that names the
+//! [`Obstacle`]. [`Bucket::list_names`](crate::Bucket::list_names) reports placeholders, and other
+//! listings drop them.
 
 use object_store::path::{Path, PathPart};
 
 /// The reason why an entry in the storage cannot be read as an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// No key has this name. For example, the name has a control character, or it is in a folder and
-    /// ends in `.tmp`.
+    /// No key has this name. For example, the name has a control character, or it is in a folder
+    /// and ends in `.tmp`.
     InvalidName,
     /// The entry is a symbolic link or a special file.
     NotRegularFile,
@@ -26,8 +27,8 @@ impl Obstacle {
         Obstacle::ClosedDirectory,
     ];
 
-    /// The last part of a placeholder's key. A folder refuses keys with a backslash, so a request for a
-    /// placeholder can never reach a file.
+    /// The last part of a placeholder's key. A folder refuses keys with a backslash, so a request
+    /// for a placeholder can never reach a file.
     pub(crate) fn marker(self) -> &'static str {
         match self {
             Obstacle::InvalidName => "\\invalid-name",
@@ -53,8 +54,8 @@ pub(crate) fn is_placeholder(path: &Path) -> bool {
     split(path.as_ref()).1.is_some()
 }
 
-/// Converts one part of an entry's name, which contains no `/`, to a valid part of a path. A part that is
-/// already valid stays unchanged.
+/// Converts one part of an entry's name, which contains no `/`, to a valid part of a path. A part
+/// that is already valid stays unchanged.
 pub(crate) fn escape_part(part: &[u8]) -> String {
     // The parser of a provider's listing trims white space from the start of a key.
     let is_valid = |text: &str| {

@@ -1,8 +1,8 @@
 //! The two spellings of a key.
 //!
-//! Object storage names an object by its key. A folder encodes the key (05 §14.2), so `did%3Akey` is
-//! the file `did%253%41key`. Tools that copy between the two keep the names as they are, so a bucket
-//! of either kind can have objects of both spellings.
+//! Object storage names an object by its key. A folder encodes the key (05 §14.2), so `did%3Akey`
+//! is the file `did%253%41key`. Tools that copy between the two keep the names as they are, so a
+//! bucket of either kind can have objects of both spellings.
 
 use minca_record::file_name::{decode_file_name, encode_file_name};
 

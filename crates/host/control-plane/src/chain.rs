@@ -1,4 +1,5 @@
-//! Reads blocks and USDC transfers from a node of an EVM chain, over JSON-RPC. It sends no transaction.
+//! Reads blocks and USDC transfers from a node of an EVM chain, over JSON-RPC. It sends no
+//! transaction.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The waits before a request is repeated at a node that limits its rate. They end before `doctor` gives up.
+/// The waits before a request is repeated at a node that limits its rate. They end before `doctor`
+/// gives up.
 const RATE_LIMIT_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_min_delay(Duration::from_millis(200))
     .with_max_delay(Duration::from_secs(2))
@@ -23,7 +25,8 @@ const RATE_LIMIT_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .without_max_times()
     .with_jitter();
 
-/// Some providers report a rate limit in a JSON-RPC error with one of these texts, and not with HTTP 429.
+/// Some providers report a rate limit in a JSON-RPC error with one of these texts, and not with
+/// HTTP 429.
 const RATE_LIMIT_TEXTS: [&str; 4] = [
     "rate limit",
     "rate exceeded",
@@ -31,7 +34,8 @@ const RATE_LIMIT_TEXTS: [&str; 4] = [
     "per second",
 ];
 
-/// The host ignores a smaller transfer. It can pay no invoice, and is worth less than its record costs.
+/// The host ignores a smaller transfer. It can pay no invoice, and is worth less than its record
+/// costs.
 const MIN_AMOUNT: Money = Money::from_cents(1);
 
 /// A transfer of less than this is *small*.
@@ -137,7 +141,8 @@ pub enum ChainError {
         "the node at `wallet.rpc-url` keeps limiting the rate of requests ({0}): use a larger plan or another node"
     )]
     RateLimited(String),
-    /// The node or its proxy answered this method with HTTP 502, 503 or 504, which may be a rate limit too.
+    /// The node or its proxy answered this method with HTTP 502, 503 or 504, which may be a rate
+    /// limit too.
     #[error("the node at `wallet.rpc-url` is overloaded, and failed to answer {0}: {1}")]
     Overloaded(&'static str, String),
     /// The node did not complete this method. A request for fewer blocks may succeed.
@@ -191,8 +196,8 @@ impl Chain {
         &self.name
     }
 
-    /// Checks that the node serves the configured chain, and that the token calls itself USDC and has
-    /// six decimals.
+    /// Checks that the node serves the configured chain, and that the token calls itself USDC and
+    /// has six decimals.
     ///
     /// # Errors
     /// A check or the node failed.
@@ -245,7 +250,8 @@ impl Chain {
         Ok(block)
     }
 
-    /// Returns `None` if the node twice fails to return a block below its safe block, which it may have discarded.
+    /// Returns `None` if the node twice fails to return a block below its safe block, which it may
+    /// have discarded.
     pub(crate) async fn retained_block(&self, number: u64) -> Result<Option<Block>, ChainError> {
         for _ in 0..2 {
             match self.block(number).await {
@@ -256,8 +262,9 @@ impl Chain {
         Ok(None)
     }
 
-    /// Returns the last block up to `head` that is older than `time`, or else the chain's first block, with `true`. If
-    /// the node has discarded that block, returns the oldest block that the node has, with `false`.
+    /// Returns the last block up to `head` that is older than `time`, or else the chain's first
+    /// block, with `true`. If the node has discarded that block, returns the oldest block that the
+    /// node has, with `false`.
     pub(crate) async fn last_block_before(
         &self,
         time: u64,
@@ -267,7 +274,8 @@ impl Chain {
             return Ok((head, true));
         }
 
-        // The search goes backwards in growing steps first, because a node may have discarded its oldest blocks.
+        // The search goes backwards in growing steps first, because a node may have discarded its
+        // oldest blocks.
         let mut newer = head;
         let mut older: Option<(u64, Option<Block>)> = None;
         let mut step = 1_u64;
@@ -288,8 +296,9 @@ impl Chain {
         }
     }
 
-    /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another address. Only the first
-    /// `max_small` of those under a dollar are among them. Only the listing of a single block can be incomplete.
+    /// Returns the transfers in `blocks` that brought at least a cent to `receiver` from another
+    /// address. Only the first `max_small` of those under a dollar are among them. Only the listing
+    /// of a single block can be incomplete.
     ///
     /// # Errors
     /// The node failed, or returned a log that was not asked for or is not on its chain.
@@ -348,8 +357,9 @@ impl Chain {
         })
     }
 
-    /// Whether the node answers a request for the logs of the block `number` that no transfer matches. If so, the node
-    /// has the block, and can have refused the transfers to `receiver` only because of their number.
+    /// Whether the node answers a request for the logs of the block `number` that no transfer
+    /// matches. If so, the node has the block, and can have refused the transfers to `receiver`
+    /// only because of their number.
     pub(crate) async fn retains_logs(
         &self,
         receiver: Receiver,
@@ -380,8 +390,9 @@ impl Chain {
         self.call("eth_getLogs", json!([filter])).await
     }
 
-    /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in a single block, whose
-    /// receipts then replace the node's answer: no limit on logs applies to receipts.
+    /// Returns the logs of the transfers to `receiver`. A crowd of them is refused unless it is in
+    /// a single block, whose receipts then replace the node's answer: no limit on logs applies to
+    /// receipts.
     async fn logs(
         &self,
         receiver: Receiver,
@@ -405,7 +416,8 @@ impl Chain {
 
         match self.receipt_logs(receiver, *blocks.start()).await {
             Ok(logs) if logs.len() >= known => return Ok(listing(logs, true)),
-            // Without the crowd the receipts prove nothing, because the node may have discarded them.
+            // Without the crowd the receipts prove nothing, because the node may have discarded
+            // them.
             Ok(_) => {}
             // A provider may deny or limit only this method, so its failure must not stop the scan.
             Err(error) => tracing::warn!(%error, "cannot read the receipts of a block"),

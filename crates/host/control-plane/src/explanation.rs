@@ -8,11 +8,12 @@ use minca_record::json::{self, Value};
 use rows::{RowQuery, StoredVersion, WaitingRow};
 use store::{Store, StoreError, limits_report, remaining_quota};
 
-/// The maximum number of files that a space's overview lists among those that the host has yet to fetch.
+/// The maximum number of files that a space's overview lists among those that the host has yet to
+/// fetch.
 const MAX_LISTED_FILES: usize = 100;
 
-/// For how many seconds after a payer reached a limit the explanation of its space still mentions that
-/// fact.
+/// For how many seconds after a payer reached a limit the explanation of its space still mentions
+/// that fact.
 const RECENT_LIMIT_SECONDS: u64 = 24 * 60 * 60;
 
 /// Why a space cannot be explained.
@@ -21,8 +22,8 @@ pub enum ExplainError {
     /// The space is unknown, suspended or only retained.
     #[error("the space is not hosted here")]
     NotHosted,
-    /// Some stored data of the space cannot be decoded. The string says which data, such as "the access
-    /// history".
+    /// Some stored data of the space cannot be decoded. The string says which data, such as "the
+    /// access history".
     #[error("{0} is damaged; run `holdfast verify`")]
     Damaged(String),
     /// The database failed.
@@ -82,8 +83,8 @@ impl StoredSpace<'_> {
         )))
     }
 
-    /// Returns a message for the operator if the space needs more memory than a space may have, so that no
-    /// worker opens it.
+    /// Returns a message for the operator if the space needs more memory than a space may have, so
+    /// that no worker opens it.
     pub async fn exceeded_memory(&self) -> Result<Option<String>, ExplainError> {
         let max = self.limits.memory;
         let size = self.store.load_size(&self.space).await?;
@@ -97,10 +98,11 @@ impl StoredSpace<'_> {
         }))
     }
 
-    /// Returns a message for the operator if a limit slowed or refused any payer of the space in the last
-    /// day, and `None` otherwise. The message points to `holdfast admin limited`. This method reads the
-    /// times at which workers recorded that a limit was reached. It does not evaluate the limits itself, so
-    /// the limits configured in this process do not affect the result.
+    /// Returns a message for the operator if a limit slowed or refused any payer of the space in
+    /// the last day, and `None` otherwise. The message points to `holdfast admin limited`. This
+    /// method reads the times at which workers recorded that a limit was reached. It does not
+    /// evaluate the limits itself, so the limits configured in this process do not affect the
+    /// result.
     pub async fn recent_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         for payer in self.store.payers(&self.space).await? {
             let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
@@ -112,8 +114,8 @@ impl StoredSpace<'_> {
         Ok(None)
     }
 
-    /// Returns the space's constitution and its stored access changes as JSON, which are the inputs of an
-    /// [`Explainer`]. The signatures of the access changes are not checked here.
+    /// Returns the space's constitution and its stored access changes as JSON, which are the inputs
+    /// of an [`Explainer`]. The signatures of the access changes are not checked here.
     pub async fn access_versions(&self) -> Result<(Constitution, Vec<Value>), ExplainError> {
         let opened = self.store.open_space(&self.space).await?;
         let opened = opened.ok_or(ExplainError::NotHosted)?;
@@ -125,8 +127,8 @@ impl StoredSpace<'_> {
         Ok((constitution, parse_versions(&opened.access)?))
     }
 
-    /// Completes an `overview` that an [`Explainer`] produced. Adds the space's waiting versions, and the
-    /// files that the host has yet to fetch.
+    /// Completes an `overview` that an [`Explainer`] produced. Adds the space's waiting versions,
+    /// and the files that the host has yet to fetch.
     pub async fn complete(&self, overview: &mut Overview, now: u64) -> Result<(), ExplainError> {
         let space = &self.space;
         let store = self.store;
@@ -151,8 +153,8 @@ impl StoredSpace<'_> {
         Ok(())
     }
 
-    /// Replays the access history on a blocking thread, and returns an overview of the space. The overview
-    /// includes the waiting versions and the files that the host has yet to fetch.
+    /// Replays the access history on a blocking thread, and returns an overview of the space. The
+    /// overview includes the waiting versions and the files that the host has yet to fetch.
     pub async fn overview(&self, now: u64) -> Result<Overview, ExplainError> {
         let (constitution, access) = self.access_versions().await?;
         let replay = move || Explainer::new(constitution, access).overview();
@@ -176,8 +178,8 @@ impl StoredSpace<'_> {
         Ok(StallReport::new(opened.waiting, wanted.versions))
     }
 
-    /// Returns the stored versions with the given ids as JSON, without checking their signatures. Ids that
-    /// the space does not have are omitted.
+    /// Returns the stored versions with the given ids as JSON, without checking their signatures.
+    /// Ids that the space does not have are omitted.
     pub async fn versions(&self, ids: &[ContentId]) -> Result<Vec<Value>, ExplainError> {
         parse_versions(&self.store.versions(&self.space, ids, usize::MAX).await?)
     }

@@ -1,8 +1,8 @@
 //! The SMTP client.
 //!
-//! The client sends each SMTP command itself over a `lettre` connection, because `lettre`'s higher-level
-//! transport does not report which command failed. The host needs to know that: it may drop a reminder
-//! address only if the server rejected the recipient.
+//! The client sends each SMTP command itself over a `lettre` connection, because `lettre`'s
+//! higher-level transport does not report which command failed. The host needs to know that: it may
+//! drop a reminder address only if the server rejected the recipient.
 
 use std::time::Duration;
 
@@ -48,8 +48,9 @@ pub enum SmtpError {
     /// The recipient's mailbox does not exist.
     #[error("the SMTP server rejected the recipient")]
     RecipientRejected,
-    /// Sending failed for a reason other than the connection setup, an unknown recipient or a timeout. The
-    /// string has the status codes of the server's reply, or else the cause. The mail can be retried.
+    /// Sending failed for a reason other than the connection setup, an unknown recipient or a
+    /// timeout. The string has the status codes of the server's reply, or else the cause. The mail
+    /// can be retried.
     #[error("the SMTP server did not accept a mail: {0}")]
     Failed(String),
     /// The server did not answer in time.
@@ -110,8 +111,8 @@ impl SmtpClient {
         let tls = || {
             let mut builder = TlsParameters::builder(host.to_owned());
             if let Some(pem) = ca {
-                // Check that the file contains a certificate, because `from_pem` also accepts a file
-                // without any.
+                // Check that the file contains a certificate, because `from_pem` also accepts a
+                // file without any.
                 let has_any = String::from_utf8_lossy(pem).contains("BEGIN CERTIFICATE");
                 let certificate = Certificate::from_pem(pem).ok().filter(|_| has_any)?;
                 builder = builder.add_root_certificate(certificate);
@@ -232,9 +233,9 @@ fn enhanced_code(text: &str) -> Option<&str> {
     (numbers.collect::<Result<Vec<_>, _>>().ok()?.len() == 3).then_some(word)
 }
 
-/// Whether the SMTP server's reply to `RCPT` states that the recipient's mailbox does not exist. Servers
-/// also reject `RCPT` because of a missing login, a refused sender or a policy. Those replies yield
-/// `false`, because they are no reason to drop the recipient's address.
+/// Whether the SMTP server's reply to `RCPT` states that the recipient's mailbox does not exist.
+/// Servers also reject `RCPT` because of a missing login, a refused sender or a policy. Those
+/// replies yield `false`, because they are no reason to drop the recipient's address.
 fn is_unknown_mailbox(code: u16, text: &str) -> bool {
     const PHRASES: &[&str] = &[
         "no such user",
@@ -254,8 +255,8 @@ fn is_unknown_mailbox(code: u16, text: &str) -> bool {
         && !prose.contains("sender")
         && match enhanced_code(text) {
             Some("5.1.1" | "5.1.2" | "5.1.3" | "5.1.6" | "5.1.10" | "5.2.1") => true,
-            // Postfix uses the code 5.1.0 to reject senders as well as recipients. Treat it as an unknown
-            // mailbox only if the reply's text mentions a mailbox or a recipient.
+            // Postfix uses the code 5.1.0 to reject senders as well as recipients. Treat it as an
+            // unknown mailbox only if the reply's text mentions a mailbox or a recipient.
             Some("5.1.0") => prose.contains("mailbox") || prose.contains("recipient"),
             Some(_) => false,
             None => PHRASES.iter().any(|phrase| prose.contains(phrase)),

@@ -9,8 +9,8 @@ use minca_record::did::Did;
 use minca_record::json::{self, Value};
 use store::NewSpace;
 
-/// The size limit for a space file. It is well above the largest valid constitution, which has about 300
-/// KiB.
+/// The size limit for a space file. It is well above the largest valid constitution, which has
+/// about 300 KiB.
 const MAX_BYTES: usize = 1 << 20;
 
 /// Why a space file was rejected. Messages do not identify the space.

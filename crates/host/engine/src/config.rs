@@ -6,13 +6,15 @@ use crate::event::Millis;
 /// The settings that the driver chooses for each space when it opens.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SpaceOptions {
-    /// The highest ceiling among the space's payers, in bytes, or `None` if a payer has none. The room for
-    /// non-members' versions follows from it.
+    /// The highest ceiling among the space's payers, in bytes, or `None` if a payer has none. The
+    /// room for non-members' versions follows from it.
     pub ceiling: Option<u64>,
-    /// Whether a ceiling could ever discard a write. The engine must know this from the start, because a
-    /// request that was answered normally has already confirmed the writes that follow it.
+    /// Whether a ceiling could ever discard a write. The engine must know this from the start,
+    /// because a request that was answered normally has already confirmed the writes that follow
+    /// it.
     pub expects_discards: bool,
-    /// How long the space must be quiet before the engine offers to park its peers. `None` disables parking.
+    /// How long the space must be quiet before the engine offers to park its peers. `None` disables
+    /// parking.
     pub quiet_period: Option<Millis>,
 }
 

@@ -7,11 +7,11 @@ use rows::{IngestMode, IngestPolicy};
 
 use crate::event::Millis;
 
-/// A hash of everything that a parked peer must be told about: a space's sums, which cover its access
-/// history too, its read key and its policy.
+/// A hash of everything that a parked peer must be told about: a space's sums, which cover its
+/// access history too, its read key and its policy.
 ///
-/// `sums` lists every stored collection in any order. If adjacent releases compute different values,
-/// every parked socket is woken once when its shard moves between them.
+/// `sums` lists every stored collection in any order. If adjacent releases compute different
+/// values, every parked socket is woken once when its shard moves between them.
 pub fn stamp<'a>(
     sums: impl IntoIterator<Item = (&'a String, &'a Sums)>,
     read_key: Option<Did>,

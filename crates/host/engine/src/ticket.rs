@@ -66,8 +66,8 @@ impl Default for Interests {
 pub struct Ticket {
     pub(crate) who: Who,
     pub(crate) interests: Interests,
-    /// The issuer's latest request id. The next engine continues from it, so that a late answer to an
-    /// expired request matches none of its own.
+    /// The issuer's latest request id. The next engine continues from it, so that a late answer to
+    /// an expired request matches none of its own.
     pub(crate) last_request: u32,
 }
 

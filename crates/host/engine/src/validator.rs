@@ -54,8 +54,8 @@ impl ValidatedVersion {
         version.signed_part().len() + body + ID_AND_SIGNATURE_BYTES
     }
 
-    /// Whether it may use the room that [`StorageGrant::CHANGES`](crate::StorageGrant::CHANGES) leaves:
-    /// it is small, and an access change, a delete, or a stub that a delete may depend on.
+    /// Whether it may use the room that [`StorageGrant::CHANGES`](crate::StorageGrant::CHANGES)
+    /// leaves: it is small, and an access change, a delete, or a stub that a delete may depend on.
     pub fn is_small_change(&self) -> bool {
         let version = &self.checked.version;
         (self.event.is_some() || version.deleted() || version.is_stub())

@@ -43,9 +43,10 @@ pub struct FrontConfig {
     pub suspended: SuspendedAddresses,
     /// Omits `readKey` from the challenge (04 §5.3).
     pub hide_read_key: bool,
-    /// Whether the database may be older than the bucket, and so may lack a space, a read key or a member.
-    /// Every handshake that would be refused with `4003` then gets `1013`, and counts as the host's fault.
-    /// All such refusals change alike, so the code does not reveal whether a space exists (04 §5.3).
+    /// Whether the database may be older than the bucket, and so may lack a space, a read key or a
+    /// member. Every handshake that would be refused with `4003` then gets `1013`, and counts as
+    /// the host's fault. All such refusals change alike, so the code does not reveal whether a
+    /// space exists (04 §5.3).
     pub is_unverified: bool,
     /// Serves the relay mailbox at `/`.
     pub mailbox: Option<MailboxConfig>,
@@ -58,14 +59,14 @@ pub struct FrontConfig {
 /// Resource limits of one front-end.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum connections that have not upgraded at `/peer`. A further one evicts a connection of a
-    /// heavier address, or else gets `503`. A quarter of them may be mailbox sockets.
+    /// Maximum connections that have not upgraded at `/peer`. A further one evicts a connection of
+    /// a heavier address, or else gets `503`. A quarter of them may be mailbox sockets.
     pub http_connections: usize,
     /// Maximum HTTP connections per address or IPv6 /48; further ones get `429`. Behind
     /// a trusted proxy it limits each client's concurrent requests instead.
     pub http_connections_per_address: usize,
-    /// Maximum open sockets. A further upgrade evicts a pending handshake or a socket of the heaviest
-    /// payer, or else gets `503`.
+    /// Maximum open sockets. A further upgrade evicts a pending handshake or a socket of the
+    /// heaviest payer, or else gets `503`.
     pub sockets: usize,
     /// Maximum open sockets per address, as a [`limits::Share`]. Further upgrades get `429`.
     pub sockets_per_address: usize,
@@ -105,14 +106,14 @@ pub struct Timeouts {
     pub http: Duration,
     /// Time from the challenge until a socket that has sent no hello is closed with `4008`.
     pub hello: Duration,
-    /// Time that a handshake may wait at each of its queues without progress, before it is closed with
-    /// `1013`. Must exceed the lease TTL, to outlast a failover.
+    /// Time that a handshake may wait at each of its queues without progress, before it is closed
+    /// with `1013`. Must exceed the lease TTL, to outlast a failover.
     pub handshake_wait: Duration,
     /// Time that an admitted socket may wait for a new worker without progress, before it is closed
     /// with `1001`. Up to a quarter is added at random.
     pub reattach: Duration,
-    /// Time allowed for work in flight. Applies to the previous owner's output after a shard moves, and
-    /// to accepted handshakes at shutdown.
+    /// Time allowed for work in flight. Applies to the previous owner's output after a shard moves,
+    /// and to accepted handshakes at shutdown.
     pub grace: Duration,
     /// Silence in either direction after which the host pings. A peer that then stays silent for as
     /// long again is dropped.

@@ -94,11 +94,11 @@ impl FrontHandle {
         self.shared.is_stopping.store(true, Relaxed);
     }
 
-    /// Waits until the workers have handled the writes of parked, detached and closed sockets, for at
-    /// most [`Timeouts::grace`](crate::Timeouts::grace).
+    /// Waits until the workers have handled the writes of parked, detached and closed sockets, for
+    /// at most [`Timeouts::grace`](crate::Timeouts::grace).
     ///
-    /// Call this before a worker in this process stops admitting peers. The devices may have left, and
-    /// count those writes as kept (05 §9).
+    /// Call this before a worker in this process stops admitting peers. The devices may have left,
+    /// and count those writes as kept (05 §9).
     pub async fn wait_for_held_writes(&self) {
         let held_writes = &self.shared.held_writes;
         // A closed tracker still issues tokens. Closing only lets `wait` return.
@@ -110,8 +110,9 @@ impl FrontHandle {
     /// its turn. `/health` and upgrades on new connections get `503`.
     ///
     /// The duration grows with the number of sockets, up to three quarters of
-    /// [`Timeouts::drain`](crate::Timeouts::drain). The last quarter lets the last sockets send their
-    /// queued output. Call [`Self::shutdown`] afterwards, or cancel the drain and call it earlier.
+    /// [`Timeouts::drain`](crate::Timeouts::drain). The last quarter lets the last sockets send
+    /// their queued output. Call [`Self::shutdown`] afterwards, or cancel the drain and call it
+    /// earlier.
     pub async fn drain(&self) {
         self.begin_shutdown();
         let period = self.shared.timeouts.drain * 3 / 4;
@@ -128,8 +129,8 @@ impl FrontHandle {
     /// all remaining sockets close at once with `1001`, after their queued output.
     ///
     /// Accepted handshakes have [`Timeouts::grace`](crate::Timeouts::grace) to finish. Connections
-    /// that remain after [`Timeouts::drain`](crate::Timeouts::drain), which includes the time spent in
-    /// [`Self::drain`], are aborted. Link sessions end last.
+    /// that remain after [`Timeouts::drain`](crate::Timeouts::drain), which includes the time spent
+    /// in [`Self::drain`], are aborted. Link sessions end last.
     pub async fn shutdown(self) {
         let deadline = self.begin_shutdown();
         self.shared

@@ -48,8 +48,8 @@ pub(crate) struct Shared {
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
-    /// Has a token for each socket with a write that arrived while the socket had no worker, and for each
-    /// closed socket with an unhandled write, until a worker has handled that write.
+    /// Has a token for each socket with a write that arrived while the socket had no worker, and
+    /// for each closed socket with an unhandled write, until a worker has handled that write.
     pub(crate) held_writes: TaskTracker,
     pub(crate) address_hasher: AddressHasher,
 }
@@ -117,8 +117,8 @@ impl Shared {
         tokio::time::sleep(self.timeouts.grace.min(self.timeouts.drain / 2)).await;
     }
 
-    /// Whether the process is waiting for its own worker to stop. A socket that loses its worker then
-    /// closes, because its writes could be held for minutes and then be lost with the process.
+    /// Whether the process is waiting for its own worker to stop. A socket that loses its worker
+    /// then closes, because its writes could be held for minutes and then be lost with the process.
     pub(crate) fn is_stopping_worker(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed) && self.phase() == Phase::Serving
     }

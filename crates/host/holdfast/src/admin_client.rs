@@ -1,7 +1,7 @@
 //! The command line's client for the admin API.
 //!
-//! The client sends a token only after the server has proved that it knows the token, and only on the
-//! connection that carried the proof.
+//! The client sends a token only after the server has proved that it knows the token, and only on
+//! the connection that carried the proof.
 
 use std::error::Error;
 use std::io::{self, ErrorKind, Write};
@@ -273,7 +273,8 @@ impl AdminClient {
 /// Where a request goes, and its token.
 struct Endpoint {
     url: String,
-    /// The address that the host itself must have bound. `None` if a proxy or tunnel may lead to the host.
+    /// The address that the host itself must have bound. `None` if a proxy or tunnel may lead to
+    /// the host.
     address: Option<SocketAddr>,
     token: String,
 }
@@ -321,8 +322,8 @@ impl Endpoint {
 
 /// A connector that connects once, because another program may have taken the port since the proof.
 ///
-/// A second attempt waits for the timeout instead of failing. The client's pool races it against the
-/// return of the first connection, which must win.
+/// A second attempt waits for the timeout instead of failing. The client's pool races it against
+/// the return of the first connection, which must win.
 #[derive(Clone)]
 struct SingleConnection<S> {
     connector: S,

@@ -45,8 +45,8 @@ pub enum ToWorker {
         socket: SocketId,
         /// The socket's latest [ticket](ToFront::Ticket), or `None` in a handshake.
         ///
-        /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as after a
-        /// handshake, but replaces no other socket.
+        /// The ticket is empty if the socket closed before it was issued one. Such a peer starts as
+        /// after a handshake, but replaces no other socket.
         ticket: Option<Bytes>,
     },
     /// Registers a parked socket without opening its space. Answered with `Wake` if the space no
@@ -84,7 +84,8 @@ pub enum ToWorker {
         /// The socket.
         connection: ConnectionId,
     },
-    /// Ends the connection. Sent exactly once for every `Admit` and `Watch`, whatever the answer was.
+    /// Ends the connection. Sent exactly once for every `Admit` and `Watch`, whatever the answer
+    /// was.
     Closed {
         /// The socket.
         connection: ConnectionId,

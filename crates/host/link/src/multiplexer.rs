@@ -71,8 +71,8 @@ struct State {
     runtime: Handle,
 }
 
-/// The sockets that count against the connection limits. A socket has several connections while it is
-/// being parked or woken, and counts once until the last of them ends.
+/// The sockets that count against the connection limits. A socket has several connections while it
+/// is being parked or woken, and counts once until the last of them ends.
 #[derive(Default)]
 struct SocketCounts {
     by_address: HashMap<u64, usize>,

@@ -18,8 +18,8 @@ pub struct Parking {
     pub interests: [u8; 16],
     /// The host's reply to a hello, as a complete data message.
     pub reply: Bytes,
-    /// Whether the device's unchanged hellos get no reply. A reply would make the device ask again for a
-    /// version that it cannot get.
+    /// Whether the device's unchanged hellos get no reply. A reply would make the device ask again
+    /// for a version that it cannot get.
     pub is_silent: bool,
     /// The payer that the socket counts against.
     pub payer: u64,

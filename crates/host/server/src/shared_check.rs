@@ -22,7 +22,8 @@ impl<T: Clone + Send + 'static> SharedCheck<T> {
         }
     }
 
-    /// Returns the result of a running or recent check, or else runs `check`. Returns `None` if that panics.
+    /// Returns the result of a running or recent check, or else runs `check`. Returns `None` if
+    /// that panics.
     pub(crate) async fn get(&self, check: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let mut latest = Arc::clone(&self.latest).lock_owned().await;
         if let Some((result, ended_at)) = &*latest

@@ -1,8 +1,8 @@
 //! Computes the [`HostStatus`] of this process.
 //!
 //! `/ready` decides where a load balancer sends devices, so it reports only what the process knows
-//! about itself. The status is for operators, and adds the certificate, the cluster's outages and the
-//! public address. Nothing in the host acts on the status.
+//! about itself. The status is for operators, and adds the certificate, the cluster's outages and
+//! the public address. Nothing in the host acts on the status.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -32,7 +32,8 @@ pub const STATUS_PATH: &str = "/status";
 /// The limit for the request to the public address, and for the query of the cluster's state.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the results of those two checks are reused. Anyone who reaches the metrics port can ask for them.
+/// How long the results of those two checks are reused. Anyone who reaches the metrics port can ask
+/// for them.
 const FINDINGS_LIFETIME: Duration = Duration::from_secs(3);
 const MAX_DESCRIPTION_BYTES: usize = 64 << 10;
 
@@ -87,7 +88,8 @@ impl StatusMonitor {
         self.0.lock().phase = Phase::Unready(cause.to_owned());
     }
 
-    /// Like [`StatusMonitor::set_unready`], for a step of the start-up that failed and will be retried.
+    /// Like [`StatusMonitor::set_unready`], for a step of the start-up that failed and will be
+    /// retried.
     pub(crate) fn set_retrying(&self, cause: &str) {
         self.set_unready(cause);
         self.0.lock().has_retried = true;
@@ -131,8 +133,8 @@ impl StatusMonitor {
         faults
     }
 
-    /// Runs all checks, which takes at most three seconds. A process with a local fault sends no request.
-    /// The checks that need I/O are shared between callers, and may be three seconds old.
+    /// Runs all checks, which takes at most three seconds. A process with a local fault sends no
+    /// request. The checks that need I/O are shared between callers, and may be three seconds old.
     pub fn check(&self) -> BoxFuture<'static, HostStatus> {
         let monitor = self.clone();
         Box::pin(async move {
@@ -258,7 +260,8 @@ pub enum UrlError {
         /// The DID in the answer.
         did: String,
     },
-    /// No host answered. The cause may be specific to this machine, such as a router without NAT loopback.
+    /// No host answered. The cause may be specific to this machine, such as a router without NAT
+    /// loopback.
     #[error(
         "this machine cannot reach the host at {url}, so devices may not either: {cause}; check \
          `hosting.url`, the DNS record, the firewall and any proxy. If devices do connect, the router \
@@ -281,8 +284,8 @@ pub enum UrlError {
     },
 }
 
-/// Requests the host's description from `url`, as an app does first, and compares its DID with `did`.
-/// Also checks that WebSocket requests reach the host.
+/// Requests the host's description from `url`, as an app does first, and compares its DID with
+/// `did`. Also checks that WebSocket requests reach the host.
 ///
 /// # Errors
 /// [`UrlError`], after at most three seconds.
@@ -314,9 +317,9 @@ fn check_client() -> Result<reqwest::Client, String> {
 
 /// Whether the host's answer shows that a proxy damaged a WebSocket request.
 ///
-/// The request names an obsolete protocol version, so it opens no socket and uses no limit. If it arrives
-/// intact, the host answers 426 with its own version and no body. A proxy may also refuse the version
-/// itself, so only the host's two answers to a damaged request count.
+/// The request names an obsolete protocol version, so it opens no socket and uses no limit. If it
+/// arrives intact, the host answers 426 with its own version and no body. A proxy may also refuse
+/// the version itself, so only the host's two answers to a damaged request count.
 async fn is_upgrade_damaged(client: &reqwest::Client, url: &str) -> bool {
     let request = client
         .get(format!("{url}/peer"))

@@ -44,8 +44,9 @@ fn sum(items: i64, value: &[u8]) -> StoreResult<Sum> {
     Ok(Sum::from_parts(fixed_bytes(value)?, count(items)?))
 }
 
-/// Decodes the sums of a collection or run from its columns. `items` and `value` are the count and the sum
-/// of all its items. `shallow` holds the big-endian count and then the sum of its shallow set.
+/// Decodes the sums of a collection or run from its columns. `items` and `value` are the count and
+/// the sum of all its items. `shallow` holds the big-endian count and then the sum of its shallow
+/// set.
 pub(crate) fn sums(items: i64, value: &[u8], shallow: &[u8]) -> StoreResult<Sums> {
     let parts = shallow.split_first_chunk();
     let (count, shallow) = parts.ok_or_else(|| corrupt("a shallow sum is too short"))?;
@@ -70,8 +71,8 @@ pub(crate) fn item(timestamp: i64, id: &[u8]) -> StoreResult<Item> {
     })
 }
 
-/// Returns the inclusive lower bound and the exclusive upper bound of the range of items `span`. Each
-/// bound is a `(timestamp, id)` pair for a query on the index `versions_by_item`.
+/// Returns the inclusive lower bound and the exclusive upper bound of the range of items `span`.
+/// Each bound is a `(timestamp, id)` pair for a query on the index `versions_by_item`.
 pub(crate) fn span_bounds(span: &Span) -> ((i64, Vec<u8>), (i64, Vec<u8>)) {
     let bound = |item: Item| (to_integer(item.timestamp), item.id.to_vec());
     let from = span.from.map_or((0, Vec::new()), bound);
@@ -100,8 +101,8 @@ pub(crate) fn decode_item_key(key: &[u8]) -> StoreResult<Item> {
     })
 }
 
-/// Decodes a DID. Validating the public key in a DID computes a modular square root, which is slow, so use
-/// [`DidCache`](minca_record::did::DidCache) to decode many rows.
+/// Decodes a DID. Validating the public key in a DID computes a modular square root, which is slow,
+/// so use [`DidCache`](minca_record::did::DidCache) to decode many rows.
 pub(crate) fn did(text: &str) -> StoreResult<Did> {
     Did::parse(text).map_err(|_| corrupt("a DID is malformed"))
 }

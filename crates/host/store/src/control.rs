@@ -1,9 +1,10 @@
 //! Control changes, passed from any process to the workers through the database.
 //!
-//! A transaction that changes how a space is hosted also adds a row to the outbox. The worker that owns
-//! the space's shard then disconnects the affected peers, triggers its background jobs and deletes the
-//! row. Requests for a flush and an operator's `bucket pause` instead increment counters, which the
-//! workers acknowledge. Workers poll for all of these changes, so notifications only reduce latency.
+//! A transaction that changes how a space is hosted also adds a row to the outbox. The worker that
+//! owns the space's shard then disconnects the affected peers, triggers its background jobs and
+//! deletes the row. Requests for a flush and an operator's `bucket pause` instead increment
+//! counters, which the workers acknowledge. Workers poll for all of these changes, so notifications
+//! only reduce latency.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +19,15 @@ use crate::model::{BackupFilter, FlushStatus, HostedSpace, NewSpace, Scope, Topi
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long `Control::flush` waits for the workers to finish their backups, and how long `Control::pause`
-/// waits for them to stop their bucket maintenance. This is shorter than the admin client's timeout.
+/// How long `Control::flush` waits for the workers to finish their backups, and how long
+/// `Control::pause` waits for them to stop their bucket maintenance. This is shorter than the admin
+/// client's timeout.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(240);
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often a waiting operation repeats its notification, in case the notification was lost or a shard
-/// has a new owner that has not seen it.
+/// How often a waiting operation repeats its notification, in case the notification was lost or a
+/// shard has a new owner that has not seen it.
 const REPUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why a control operation did not complete. Every operation can be repeated.
@@ -46,8 +48,8 @@ pub enum ControlError {
          Repeat `holdfast bucket pause` before you copy the bucket, or run `holdfast bucket resume`"
     )]
     PausedWithoutFlush(String),
-    /// The space is already being restored. That restore may have listed the bucket before the imported
-    /// segments arrived, so the import must be repeated later.
+    /// The space is already being restored. That restore may have listed the bucket before the
+    /// imported segments arrived, so the import must be repeated later.
     #[error("the space is still being restored from the bucket: try again when that has finished")]
     Restoring,
     /// A repair was requested while an operator's `bucket pause` is in effect.
@@ -72,8 +74,8 @@ pub struct Control {
 }
 
 impl Control {
-    /// Creates a handle with the default timeouts. It waits up to 10 s for workers to apply a change to a
-    /// space, and up to 4 minutes for them to flush or to pause bucket maintenance.
+    /// Creates a handle with the default timeouts. It waits up to 10 s for workers to apply a
+    /// change to a space, and up to 4 minutes for them to flush or to pause bucket maintenance.
     pub fn new(store: Arc<Store>) -> Control {
         Control {
             store,
@@ -101,8 +103,8 @@ impl Control {
         }
     }
 
-    /// Waits until the workers have applied the committed changes in `scope`. Only the owners of the
-    /// affected shards need to be running.
+    /// Waits until the workers have applied the committed changes in `scope`. Only the owners of
+    /// the affected shards need to be running.
     ///
     /// # Errors
     /// [`ControlError::Pending`] on timeout.
@@ -124,8 +126,8 @@ impl Control {
         self.store.hosted_spaces(after, limit).await
     }
 
-    /// Hosts a space on the operator's behalf. If the space is already hosted with a different read key,
-    /// replaces that key and disconnects the space's peers.
+    /// Hosts a space on the operator's behalf. If the space is already hosted with a different read
+    /// key, replaces that key and disconnects the space's peers.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or [`ControlError::Store`].
@@ -136,8 +138,8 @@ impl Control {
     }
 
     /// Removes the operator's reference to a space. The space's peers are disconnected, unless a
-    /// subscription still references the space. The space's data is kept. Returns `false` if the operator
-    /// had no reference to the space.
+    /// subscription still references the space. The space's data is kept. Returns `false` if the
+    /// operator had no reference to the space.
     ///
     /// # Errors
     /// [`ControlError::Pending`], or [`ControlError::Store`].
@@ -170,8 +172,8 @@ impl Control {
         self.wait_applied(Scope::Space(space.space)).await
     }
 
-    /// Backs up everything committed to spaces before this call, in all shards. For host records, see
-    /// [`Control::wait_records_backed_up`].
+    /// Backs up everything committed to spaces before this call, in all shards. For host records,
+    /// see [`Control::wait_records_backed_up`].
     ///
     /// # Errors
     /// [`ControlError::FlushFailed`], [`ControlError::Pending`], or [`ControlError::Store`].
@@ -192,8 +194,9 @@ impl Control {
         is_flushed.then_some(()).ok_or(ControlError::FlushFailed)
     }
 
-    /// Waits until the leader has backed up all host records, such as subscriptions and ledger entries.
-    /// Does not wait for deletions from the bucket, which an operator's `bucket pause` postpones.
+    /// Waits until the leader has backed up all host records, such as subscriptions and ledger
+    /// entries. Does not wait for deletions from the bucket, which an operator's `bucket pause`
+    /// postpones.
     ///
     /// # Errors
     /// [`ControlError::FlushFailed`] on timeout.
@@ -216,8 +219,8 @@ impl Control {
         Ok(!pending.is_empty())
     }
 
-    /// Asks the workers to scrub and repair `spaces` now, or all spaces and host records if `spaces` is
-    /// empty. Returns the time of the request, for [`Store::scrub_status`].
+    /// Asks the workers to scrub and repair `spaces` now, or all spaces and host records if
+    /// `spaces` is empty. Returns the time of the request, for [`Store::scrub_status`].
     ///
     /// # Errors
     /// [`ControlError::Paused`], [`ControlError::UnknownSpace`], or [`ControlError::Store`].
@@ -256,17 +259,17 @@ impl Control {
         self.set_paused(false).await
     }
 
-    /// Returns a permit for one operation that rewrites or deletes objects in the bucket. Returns `None`
-    /// while an operator's `bucket pause` is in effect or the process is unverified. This process's worker
-    /// acknowledges a `bucket pause` only after all permits are dropped.
+    /// Returns a permit for one operation that rewrites or deletes objects in the bucket. Returns
+    /// `None` while an operator's `bucket pause` is in effect or the process is unverified. This
+    /// process's worker acknowledges a `bucket pause` only after all permits are dropped.
     pub async fn maintenance_permit(&self) -> StoreResult<Option<RwLockReadGuard<'_, ()>>> {
         let store = &self.store;
         let Ok(permit) = store.maintenance_lock().try_read() else {
             return Ok(None);
         };
-        // Read the state of `bucket pause` from the database every time. That command does not wait for a
-        // worker whose heartbeat has expired, so it can complete before such a worker would have refreshed
-        // a cached state.
+        // Read the state of `bucket pause` from the database every time. That command does not wait
+        // for a worker whose heartbeat has expired, so it can complete before such a worker would
+        // have refreshed a cached state.
         let is_refused = store.detector().is_unverified() || store.pause_state().await?.is_paused;
         Ok((!is_refused).then_some(permit))
     }

@@ -1,5 +1,5 @@
-//! The store's errors. They never repeat a database's own message, because that message could contain a
-//! path, a login or a value.
+//! The store's errors. They never repeat a database's own message, because that message could
+//! contain a path, a login or a value.
 
 /// The result of a store operation.
 pub type StoreResult<T> = Result<T, StoreError>;
@@ -54,8 +54,8 @@ pub enum BatchError {
     Conflict(String),
 }
 
-/// Returns the advice that ends the message of [`StoreError::UnknownSchema`]. It is empty unless the
-/// database's schema version `found` is newer than this program's version `known`.
+/// Returns the advice that ends the message of [`StoreError::UnknownSchema`]. It is empty unless
+/// the database's schema version `found` is newer than this program's version `known`.
 fn schema_remedy(found: i64, known: i64) -> &'static str {
     if found > known {
         "; they are incompatible: run a newer release, or restore an earlier backup"

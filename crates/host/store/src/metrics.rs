@@ -7,8 +7,8 @@ use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Middleware, Next, Operation};
 
-/// The values of [`Operation::group`]. Operations are grouped because a histogram per method would need
-/// over a thousand series.
+/// The values of [`Operation::group`]. Operations are grouped because a histogram per method would
+/// need over a thousand series.
 const GROUPS: &[&str] = &[
     "commit",
     "lookup",

@@ -6,8 +6,8 @@ use tokio::sync::Semaphore;
 
 use crate::error::StoreResult;
 
-/// The class of an operation, for outage tracking. The classes are ordered: if an operation succeeds,
-/// operations of all earlier classes are assumed to work too.
+/// The class of an operation, for outage tracking. The classes are ordered: if an operation
+/// succeeds, operations of all earlier classes are assumed to work too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OperationKind {
     /// Reading rows, without any write.
@@ -45,9 +45,9 @@ impl Operation {
     }
 }
 
-/// The rest of a middleware chain: the inner middleware and the operation itself. The operation starts
-/// when this future is first polled. The future yields only success or failure; the operation's value is
-/// passed to the caller separately.
+/// The rest of a middleware chain: the inner middleware and the operation itself. The operation
+/// starts when this future is first polled. The future yields only success or failure; the
+/// operation's value is passed to the caller separately.
 pub type Next<'a> = BoxFuture<'a, StoreResult<()>>;
 
 /// A hook installed with [`Store::with_middleware`](crate::Store::with_middleware).
@@ -62,9 +62,9 @@ tokio::task_local! {
     static ADMITTED: ();
 }
 
-/// A middleware that limits the number of concurrent operations. The other operations wait in order,
-/// and their timeouts start only when they are admitted. Use it for batch work that would otherwise
-/// time out waiting for a connection.
+/// A middleware that limits the number of concurrent operations. The other operations wait in
+/// order, and their timeouts start only when they are admitted. Use it for batch work that would
+/// otherwise time out waiting for a connection.
 pub struct ConcurrencyLimit(Semaphore);
 
 impl ConcurrencyLimit {

@@ -1,33 +1,34 @@
 //! The compact form in which envelopes, notes, bodies and record keys are stored.
 //!
-//! Packing is lossless for any input, including invalid JSON, because it works on bytes and parses nothing.
-//! It replaces three things with opcodes: common JSON fragments, strings that other columns of the row
-//! store, and runs of base32 or base64url characters. The opcodes are bytes that canonical JSON never
-//! contains, such as control characters, and unpacking copies every other byte unchanged. Unpacking
-//! canonical JSON that was never packed therefore returns that same JSON.
+//! Packing is lossless for any input, including invalid JSON, because it works on bytes and parses
+//! nothing. It replaces three things with opcodes: common JSON fragments, strings that other
+//! columns of the row store, and runs of base32 or base64url characters. The opcodes are bytes that
+//! canonical JSON never contains, such as control characters, and unpacking copies every other byte
+//! unchanged. Unpacking canonical JSON that was never packed therefore returns that same JSON.
 //!
-//! **This is a storage format.** The constant tables in this module must not change, and new opcodes need a
-//! migration.
+//! **This is a storage format.** The constant tables in this module must not change, and new
+//! opcodes need a migration.
 
 use std::ops::Range;
 
-/// The escape opcode. The byte that follows it is a literal, even if that byte has the value of an opcode.
+/// The escape opcode. The byte that follows it is a literal, even if that byte has the value of an
+/// opcode.
 const ESCAPE: u8 = 0;
-/// The opcode that repeats a run of characters from earlier in the same text. The next byte is the index of
-/// that run among the text's repeatable runs.
+/// The opcode that repeats a run of characters from earlier in the same text. The next byte is the
+/// index of that run among the text's repeatable runs.
 const REPEAT: u8 = 1;
-/// The opcodes that introduce a sequence of characters (a run) from one of the [`ALPHABETS`]. Each opcode
-/// is followed by the run's length in characters (LEB128), and by the characters' bits.
+/// The opcodes that introduce a sequence of characters (a run) from one of the [`ALPHABETS`]. Each
+/// opcode is followed by the run's length in characters (LEB128), and by the characters' bits.
 const RUNS: Range<u8> = 2..5;
 /// The opcodes that each stand for one entry of the [`Context`].
 const CONTEXT: Range<u8> = 5..10;
-/// The opcodes that stand for the first 22 entries of [`FRAGMENTS`]. The remaining fragments use the bytes
-/// from 0xF5 up, which never occur in UTF-8.
+/// The opcodes that stand for the first 22 entries of [`FRAGMENTS`]. The remaining fragments use
+/// the bytes from 0xF5 up, which never occur in UTF-8.
 const LOW_FRAGMENTS: Range<u8> = 10..32;
 const FIRST_HIGH_FRAGMENT: u8 = 0xf5;
 
-/// Common pieces of JSON that are each packed into one byte. If one fragment is a prefix of another, the
-/// longer one comes first.
+/// Common pieces of JSON that are each packed into one byte. If one fragment is a prefix of
+/// another, the longer one comes first.
 const FRAGMENTS: [&[u8]; 33] = [
     b"{\"author\":\"",
     b"\",\"bodyHash\":\"",
@@ -64,8 +65,8 @@ const FRAGMENTS: [&[u8]; 33] = [
     b"\"}",
 ];
 
-/// A text over this length is compressed only if it is ciphertext. Compressing any other long text takes up
-/// to twenty times as long per byte as compressing ciphertext, and saves little space.
+/// A text over this length is compressed only if it is ciphertext. Compressing any other long text
+/// takes up to twenty times as long per byte as compressing ciphertext, and saves little space.
 const MAX_SEARCHED_BYTES: usize = 16 << 10;
 /// A text counts as ciphertext if at most this many of its bytes are not base64url characters.
 const MAX_CIPHERTEXT_PUNCTUATION: usize = 64;
@@ -73,16 +74,16 @@ const MAX_CIPHERTEXT_PUNCTUATION: usize = 64;
 /// The fewest consecutive characters from one alphabet that are packed into bits. Packing a shorter
 /// sequence would save nothing.
 const MIN_RUN: usize = 10;
-/// The most character sequences per text that the [`REPEAT`] opcode can refer back to. The limit bounds the
-/// search for an earlier, equal sequence.
+/// The most character sequences per text that the [`REPEAT`] opcode can refer back to. The limit
+/// bounds the search for an earlier, equal sequence.
 const MAX_REPEATABLE: usize = 16;
-/// The length of the longest character sequence that the `REPEAT` opcode can refer back to. Without the
-/// limit, each two-byte `REPEAT` in corrupt input could unpack to an arbitrarily long sequence.
+/// The length of the longest character sequence that the `REPEAT` opcode can refer back to. Without
+/// the limit, each two-byte `REPEAT` in corrupt input could unpack to an arbitrarily long sequence.
 const MAX_REPEATED_LENGTH: usize = 64;
 
-/// The alphabets whose characters are packed into 4, 5 or 6 bits each, in the order of their opcodes in
-/// [`RUNS`]. The first covers times and numbers, the second is base32, and the third is base64url, which
-/// also covers base58.
+/// The alphabets whose characters are packed into 4, 5 or 6 bits each, in the order of their
+/// opcodes in [`RUNS`]. The first covers times and numbers, the second is base32, and the third is
+/// base64url, which also covers base58.
 static ALPHABETS: [Alphabet; 3] = [
     Alphabet::new(b"0123456789-:.TZ+"),
     Alphabet::new(b"abcdefghijklmnopqrstuvwxyz234567"),
@@ -91,19 +92,20 @@ static ALPHABETS: [Alphabet; 3] = [
 const BASE32: usize = 1;
 const BASE64: usize = 2;
 
-/// The first byte of a packed record key of the form `<26 base32 characters>.<26 base32 characters>`,
-/// which is the form that clients generate. Such a packed key sorts after every other key.
+/// The first byte of a packed record key of the form
+/// `<26 base32 characters>.<26 base32 characters>`, which is the form that clients generate. Such a
+/// packed key sorts after every other key.
 const GENERATED_KEY: u8 = 0xff;
 const KEY_HALF: usize = 26;
 
-/// Strings that a version's row stores elsewhere, so that the packed text can refer to each with one byte.
-/// A text must be unpacked with the same strings that it was packed with.
+/// Strings that a version's row stores elsewhere, so that the packed text can refer to each with
+/// one byte. A text must be unpacked with the same strings that it was packed with.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Context<'a>([&'a [u8]; 5]);
 
 impl<'a> Context<'a> {
-    /// Returns the strings that a packed envelope can refer to. They include the note's audience (the key
-    /// that the note delegates to), because that key is normally the envelope's author.
+    /// Returns the strings that a packed envelope can refer to. They include the note's audience
+    /// (the key that the note delegates to), because that key is normally the envelope's author.
     pub(crate) fn of_envelope(
         id: &'a str,
         space: &'a str,
@@ -118,9 +120,10 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Packs `text`, in time proportional to its length. Compression is skipped if the text is long and not
-/// ciphertext, or if [`unpack`] would not reproduce the text from its compressed form. The result is then
-/// the original text, with an escape before each byte that has the value of an opcode.
+/// Packs `text`, in time proportional to its length. Compression is skipped if the text is long and
+/// not ciphertext, or if [`unpack`] would not reproduce the text from its compressed form. The
+/// result is then the original text, with an escape before each byte that has the value of an
+/// opcode.
 pub(crate) fn pack(text: &[u8], context: Context<'_>) -> Vec<u8> {
     let mut punctuation = text
         .iter()
@@ -206,8 +209,8 @@ fn try_unpack(mut rest: &[u8], context: Context<'_>) -> Option<Vec<u8>> {
     Some(text)
 }
 
-/// Packs a record key. Different keys have different packed forms. Only a key of the form that clients
-/// generate is changed, and any other key stays UTF-8.
+/// Packs a record key. Different keys have different packed forms. Only a key of the form that
+/// clients generate is changed, and any other key stays UTF-8.
 pub(crate) fn pack_key(key: &str) -> Vec<u8> {
     let alphabet = &ALPHABETS[BASE32];
     let is_half =
@@ -266,8 +269,8 @@ fn push_literal(packed: &mut Vec<u8>, byte: u8) {
     packed.push(byte);
 }
 
-/// Returns the longest prefix of `text` whose characters all belong to one alphabet, with that alphabet and
-/// its opcode. If several alphabets give the same prefix, the smallest alphabet wins.
+/// Returns the longest prefix of `text` whose characters all belong to one alphabet, with that
+/// alphabet and its opcode. If several alphabets give the same prefix, the smallest alphabet wins.
 fn best_run(text: &[u8]) -> (u8, &'static Alphabet, &[u8]) {
     let runs = RUNS
         .zip(&ALPHABETS)
@@ -302,11 +305,13 @@ fn read_length(rest: &mut &[u8]) -> Option<usize> {
     None
 }
 
-/// A set of 16, 32 or 64 characters, which packs each character into 4, 5 or 6 bits. A base64 decoder
-/// rejects some lengths and some final characters, but an `Alphabet` packs any sequence of its characters.
+/// A set of 16, 32 or 64 characters, which packs each character into 4, 5 or 6 bits. A base64
+/// decoder rejects some lengths and some final characters, but an `Alphabet` packs any sequence of
+/// its characters.
 struct Alphabet {
     characters: &'static [u8],
-    /// For each byte value, its index in `characters`, or `u8::MAX` if the byte is not in the alphabet.
+    /// For each byte value, its index in `characters`, or `u8::MAX` if the byte is not in the
+    /// alphabet.
     values: [u8; 256],
     bits: usize,
 }
@@ -337,8 +342,8 @@ impl Alphabet {
         &text[..end.unwrap_or(text.len())]
     }
 
-    /// Appends the packed form of `run`. Each group of eight characters fills `bits` bytes, starting at
-    /// the lowest bit.
+    /// Appends the packed form of `run`. Each group of eight characters fills `bits` bytes,
+    /// starting at the lowest bit.
     fn pack(&self, run: &[u8], packed: &mut Vec<u8>) {
         for chunk in run.chunks(8) {
             let word = chunk.iter().rfold(0, |word, byte| {
@@ -360,8 +365,8 @@ impl Alphabet {
         Some(())
     }
 
-    /// Unpacks `bytes` and appends the characters to `text`: eight characters for every `BITS` bytes.
-    /// `BITS` is a constant so that the compiler can unroll the loop.
+    /// Unpacks `bytes` and appends the characters to `text`: eight characters for every `BITS`
+    /// bytes. `BITS` is a constant so that the compiler can unroll the loop.
     fn unpack_words<const BITS: usize>(&self, bytes: &[u8], text: &mut Vec<u8>) {
         let (chunks, rest) = bytes.as_chunks::<BITS>();
         let mut last = [0; BITS];

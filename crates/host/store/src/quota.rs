@@ -11,8 +11,8 @@ use crate::Store;
 use crate::error::StoreResult;
 use crate::model::Usage;
 
-/// Returns the usage and quota state of a carry space at `now`, in seconds since 1970. A self-funded space
-/// has no carry space, so for such a space `carry_space` is the stand-in id from
+/// Returns the usage and quota state of a carry space at `now`, in seconds since 1970. A
+/// self-funded space has no carry space, so for such a space `carry_space` is the stand-in id from
 /// `Subscription::referrer_id`.
 pub async fn quota_usage(
     store: &Store,
@@ -26,9 +26,9 @@ pub async fn quota_usage(
     Ok((usage, report))
 }
 
-/// Returns how many bytes of new files a space may add at `now`, under the most generous quota among its
-/// payers. `None` means no limit, for example if the operator references the space or a payer is billed
-/// by size.
+/// Returns how many bytes of new files a space may add at `now`, under the most generous quota
+/// among its payers. `None` means no limit, for example if the operator references the space or a
+/// payer is billed by size.
 pub async fn remaining_quota(
     store: &Store,
     policy: &Policy,
@@ -72,10 +72,10 @@ pub async fn limits_report(
         let mut report = store
             .storage_report(subscription, ceiling, ended_at)
             .await?;
-        // Estimate how many more bytes of files fit. If there is no file quota, the estimate is the storage
-        // limit minus the used bytes and minus half of the ceiling. That margin is needed because shared
-        // spaces may use only a part of the ceiling, so their files may have to wait before the whole
-        // ceiling is used.
+        // Estimate how many more bytes of files fit. If there is no file quota, the estimate is the
+        // storage limit minus the used bytes and minus half of the ceiling. That margin is needed
+        // because shared spaces may use only a part of the ceiling, so their files may have to wait
+        // before the whole ceiling is used.
         let room = match Limits::new(std::slice::from_ref(subscription), policy, now).file_quota() {
             Some(quota) => quota.saturating_sub(bytes),
             None => (report.limit - ceiling / 2).saturating_sub(report.used),

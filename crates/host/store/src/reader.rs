@@ -13,8 +13,8 @@ use crate::model::SpaceStatus;
 pub trait SpaceReader: Send {
     /// A space's row, or `None` if it is neither hosted nor retained.
     async fn space_status(&mut self, space: &ContentId) -> StoreResult<Option<SpaceStatus>>;
-    /// Streams all versions of a space in commit order, from one snapshot. Only a few are in memory at a
-    /// time, and some may be [damaged](StoredVersion::is_damaged). Fails with
+    /// Streams all versions of a space in commit order, from one snapshot. Only a few are in memory
+    /// at a time, and some may be [damaged](StoredVersion::is_damaged). Fails with
     /// [`StoreError::NotHosted`](crate::StoreError::NotHosted) if the space is unknown.
     async fn all_versions<'a>(
         &'a mut self,

@@ -1,9 +1,9 @@
 //! The retention clock: the time that deletion deadlines are compared with (decision 0011).
 //!
-//! The retention clock advances with the time for which the host has been running, and never passes the
-//! system clock. The host cannot tell a forward jump of the system clock from downtime. In both cases, the
-//! retention clock catches up only after the host has run with the new system time for at least
-//! `ClockState::PERIOD` (7 days).
+//! The retention clock advances with the time for which the host has been running, and never passes
+//! the system clock. The host cannot tell a forward jump of the system clock from downtime. In both
+//! cases, the retention clock catches up only after the host has run with the new system time for
+//! at least `ClockState::PERIOD` (7 days).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,13 +17,14 @@ use crate::codec::to_integer;
 use crate::error::StoreResult;
 use crate::model::ClockState;
 
-/// The longest time for which a backlog of unprocessed passes delays the deletion of spaces, in seconds.
-/// Passes are processed in order, so the passes that began the backlog are expected to be done after this
-/// time. Without the limit, one account that keeps writing passes could block all deletions.
+/// The longest time for which a backlog of unprocessed passes delays the deletion of spaces, in
+/// seconds. Passes are processed in order, so the passes that began the backlog are expected to be
+/// done after this time. Without the limit, one account that keeps writing passes could block all
+/// deletions.
 const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
 
-/// The retention clock is reported as a problem once it is this many seconds behind the system clock. A
-/// smaller difference is treated as ordinary downtime.
+/// The retention clock is reported as a problem once it is this many seconds behind the system
+/// clock. A smaller difference is treated as ordinary downtime.
 const REPORTED_LAG: u64 = 3_600;
 
 /// A reason to doubt the system clock. Amounts are in seconds.
@@ -35,15 +36,15 @@ pub enum ClockProblem {
          paused: check time synchronization on both machines"
     )]
     Skew(u64),
-    /// The system clock is earlier than a time that the retention clock has already reached. The value is
-    /// the number of seconds by which deletions are delayed.
+    /// The system clock is earlier than a time that the retention clock has already reached. The
+    /// value is the number of seconds by which deletions are delayed.
     #[error(
         "the clock was set back by {0} s, so deletions are paused: check the system time; if it \
          is right, no action is needed"
     )]
     Behind(u64),
-    /// The system clock has advanced more than the host's running time explains. The value is the number of
-    /// seconds by which it is ahead of the retention clock.
+    /// The system clock has advanced more than the host's running time explains. The value is the
+    /// number of seconds by which it is ahead of the retention clock.
     #[error(
         "the clock is {0} s ahead of the last confirmed time (a clock jump, downtime or a \
          restore), so sweeps and deletions due in that interval are paused: check the system \
@@ -65,9 +66,9 @@ impl ClockStatus {
         self.state.trusted.try_into().unwrap_or(0)
     }
 
-    /// Returns the time from which to compute a new deadline, in seconds since 1970. This is the system
-    /// time. If the system clock was set back, it is the highest recent reading of the retention clock
-    /// instead.
+    /// Returns the time from which to compute a new deadline, in seconds since 1970. This is the
+    /// system time. If the system clock was set back, it is the highest recent reading of the
+    /// retention clock instead.
     pub fn latest(&self) -> u64 {
         self.state
             .observed
@@ -109,8 +110,8 @@ pub async fn check_clock(store: &Store, host_now: u64) -> StoreResult<ClockStatu
     Ok(ClockStatus::new(state, host_now, database_now, 0))
 }
 
-/// One process's reading of the host's total running time, which all processes count together in the
-/// database. Both fields are in seconds.
+/// One process's reading of the host's total running time, which all processes count together in
+/// the database. Both fields are in seconds.
 #[derive(Clone, Copy)]
 struct UptimeCount {
     uptime: i64,
@@ -122,9 +123,10 @@ impl UptimeCount {
     fn next(previous: Option<UptimeCount>, shared: i64, running: i64) -> UptimeCount {
         let uptime = previous.map_or(shared, |previous| {
             let elapsed = (running - previous.running).clamp(0, ClockState::TOLERANCE);
-            // Stay up to one second behind `shared`, the uptime in the database. A lead of one second comes
-            // from rounding, because the processes' seconds begin at different moments. If each process
-            // adopted that lead, the uptime would gain a second per process.
+            // Stay up to one second behind `shared`, the uptime in the database. A lead of one
+            // second comes from rounding, because the processes' seconds begin at different
+            // moments. If each process adopted that lead, the uptime would gain a second per
+            // process.
             (previous.uptime.min(shared) + elapsed).max(shared - 1)
         });
         UptimeCount { uptime, running }
@@ -141,11 +143,12 @@ pub struct RetentionClock {
 }
 
 impl RetentionClock {
-    /// The interval at which a process must call [`RetentionClock::read`]. If the calls are much further
-    /// apart, the retention clock misses some of the time for which the host was running.
+    /// The interval at which a process must call [`RetentionClock::read`]. If the calls are much
+    /// further apart, the retention clock misses some of the time for which the host was running.
     pub const TICK: Duration = Duration::from_secs(60);
 
-    /// Creates a handle on the retention clock in `store`. `system_clock` returns seconds since 1970.
+    /// Creates a handle on the retention clock in `store`. `system_clock` returns seconds
+    /// since 1970.
     pub fn new(store: Arc<Store>, system_clock: fn() -> u64) -> RetentionClock {
         RetentionClock {
             store,
@@ -156,9 +159,9 @@ impl RetentionClock {
         }
     }
 
-    /// Returns the time `delay` seconds from now, in seconds since 1970. If the system clock was set back,
-    /// the delay starts at the highest recent reading of the retention clock, so that the deadline does not
-    /// come early.
+    /// Returns the time `delay` seconds from now, in seconds since 1970. If the system clock was
+    /// set back, the delay starts at the highest recent reading of the retention clock, so that the
+    /// deadline does not come early.
     pub fn deadline(&self, delay: u64) -> u64 {
         let now = (self.system_clock)().max(self.high_water.load(Ordering::Relaxed));
         now.saturating_add(delay)
@@ -173,9 +176,9 @@ impl RetentionClock {
             let count = UptimeCount::next(previous.map(|(_, count)| count), state.uptime, running);
             let status = ClockStatus::new(state, (self.system_clock)(), database_now, count.uptime);
             let next = status.state;
-            // Lower the database's timestamps that lie in the future if the system clock was set back. Also
-            // do so once per `ClockState::PERIOD`, in case the system clock jumped forward and back between
-            // two readings.
+            // Lower the database's timestamps that lie in the future if the system clock was set
+            // back. Also do so once per `ClockState::PERIOD`, in case the system clock jumped
+            // forward and back between two readings.
             let needs_clamp = next.observed < state.observed - ClockState::TOLERANCE
                 || next.period_end != state.period_end;
             if needs_clamp && status.skew <= MAX_CLOCK_SKEW_SECONDS {
@@ -201,9 +204,10 @@ impl RetentionClock {
     }
 }
 
-/// Whether the references to spaces are known well enough to delete unreferenced spaces. Two conditions
-/// must hold. Neither a restore nor its backstop may be pending. Also, either no pass waits to be processed, or passes have been
-/// waiting without a break for at least an hour. `now` is the retention clock's reading.
+/// Whether the references to spaces are known well enough to delete unreferenced spaces. Two
+/// conditions must hold. Neither a restore nor its backstop may be pending. Also, either no pass
+/// waits to be processed, or passes have been waiting without a break for at least an hour. `now`
+/// is the retention clock's reading.
 pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
     let is_restored = store.is_restore_complete().await? && !store.is_backstop_pending().await?;
     let has_backlog = is_restored && !store.are_references_current().await?;

@@ -23,13 +23,13 @@ use crate::sql::row::Row;
 
 type Checksum = [u8; 4];
 
-/// A batch's note is usually stored already, so the commit packs it only if it must be written. If a
-/// batch's notes total more than this many bytes, they are packed in advance instead, so that packing them
-/// cannot delay the other spaces in the transaction.
+/// A batch's note is usually stored already, so the commit packs it only if it must be written. If
+/// a batch's notes total more than this many bytes, they are packed in advance instead, so that
+/// packing them cannot delay the other spaces in the transaction.
 const MAX_DEFERRED_NOTE_BYTES: usize = 1 << 10;
 
-/// Computes the CRC-32C of `parts`. Each part's length is included, so that bytes cannot move between
-/// parts unnoticed.
+/// Computes the CRC-32C of `parts`. Each part's length is included, so that bytes cannot move
+/// between parts unnoticed.
 fn checksum<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Checksum {
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
     for part in parts {
@@ -53,8 +53,8 @@ fn strip_checksum<'a>(column: &'a [u8], covered: &[&[u8]]) -> Option<&'a [u8]> {
     (checksum(covered.iter().copied().chain([packed])) == *stored).then_some(packed)
 }
 
-/// Calls `convert` with an envelope's packing context, and with the other values that the envelope's
-/// checksum covers.
+/// Calls `convert` with an envelope's packing context, and with the other values that the
+/// envelope's checksum covers.
 fn with_envelope_context<T>(
     id: &ContentId,
     space: &str,
@@ -180,8 +180,8 @@ pub(crate) fn decode_body(id: &ContentId, column: &[u8]) -> Option<Vec<u8>> {
     Some(unpack(packed, Context::default()))
 }
 
-/// Encodes a note as the value of `notes.bytes`. The note gets no checksum of its own, because the checksum
-/// of each envelope covers the envelope's note.
+/// Encodes a note as the value of `notes.bytes`. The note gets no checksum of its own, because the
+/// checksum of each envelope covers the envelope's note.
 fn encode_note(note: &[u8]) -> Vec<u8> {
     pack(note, Context::default())
 }
@@ -191,8 +191,8 @@ pub(crate) fn decode_note(column: &[u8]) -> Vec<u8> {
     unpack(column, Context::default())
 }
 
-/// Computes the value of `versions.checksum`. The checksum omits `meta.whole`, so that it stays valid when
-/// the version's body is added or dropped. `root` is the string of `meta.root`.
+/// Computes the value of `versions.checksum`. The checksum omits `meta.whole`, so that it stays
+/// valid when the version's body is added or dropped. `root` is the string of `meta.root`.
 fn meta_checksum(meta: &VersionMeta, root: &str) -> i32 {
     let genesis = meta.genesis.as_ref().map(|id| &id.digest()[..]);
     i32::from_le_bytes(checksum([
@@ -230,8 +230,9 @@ pub(crate) fn id_of_damaged(row: &Row, index: usize) -> ContentId {
     row.get(index).unwrap_or(ContentId::from_digest([0; 32]))
 }
 
-/// Decodes a version's id, collection, key, envelope, note, body and `body_bytes`, starting at column
-/// `first`. A damaged row yields [`StoredVersion::damaged`], so that the read of other rows continues.
+/// Decodes a version's id, collection, key, envelope, note, body and `body_bytes`, starting at
+/// column `first`. A damaged row yields [`StoredVersion::damaged`], so that the read of other rows
+/// continues.
 pub(crate) fn decode_version(space: &ContentId, row: &Row, first: usize) -> StoredVersion {
     let bytes = |index| row.get::<Option<&[u8]>>(first + index).ok();
     let columns = || {
@@ -260,8 +261,8 @@ pub(crate) struct VersionColumns<'a> {
     pub(crate) body_bytes: u64,
 }
 
-/// Unpacks the versions of one read. It encodes the space's id once, and unpacks a note once for all
-/// consecutive versions that share it.
+/// Unpacks the versions of one read. It encodes the space's id once, and unpacks a note once for
+/// all consecutive versions that share it.
 pub(crate) struct VersionDecoder<'a> {
     space: String,
     /// The latest note, packed and unpacked.
@@ -284,8 +285,8 @@ impl<'a> VersionDecoder<'a> {
         note.clone()
     }
 
-    /// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing although
-    /// `body_bytes` says that the version has one.
+    /// Unpacks a version. Returns `None` if a checksum does not match, or if the body is missing
+    /// although `body_bytes` says that the version has one.
     pub(crate) fn decode(&mut self, columns: VersionColumns<'a>) -> Option<StoredVersion> {
         let VersionColumns {
             id,

@@ -5,9 +5,10 @@
 //! transaction, and repeats. Groups therefore grow with the load, and a single write waits for no
 //! timer.
 //!
-//! All small commands share the *express* lane, which makes the groups as large as possible. A commit that
-//! would delay the express lane goes to one of the *bulk* lanes, which is chosen by shard. That applies to
-//! large or expensive commits, and to commits of a space that another transaction has locked.
+//! All small commands share the *express* lane, which makes the groups as large as possible. A
+//! commit that would delay the express lane goes to one of the *bulk* lanes, which is chosen by
+//! shard. That applies to large or expensive commits, and to commits of a space that another
+//! transaction has locked.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -37,10 +38,11 @@ const QUEUE_CAPACITY: usize = 1_024;
 /// runs. A command's weight is its number of rows, or its size in units of [`BYTES_PER_WEIGHT`] if
 /// that is more.
 const MAX_GROUP_WEIGHT: usize = 2_048;
-/// The highest weight, in rows or the equivalent in bytes, of a read or commit that may use the express
-/// lane, the task that groups small commands. A heavier commit goes to one of the tasks for bulk commits. A
-/// heavier read goes directly to the store instead, so that it does not queue behind a bulk commit. The
-/// next versions of a bulk upload can then be judged while the previous ones are being committed.
+/// The highest weight, in rows or the equivalent in bytes, of a read or commit that may use the
+/// express lane, the task that groups small commands. A heavier commit goes to one of the tasks for
+/// bulk commits. A heavier read goes directly to the store instead, so that it does not queue
+/// behind a bulk commit. The next versions of a bulk upload can then be judged while the previous
+/// ones are being committed.
 const MAX_EXPRESS_WEIGHT: usize = 32;
 const BYTES_PER_WEIGHT: u64 = 4 << 10;
 
@@ -48,13 +50,13 @@ const BYTES_PER_WEIGHT: u64 = 4 << 10;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cost {
     Bounded,
-    /// The read or commit may cost much more than its rows and bytes suggest. It must not be grouped with
-    /// the small commands of other spaces, which it would delay.
+    /// The read or commit may cost much more than its rows and bytes suggest. It must not be
+    /// grouped with the small commands of other spaces, which it would delay.
     Unbounded,
 }
 
-/// Submits reads and commits to background tasks, called lanes, which run them in groups. Clones of a
-/// batcher share the same tasks.
+/// Submits reads and commits to background tasks, called lanes, which run them in groups. Clones of
+/// a batcher share the same tasks.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     store: Arc<Store>,
@@ -118,8 +120,8 @@ impl Drop for QueuedCommit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CommitOutcome {
     Committed,
-    /// Nothing was written, because another transaction has locked the space and the express lane does not
-    /// wait for locks. The commit must be submitted again to a bulk lane.
+    /// Nothing was written, because another transaction has locked the space and the express lane
+    /// does not wait for locks. The commit must be submitted again to a bulk lane.
     Busy,
 }
 
@@ -182,8 +184,8 @@ impl Batcher {
         }
     }
 
-    /// Whether one of the tasks that run the reads and commits has ended. While a `Batcher` exists, only a
-    /// panic can end such a task.
+    /// Whether one of the tasks that run the reads and commits has ended. While a `Batcher` exists,
+    /// only a panic can end such a task.
     pub(crate) fn has_failed(&self) -> bool {
         self.express.is_closed() || self.bulk.iter().any(mpsc::Sender::is_closed)
     }
@@ -225,9 +227,9 @@ impl Batcher {
         query: RowQuery,
         cost: Cost,
     ) -> Result<RowSet, StoreFailure> {
-        // Only the ingestion of versions asks for records, and only those queries may use the express lane.
-        // A query without records answers a peer's request. It goes directly to the store, so that the peer
-        // does not wait for a commit in the lane.
+        // Only the ingestion of versions asks for records, and only those queries may use the
+        // express lane. A query without records answers a peer's request. It goes directly to the
+        // store, so that the peer does not wait for a commit in the lane.
         let is_express = cost == Cost::Bounded
             && !query.records.is_empty()
             && query.bodies.is_empty()
@@ -243,14 +245,16 @@ impl Batcher {
             query,
             reply,
         };
-        // Ignore a failed send. If the lane's task has ended, `reply` is dropped, which is reported below.
+        // Ignore a failed send. If the lane's task has ended, `reply` is dropped, which is reported
+        // below.
         let _ = self.express.send(Command::Read(read)).await;
         let rows = rows.await.map_err(|_| StoreFailure::NotOwner)?;
         rows.map_err(to_store_failure)
     }
 
-    /// Commits a batch of a space that was opened under `lease`. Fails with [`StoreFailure::NotOwner`] if
-    /// the lease has ended, and with [`StoreFailure::Unavailable`] while the lease is paused.
+    /// Commits a batch of a space that was opened under `lease`. Fails with
+    /// [`StoreFailure::NotOwner`] if the lease has ended, and with [`StoreFailure::Unavailable`]
+    /// while the lease is paused.
     pub(crate) async fn commit(
         &self,
         lease: Lease,
@@ -292,8 +296,8 @@ async fn submit<T>(
     command: impl FnOnce(Reply<T>) -> Command,
 ) -> Result<T, StoreFailure> {
     let (reply, outcome) = oneshot::channel();
-    // Ignore a failed send. If the lane's task has ended, `reply` is dropped, and the next line reports the
-    // failure.
+    // Ignore a failed send. If the lane's task has ended, `reply` is dropped, and the next line
+    // reports the failure.
     let _ = lane.send(command(reply)).await;
     outcome.await.unwrap_or(Err(StoreFailure::NotOwner))
 }
@@ -308,8 +312,8 @@ enum LaneKind {
 
 /// A task that runs queued commands, one group at a time.
 ///
-/// The task ignores a failure to deliver a reply. Such a failure means that the requesting space has
-/// closed, and the space reloads its state when it reopens.
+/// The task ignores a failure to deliver a reply. Such a failure means that the requesting space
+/// has closed, and the space reloads its state when it reopens.
 struct Lane {
     kind: LaneKind,
     store: Arc<Store>,
@@ -346,9 +350,9 @@ impl Lane {
         }
     }
 
-    /// Runs `commits` as one transaction. If the transaction meets corrupt data or a lost lease, the
-    /// group is halved and retried, so that only the affected space or shard fails. Retrying is safe
-    /// because neither error leaves anything written.
+    /// Runs `commits` as one transaction. If the transaction meets corrupt data or a lost lease,
+    /// the group is halved and retried, so that only the affected space or shard fails. Retrying is
+    /// safe because neither error leaves anything written.
     async fn commit(&self, mut commits: Vec<Commit>) {
         let lacks_valid_lease =
             |commit: &mut Commit| self.leases.for_shard(commit.lease.shard) != Some(commit.lease);
@@ -413,9 +417,9 @@ impl Lane {
         catch_panic(commit.instrument(span)).await
     }
 
-    /// Replies to each commit with its outcome, and schedules a flush of the commit's space. The space's
-    /// own task cannot be relied on to schedule the flush, because the space may have closed in the
-    /// meantime.
+    /// Replies to each commit with its outcome, and schedules a flush of the commit's space. The
+    /// space's own task cannot be relied on to schedule the flush, because the space may have
+    /// closed in the meantime.
     fn finish(
         &self,
         group: Vec<Commit>,
@@ -426,8 +430,9 @@ impl Lane {
                 let count = batch.batch.inserts.len() as u64;
                 self.versions_committed.fetch_add(count, Ordering::Relaxed);
             }
-            // Also schedule a flush after `Unavailable`, because the database may have applied the commit
-            // despite that error. If the database did not, the unnecessary flush costs little.
+            // Also schedule a flush after `Unavailable`, because the database may have applied the
+            // commit despite that error. If the database did not, the unnecessary flush costs
+            // little.
             if matches!(
                 outcome,
                 Ok(CommitOutcome::Committed) | Err(StoreFailure::Unavailable)
@@ -462,8 +467,8 @@ async fn catch_panic<T>(operation: impl Future<Output = StoreResult<T>>) -> Stor
     })
 }
 
-/// Returns the bytes of a batch that must later be flushed to the bucket. Inserted versions that are
-/// already in the bucket do not count.
+/// Returns the bytes of a batch that must later be flushed to the bucket. Inserted versions that
+/// are already in the bucket do not count.
 fn backlog_bytes(batch: &Batch) -> u64 {
     let inserted = batch.inserts.iter();
     let inserted = inserted.filter(|row| !batch.in_bucket.contains(&row.id));

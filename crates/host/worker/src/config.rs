@@ -11,8 +11,8 @@ use engine::EngineConfig;
 pub struct WorkerConfig {
     /// Identifies the worker to the operator, for example a pod name. Need not be unique.
     pub name: String,
-    /// The `host:port` at which other processes connect to this worker with the link protocol. `None` if
-    /// other processes cannot connect to the worker.
+    /// The `host:port` at which other processes connect to this worker with the link protocol.
+    /// `None` if other processes cannot connect to the worker.
     pub link_address: Option<String>,
     /// Threads in the CPU pool, at least 1.
     pub verify_threads: usize,
@@ -27,10 +27,12 @@ pub struct WorkerConfig {
     pub download_memory: usize,
     /// Capacity of the small-file cache, in bytes.
     pub file_cache_bytes: usize,
-    /// How long a joining peer waits for memory to open its space before the peer is told to redial. Must
-    /// be shorter than the time for which a front-end waits for the worker to admit a peer.
+    /// How long a joining peer waits for memory to open its space before the peer is told to
+    /// redial. Must be shorter than the time for which a front-end waits for the worker to admit a
+    /// peer.
     pub memory_wait_timeout: Duration,
-    /// The time for which a shard's lease is valid. Leases are renewed after each third of this time.
+    /// The time for which a shard's lease is valid. Leases are renewed after each third of this
+    /// time.
     pub lease: Duration,
     /// How long a bucket request may still take effect after the lease under which it was sent has
     /// ended.
@@ -38,9 +40,10 @@ pub struct WorkerConfig {
     /// The number of concurrent group commits, at least 2. One is for small batches, and the others
     /// are for large batches. Each uses one store connection.
     pub max_concurrent_commits: usize,
-    /// The most store connections that peers' downloads may occupy, at least 1. The loading of large spaces,
-    /// the reading of long lists of payers and the statements about files each have a separate limit of the
-    /// same size. These limits leave connections free for commits, even when many peers reconnect at once.
+    /// The most store connections that peers' downloads may occupy, at least 1. The loading of
+    /// large spaces, the reading of long lists of payers and the statements about files each have a
+    /// separate limit of the same size. These limits leave connections free for commits, even when
+    /// many peers reconnect at once.
     pub max_concurrent_bulk_reads: usize,
     /// Memory budget, in bytes, for messages that expand greatly when parsed, such as long arrays
     /// of numbers.
@@ -56,9 +59,9 @@ pub struct WorkerConfig {
     pub scrub_interval: Duration,
     /// The most bytes per second that scrubs read.
     pub scrub_rate: u64,
-    /// How often to poll the bucket for the segments that other writers have added to open spaces, and for
-    /// their copies of the files that the host has yet to fetch. `None` if the host is the bucket's only
-    /// writer.
+    /// How often to poll the bucket for the segments that other writers have added to open spaces,
+    /// and for their copies of the files that the host has yet to fetch. `None` if the host is the
+    /// bucket's only writer.
     pub pull_interval: Option<Duration>,
     /// Maximum concurrent peers in one space (04 §7.2).
     pub peers_per_space: usize,
@@ -76,15 +79,15 @@ impl WorkerConfig {
         wait.saturating_add(Duration::from_secs(60))
     }
 
-    /// Returns the most bytes of memory that one space may need. A larger space is not opened. Peers'
-    /// writes are refused well below this size, so a space can exceed it only after an import or after
-    /// `space_memory` was lowered.
+    /// Returns the most bytes of memory that one space may need. A larger space is not opened.
+    /// Peers' writes are refused well below this size, so a space can exceed it only after an
+    /// import or after `space_memory` was lowered.
     pub fn max_space_bytes(&self) -> usize {
         (self.space_memory.max(32 << 20) / 2).saturating_mul(3)
     }
 
-    /// Whether sockets may be parked. A space polls the bucket for other writers' segments only while it is
-    /// open, so a worker that polls keeps its sockets attached.
+    /// Whether sockets may be parked. A space polls the bucket for other writers' segments only
+    /// while it is open, so a worker that polls keeps its sockets attached.
     pub(crate) fn allows_parking(&self) -> bool {
         self.pull_interval.is_none()
     }

@@ -19,7 +19,8 @@ pub(crate) enum Damage {
     /// A stored file could not be read from the bucket, or a peer asks for a file that may have
     /// reappeared there.
     File(FileId),
-    /// An earlier check found the file missing or damaged, and the second check of the file is now due.
+    /// An earlier check found the file missing or damaged, and the second check of the file is now
+    /// due.
     LostFile(FileId),
 }
 
@@ -32,14 +33,14 @@ pub(crate) struct RepairHandle {
     pub(crate) lookups: FileLookups,
 }
 
-/// How many unsuccessful searches of the bucket for a lost file each space may cause per minute. A search
-/// counts as one, plus one for every [`LOOKUP_BYTES`] that it read.
+/// How many unsuccessful searches of the bucket for a lost file each space may cause per minute. A
+/// search counts as one, plus one for every [`LOOKUP_BYTES`] that it read.
 const LOOKUPS_PER_MINUTE: u64 = 30;
 const LOOKUP_BYTES: u64 = 8 << 20;
 const MAX_TRACKED_SPACES: usize = 4_096;
 
-/// Limits, per space, how often peers' requests can make the repair job search the bucket for a lost
-/// file without success. Clones share the limits.
+/// Limits, per space, how often peers' requests can make the repair job search the bucket for a
+/// lost file without success. Clones share the limits.
 #[derive(Clone)]
 pub(crate) struct FileLookups {
     budgets: Arc<Mutex<KeyedRateLimiter<ContentId>>>,

@@ -1,9 +1,9 @@
 //! Decides when each space is flushed to the bucket. The flush job does the writing.
 //!
 //! A segment is written as soon as a space has enough unflushed bytes to fill one. When the space's
-//! oldest commit reaches the age `flush_after`, or on request, the space is *drained*: it is flushed
-//! up to a high-water mark, the newest version pending at that moment. Later commits start a new
-//! timer, so they never prolong a drain.
+//! oldest commit reaches the age `flush_after`, or on request, the space is *drained*: it is
+//! flushed up to a high-water mark, the newest version pending at that moment. Later commits start
+//! a new timer, so they never prolong a drain.
 //!
 //! Timers are rounded down, so that spaces become due together and share backup batches.
 
@@ -34,8 +34,8 @@ pub(crate) struct FlushQueue {
 struct State {
     pending: HashMap<ContentId, PendingFlush>,
     pulling: HashSet<ContentId>,
-    /// The shards that the flush job has not scanned for unflushed spaces since their lease was acquired or
-    /// resumed.
+    /// The shards that the flush job has not scanned for unflushed spaces since their lease was
+    /// acquired or resumed.
     unscanned: HashSet<Shard>,
 }
 
@@ -45,23 +45,26 @@ struct PendingFlush {
     /// everything that was unflushed at its start.
     commits: FlushBacklog,
     is_drain_requested: bool,
-    /// The drain in progress, if any. A drain flushes everything that was unflushed at its start. Only a
-    /// successful run of the flush job advances or ends the drain, so a failure or panic loses nothing.
+    /// The drain in progress, if any. A drain flushes everything that was unflushed at its start.
+    /// Only a successful run of the flush job advances or ends the drain, so a failure or panic
+    /// loses nothing.
     drain: Option<FlushWork>,
 }
 
 /// What one run of the flush job must write for a space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FlushWork {
-    /// Write one segment, because enough data is pending to fill it. The value is the pending bytes.
+    /// Write one segment, because enough data is pending to fill it. The value is the pending
+    /// bytes.
     Full(u64),
-    /// Write the next segment of a drain, which flushes all versions up to a fixed version number. The
-    /// value is that number. It is `None` until the drain's first run has read it from the store.
+    /// Write the next segment of a drain, which flushes all versions up to a fixed version number.
+    /// The value is that number. It is `None` until the drain's first run has read it from the
+    /// store.
     Drain(Option<u64>),
 }
 
-/// Marks a space as pulling other writers' segments. While this guard exists, the size of the space's
-/// commits does not trigger a flush, because the pulled versions are already in the bucket.
+/// Marks a space as pulling other writers' segments. While this guard exists, the size of the
+/// space's commits does not trigger a flush, because the pulled versions are already in the bucket.
 pub(crate) struct PullGuard<'a> {
     queue: &'a FlushQueue,
     space: ContentId,
@@ -113,7 +116,8 @@ impl FlushQueue {
         &self.spaces
     }
 
-    /// Returns the queue of the shards that the flush job must scan for spaces with unflushed versions.
+    /// Returns the queue of the shards that the flush job must scan for spaces with unflushed
+    /// versions.
     pub(crate) fn shards(&self) -> &Queue<Shard> {
         &self.shards
     }
@@ -135,8 +139,8 @@ impl FlushQueue {
         self.state.lock().pending.remove(&space);
     }
 
-    /// Makes the flush job's next run for the space start flushing all unflushed versions, whatever their
-    /// age or size. This call does not trigger that run.
+    /// Makes the flush job's next run for the space start flushing all unflushed versions, whatever
+    /// their age or size. This call does not trigger that run.
     pub(crate) fn request_drain(&self, space: ContentId) {
         self.state
             .lock()
@@ -153,8 +157,8 @@ impl FlushQueue {
         now - Duration::from_nanos_u128(since.unwrap_or(0))
     }
 
-    /// Returns a copy of the flush policy under which only the age of commits, and not their size, makes a
-    /// flush due.
+    /// Returns a copy of the flush policy under which only the age of commits, and not their size,
+    /// makes a flush due.
     fn age_only_policy(&self) -> FlushPolicy {
         FlushPolicy {
             max_bytes: u64::MAX,
@@ -162,8 +166,8 @@ impl FlushQueue {
         }
     }
 
-    /// Returns the flush policy for a space. While the space is pulling other writers' segments, only the
-    /// age of its commits makes a flush due, and not their size.
+    /// Returns the flush policy for a space. While the space is pulling other writers' segments,
+    /// only the age of its commits makes a flush due, and not their size.
     fn policy_for(&self, state: &State, space: ContentId) -> FlushPolicy {
         if state.pulling.contains(&space) {
             self.age_only_policy()
@@ -205,9 +209,9 @@ impl FlushQueue {
             .or(is_full.then_some(FlushWork::Full(pending.commits.bytes())))
     }
 
-    /// Records a successful flush run that wrote `bytes` of the unflushed data. If the run was flushing all
-    /// versions up to a version number and has not reached it yet, `mark` is that number. Otherwise `mark`
-    /// is `None`. Returns whether the job must run again.
+    /// Records a successful flush run that wrote `bytes` of the unflushed data. If the run was
+    /// flushing all versions up to a version number and has not reached it yet, `mark` is that
+    /// number. Otherwise `mark` is `None`. Returns whether the job must run again.
     pub(crate) fn finish(&self, space: ContentId, bytes: u64, mark: Option<u64>) -> Next {
         let mut state = self.state.lock();
         if let Some(pending) = state.pending.get_mut(&space) {

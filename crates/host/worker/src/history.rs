@@ -1,5 +1,5 @@
-//! Loads access histories on the CPU pool, one task at a time. The CPU time is charged to the space's
-//! payer.
+//! Loads access histories on the CPU pool, one task at a time. The CPU time is charged to the
+//! space's payer.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,9 +13,9 @@ use crate::accounts::SpaceAccount;
 use crate::database::parse_constitution;
 use crate::scheduling::{CpuPool, Submitter};
 
-/// The estimated CPU time of one task that replays part of an access history, in microseconds. The estimate
-/// excludes the time that grows with the bytes that the task parses. The CPU pool schedules by this
-/// estimate.
+/// The estimated CPU time of one task that replays part of an access history, in microseconds. The
+/// estimate excludes the time that grows with the bytes that the task parses. The CPU pool
+/// schedules by this estimate.
 const STEP_MICROS: u64 = 5_000;
 
 /// Loads a space's access history, both for opening the space and for applying its passes.
@@ -42,8 +42,9 @@ impl HistoryLoader {
         4 * bytes.min(link::MAX_MESSAGE_BYTES)
     }
 
-    /// Reads a space's stored state. The result includes the versions of the access history only if they
-    /// are small enough for one read. Returns `None` if the space is neither hosted nor awaiting a restore.
+    /// Reads a space's stored state. The result includes the versions of the access history only if
+    /// they are small enough for one read. Returns `None` if the space is neither hosted nor
+    /// awaiting a restore.
     pub(crate) async fn read(
         &self,
         account: &SpaceAccount,
@@ -77,8 +78,8 @@ impl HistoryLoader {
         load_history(&self.store, constitution, preloaded, run).await
     }
 
-    /// Runs `work` on the CPU pool, and charges the time that it takes to the space's payer. `micros`
-    /// is the estimated time, for scheduling. Returns `None` if `work` panics.
+    /// Runs `work` on the CPU pool, and charges the time that it takes to the space's payer.
+    /// `micros` is the estimated time, for scheduling. Returns `None` if `work` panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         account: &Arc<SpaceAccount>,

@@ -9,8 +9,8 @@ use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 use store::Store;
 
-/// How long the spaces to which devices connect are collected in memory before one statement records
-/// their connections in the database.
+/// How long the spaces to which devices connect are collected in memory before one statement
+/// records their connections in the database.
 const WRITE_DELAY: Duration = Duration::from_secs(2);
 
 const BATCH_SIZE: usize = 1_000;

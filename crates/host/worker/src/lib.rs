@@ -14,8 +14,8 @@
 //! 4. `batcher` stores versions, `verify` checks them, `files` transfers files, `history`
 //!    replays access histories and `hosting` applies passes.
 //! 5. `shards` manages leases, and `flush_queue` decides when spaces are backed up.
-//! 6. `accounts` and `scheduling` share resources between tenants, and `database` tracks outages and
-//!    groups reads.
+//! 6. `accounts` and `scheduling` share resources between tenants, and `database` tracks outages
+//!    and groups reads.
 
 mod accounts;
 mod batcher;

@@ -8,8 +8,8 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec,
 };
 
-/// The values of the `limit` label in the metric of limit hits. Each names a limit that is enforced by
-/// the engine, by the message parser, by a budget for files, or when a peer joins a space.
+/// The values of the `limit` label in the metric of limit hits. Each names a limit that is enforced
+/// by the engine, by the message parser, by a budget for files, or when a peer joins a space.
 const LIMITS: &[&str] = &[
     "ceiling",
     "cpu",
@@ -79,8 +79,8 @@ pub struct WorkerMetrics {
     pub cpu_busy: Counter,
     pub limit_hits: IntCounterVec,
     pub connections: IntGauge,
-    /// The most device connections that this worker accepts. The link enforces the limit, so the code
-    /// that creates the link sets this gauge.
+    /// The most device connections that this worker accepts. The link enforces the limit, so the
+    /// code that creates the link sets this gauge.
     pub connections_limit: IntGauge,
     pub open_spaces: IntGauge,
     pub space_opens: IntCounterVec,

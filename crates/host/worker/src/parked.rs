@@ -1,11 +1,11 @@
 //! The parked sockets of this worker's shards.
 //!
-//! A parked socket is no peer of an engine, so its space can close. The front-end answers the device's
-//! hellos until this module *wakes* the socket, which makes the front-end attach it again.
+//! A parked socket is no peer of an engine, so its space can close. The front-end answers the
+//! device's hellos until this module *wakes* the socket, which makes the front-end attach it again.
 //!
-//! A socket is registered before its stamp is compared with the database. An earlier change therefore
-//! shows in the stamp, and a later one wakes the socket directly. The stamps are also compared
-//! periodically, so a change that wakes no socket causes only a delay.
+//! A socket is registered before its stamp is compared with the database. An earlier change
+//! therefore shows in the stamp, and a later one wakes the socket directly. The stamps are also
+//! compared periodically, so a change that wakes no socket causes only a delay.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -29,7 +29,8 @@ use crate::database::GroupedReader;
 use crate::hosting::UserRecorder;
 use crate::shards::{LeaseWatch, ShardGuard};
 
-/// How many idle timeouts pass between two comparisons of all stamps. By default that is four minutes.
+/// How many idle timeouts pass between two comparisons of all stamps. By default that is four
+/// minutes.
 const IDLE_TIMEOUTS_PER_CHECK: u32 = 4;
 /// The longest time between two comparisons, which bounds the delay that a lost wake-up causes.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(240);
@@ -55,7 +56,8 @@ struct State {
     spaces: HashMap<ContentId, ParkedSpace>,
     /// The space of each connection. An entry stays until the front-end ends the connection.
     connections: HashMap<ConnectionId, ContentId>,
-    /// For each shard that has had parked sockets, the task that releases them when the shard closes.
+    /// For each shard that has had parked sockets, the task that releases them when the shard
+    /// closes.
     shards: HashMap<Shard, AbortOnDropHandle<()>>,
 }
 
@@ -100,8 +102,8 @@ impl ParkedSockets {
         })
     }
 
-    /// Starts the job that compares all stamps with the database. `idle_timeout` is the time for which a
-    /// space must be quiet before its sockets are parked.
+    /// Starts the job that compares all stamps with the database. `idle_timeout` is the time for
+    /// which a space must be quiet before its sockets are parked.
     pub(crate) fn spawn(self: &Arc<Self>, runner: &Runner, idle_timeout: Duration) {
         let interval = idle_timeout.saturating_mul(IDLE_TIMEOUTS_PER_CHECK);
         let interval = interval.clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
@@ -219,8 +221,8 @@ impl ParkedSockets {
         }
     }
 
-    /// Compares the stamps of all parked sockets with the database. Once a day, also records their spaces
-    /// as active, so that a free account with a connected device does not count as idle.
+    /// Compares the stamps of all parked sockets with the database. Once a day, also records their
+    /// spaces as active, so that a free account with a connected device does not count as idle.
     async fn check_all(self: Arc<Self>) -> Result<(), Error> {
         let spaces: Vec<ContentId> = self.state.lock().spaces.keys().copied().collect();
         let day = day_of(unix_seconds());
@@ -288,8 +290,8 @@ impl ParkedSockets {
     }
 }
 
-/// The stamp of a stored space, or `None` if the space is not hosted or needs its peers: to restore it,
-/// to repair it, or as sources of files.
+/// The stamp of a stored space, or `None` if the space is not hosted or needs its peers: to restore
+/// it, to repair it, or as sources of files.
 fn stamp_of(summary: &SpaceSummary) -> Option<Stamp> {
     let state = summary.state?;
     let Bounded::Within(sums) = &summary.sums else {

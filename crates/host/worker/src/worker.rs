@@ -62,8 +62,8 @@ impl From<Arc<Store>> for Stores {
     }
 }
 
-/// A running worker. Shut it down with [`Worker::stop`], because merely dropping it does not flush its
-/// committed versions to the bucket.
+/// A running worker. Shut it down with [`Worker::stop`], because merely dropping it does not flush
+/// its committed versions to the bucket.
 pub struct Worker {
     monitor: Arc<StoreMonitor>,
     manager: LeaseManager<Shutdown>,
@@ -108,9 +108,9 @@ impl ShutdownSteps for Shutdown {
 }
 
 impl Worker {
-    /// Registers the worker, acquires the free shards that are assigned to it, and starts all tasks.
-    /// Starting never waits for another worker to release a shard. `node` is the host's DID, `holder`
-    /// identifies this process, and `end` is the link to the front-ends.
+    /// Registers the worker, acquires the free shards that are assigned to it, and starts all
+    /// tasks. Starting never waits for another worker to release a shard. `node` is the host's DID,
+    /// `holder` identifies this process, and `end` is the link to the front-ends.
     ///
     /// # Errors
     /// If the database fails or the CPU pool cannot start.
@@ -166,8 +166,8 @@ impl Worker {
         })
     }
 
-    /// Returns a receiver of whether the worker has suspended an operator's drain. The process must publish
-    /// the value as [`store::ProcessReport::is_drain_suspended`].
+    /// Returns a receiver of whether the worker has suspended an operator's drain. The process must
+    /// publish the value as [`store::ProcessReport::is_drain_suspended`].
     pub fn drain_suspension(&self) -> watch::Receiver<bool> {
         self.manager.drain_suspension()
     }
@@ -201,8 +201,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Returns the cause of the failure if database operations have been failing for longer than the
-    /// store monitor tolerates. Returns `None` otherwise.
+    /// Returns the cause of the failure if database operations have been failing for longer than
+    /// the store monitor tolerates. Returns `None` otherwise.
     pub fn database_fault(&self) -> Option<String> {
         self.monitor.persistent_failure()
     }
@@ -226,8 +226,8 @@ impl Worker {
         self.manager.leadership()
     }
 
-    /// Whether the router, one of the batcher's tasks or the lease manager has died. Their state cannot
-    /// be rebuilt, so the process must then restart.
+    /// Whether the router, one of the batcher's tasks or the lease manager has died. Their state
+    /// cannot be rebuilt, so the process must then restart.
     pub fn has_failed(&self) -> bool {
         self.router.is_closed() || self.batcher.has_failed() || self.manager.has_ended()
     }
@@ -237,9 +237,10 @@ impl Worker {
         self.pause.is_requested()
     }
 
-    /// Hands the shards over to the other workers and deregisters this worker. If no other worker is
-    /// running, this worker flushes its shards before it releases them, unless a new worker registers
-    /// meanwhile. Keep the link up until this method returns, so that commits in flight are acknowledged.
+    /// Hands the shards over to the other workers and deregisters this worker. If no other worker
+    /// is running, this worker flushes its shards before it releases them, unless a new worker
+    /// registers meanwhile. Keep the link up until this method returns, so that commits in flight
+    /// are acknowledged.
     ///
     /// Returns whether every shard was either taken over or completely flushed.
     pub fn stop(&self) -> BoxFuture<'_, bool> {
@@ -352,7 +353,8 @@ fn build_hosting(common: &CommonHandles, hosting: Hosting) -> HostingHandles {
     }
 }
 
-/// Creates the components that open spaces and route connections to them. The caller runs the router.
+/// Creates the components that open spaces and route connections to them. The caller runs the
+/// router.
 fn build_sync(
     common: &CommonHandles,
     hosting: Option<&HostingHandles>,
@@ -453,8 +455,8 @@ fn build_sync(
     (router_task, sync)
 }
 
-/// Returns a function that reports the worker's load: its open spaces, its connections and the number of
-/// versions that it has committed. Each heartbeat calls the function.
+/// Returns a function that reports the worker's load: its open spaces, its connections and the
+/// number of versions that it has committed. Each heartbeat calls the function.
 fn load_reporter(
     spaces: OpenSpaces,
     router: RouterHandle,

@@ -70,7 +70,8 @@ impl Scope {
 /// The limits of one payer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowances {
-    /// The most bytes of current data that the host keeps. `None` for a plan that is billed by size.
+    /// The most bytes of current data that the host keeps. `None` for a plan that is billed by
+    /// size.
     pub ceiling: Option<u64>,
     /// When a paid plan ended, in Unix seconds, for as long as the ceiling starts from the size
     /// that was paid for.
@@ -229,7 +230,8 @@ impl RecentUsage {
         }
     }
 
-    /// Adds the amounts of `other`, whatever its hour, and keeps the larger basis and the later hits.
+    /// Adds the amounts of `other`, whatever its hour, and keeps the larger basis and the later
+    /// hits.
     pub fn add(&mut self, other: &RecentUsage) {
         let amounts = self.traffic.as_flattened_mut().iter_mut();
         for (amount, added) in amounts.zip(other.traffic.as_flattened()) {

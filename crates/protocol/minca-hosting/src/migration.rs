@@ -81,7 +81,8 @@ impl ReferenceFund {
 /// The entry for a payment that is already part of the imported balance. It has the key of the
 /// payment's webhook, `card:<id>`, which makes a redelivery a duplicate.
 pub fn spent_payment(key: &str, now: u64) -> Entry {
-    // Sorts before the opening balance, because even an empty payment can reset the overdraft limit.
+    // Sorts before the opening balance, because even an empty payment can reset the overdraft
+    // limit.
     entry(key, Event::Payment(Money::ZERO), 1, now)
 }
 

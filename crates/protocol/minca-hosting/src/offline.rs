@@ -35,7 +35,8 @@ const UNACCEPTED_KEY_PREFIX: &str = "offline:new:";
 /// amount. A small monthly payment must not keep any amount of data.
 const COLLECTION_FACTOR: i64 = 2;
 
-/// A space that went offline this much later than a service ended had another subscriber until then.
+/// A space that went offline this much later than a service ended had another subscriber until
+/// then.
 const PAUSE_SECONDS: u64 = 60;
 
 /// A stored space whose time offline nobody has paid for.
@@ -60,7 +61,8 @@ pub struct OfflineSpace {
 /// The payments that bring a subscription's spaces back online, at any time until their deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quote {
-    /// The payment that resumes the service and the spaces that it hosted. `None` if none is needed.
+    /// The payment that resumes the service and the spaces that it hosted. `None` if none is
+    /// needed.
     pub amount_due: Option<Money>,
     /// The payment that also brings back the listed spaces, which are new to the subscriber.
     pub offer: Option<(Money, Vec<ContentId>)>,
@@ -130,7 +132,8 @@ impl<'a> OfflineTariff<'a> {
         posting.into_iter().chain(unaccepted).collect()
     }
 
-    /// The posting for the new ones among `spaces`, if they cost more than the subscriber has accepted.
+    /// The posting for the new ones among `spaces`, if they cost more than the subscriber has
+    /// accepted.
     fn unaccepted_posting(&self, spaces: &[OfflineSpace]) -> Option<Posting> {
         let (new, own): (Vec<_>, Vec<_>) = spaces.iter().copied().partition(|space| space.is_new);
         let charge = self.charge(spaces, self.now) - self.charge(&own, self.now);
@@ -140,7 +143,8 @@ impl<'a> OfflineTariff<'a> {
         })
     }
 
-    /// Whether `posting` and the recent unaccepted charges in `ledger` total at most the minimum payment.
+    /// Whether `posting` and the recent unaccepted charges in `ledger` total at most the minimum
+    /// payment.
     fn is_within_unaccepted_limit(&self, posting: &Posting, ledger: &[Entry]) -> bool {
         let start = self.now.saturating_sub(UNACCEPTED_PERIOD_SECONDS);
         let deducted = ledger
@@ -160,8 +164,8 @@ impl<'a> OfflineTariff<'a> {
             .is_none_or(|shortfall| shortfall < payment)
     }
 
-    /// Whether a service that has ended may resume without `space`. A free plan must not be lost over
-    /// its excess, and no plan over a shared space that others have filled since.
+    /// Whether a service that has ended may resume without `space`. A free plan must not be lost
+    /// over its excess, and no plan over a shared space that others have filled since.
     pub fn is_optional(&self, space: &OfflineSpace) -> bool {
         let subscription = self.subscription;
         let is_foreign =
@@ -172,9 +176,9 @@ impl<'a> OfflineTariff<'a> {
                 .is_some_and(|ending| has_free_plan || is_foreign(ending))
     }
 
-    /// Those of `spaces` that the subscription pays for now: its own before new ones, and small ones
-    /// first. New ones cost no more than the subscriber has accepted, or else no more than the host's
-    /// minimum payment in 30 days. `ledger` has the subscription's entries, in any order.
+    /// Those of `spaces` that the subscription pays for now: its own before new ones, and small
+    /// ones first. New ones cost no more than the subscriber has accepted, or else no more than the
+    /// host's minimum payment in 30 days. `ledger` has the subscription's entries, in any order.
     pub fn select(&self, mut spaces: Vec<OfflineSpace>, ledger: &[Entry]) -> Vec<OfflineSpace> {
         spaces.sort_by_key(|space| (space.is_new, space.bytes));
         let counts: Vec<usize> = (1..=spaces.len()).collect();
@@ -211,7 +215,8 @@ impl<'a> OfflineTariff<'a> {
         }
     }
 
-    /// The amount that a payment must exceed to bring `spaces` back at `at`. `None` if none is needed.
+    /// The amount that a payment must exceed to bring `spaces` back at `at`. `None` if none is
+    /// needed.
     fn shortfall(&self, spaces: &[OfflineSpace], at: u64) -> Option<Money> {
         let charge = self.charge(spaces, at);
         let balance = self.subscription.ledger.balance();
@@ -261,7 +266,8 @@ impl<'a> OfflineTariff<'a> {
     }
 }
 
-/// The key is the same for the same periods, so a rollback of the database does not repeat the charge.
+/// The key is the same for the same periods, so a rollback of the database does not repeat the
+/// charge.
 fn posting_key(prefix: &str, spaces: &[OfflineSpace]) -> String {
     let mut periods: Vec<_> = spaces
         .iter()

@@ -17,8 +17,8 @@ use crate::constants::{PASS_KEY_PREFIX, PASS_VERSIONS};
 /// Maximum number of passes honored per carry space (08 §17.2).
 pub const MAX_PASSES: usize = 5_000;
 
-/// A request to host one space. Its read key never admits anyone, because readers must prove the key
-/// in the space's own history (03 §14).
+/// A request to host one space. Its read key never admits anyone, because readers must prove the
+/// key in the space's own history (03 §14).
 #[derive(Clone)]
 pub struct Pass {
     space: Constitution,

@@ -45,7 +45,8 @@ pub struct RequestedSpace {
     pub state: PassState,
     /// Whether the shared-space limit has stopped the space.
     pub is_stopped: bool,
-    /// Whether the space's access history has removed the account, or the key of a non-member's pass.
+    /// Whether the space's access history has removed the account, or the key of a non-member's
+    /// pass.
     pub is_removed: bool,
     /// Whether the operator has suspended the space.
     pub is_suspended: bool,

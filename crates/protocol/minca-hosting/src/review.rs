@@ -11,8 +11,9 @@ use crate::shared_space_limit::SharedSpaceLimit;
 use crate::status::QuotaNotice;
 use crate::subscription::{Plan, Subscription};
 
-/// A notice opens 30 days before the service ends, and is withdrawn only if the end moves to more than
-/// 33 days away. Without this margin, small changes in size would withdraw and reopen the notice.
+/// A notice opens 30 days before the service ends, and is withdrawn only if the end moves to more
+/// than 33 days away. Without this margin, small changes in size would withdraw and reopen the
+/// notice.
 const HYSTERESIS_SECONDS: u64 = 3 * DAY;
 
 /// The storage used by a carry space and the spaces that its passes reference.

@@ -1,7 +1,7 @@
 //! The shared-space limit: the limits beyond which a shared space must pay for itself (08 §17).
 //!
-//! The leader periodically passes each affected space's [`Activity`] to [`evaluate`], and stores the
-//! resulting [`SharedSpaceLimit`]. Times are in Unix seconds.
+//! The leader periodically passes each affected space's [`Activity`] to [`evaluate`], and stores
+//! the resulting [`SharedSpaceLimit`]. Times are in Unix seconds.
 
 use minca_record::content_id::ContentId;
 
@@ -120,7 +120,8 @@ impl SharedSpaceLimit {
         (self.stage == Stage::Notice && !self.was_under_before(self.until)).then_some(self.until)
     }
 
-    /// The entry for a status's `over`; `None` if the space is back under the limit and not stopped.
+    /// The entry for a status's `over`; `None` if the space is back under the limit and not
+    /// stopped.
     pub fn report(&self, space: ContentId) -> Option<OverSpace> {
         (self.is_stopped() || self.under_since.is_none()).then_some(OverSpace {
             space,
@@ -213,7 +214,8 @@ pub fn evaluate(
     Some(limit)
 }
 
-/// Advances a stopped space that is not served. It can receive no writes, so its counts are ignored.
+/// Advances a stopped space that is not served. It can receive no writes, so its counts are
+/// ignored.
 fn retain(
     mut limit: SharedSpaceLimit,
     tier: &FreeTier,

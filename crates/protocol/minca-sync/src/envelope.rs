@@ -86,8 +86,8 @@ impl Kind {
 /// Serializes a `sync` message. `payload` appends the payload, normally with a `write_*` function
 /// from [`message`](crate::message).
 ///
-/// `from` is the sender's [`Did`], or its string if the sender keeps one to avoid encoding the DID for
-/// each message. It is written without escaping.
+/// `from` is the sender's [`Did`], or its string if the sender keeps one to avoid encoding the DID
+/// for each message. It is written without escaping.
 pub fn write_sync(from: &impl Display, payload: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     write("sync", from, payload)
 }

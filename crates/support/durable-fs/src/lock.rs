@@ -6,15 +6,16 @@ use std::path::Path;
 
 /// An exclusive advisory lock (`flock`) on a file, until dropped.
 ///
-/// Closing a locked file is not enough. A child process that another thread is starting shares the file until it
-/// executes its program, and would keep the lock meanwhile.
+/// Closing a locked file is not enough. A child process that another thread is starting shares the
+/// file until it executes its program, and would keep the lock meanwhile.
 #[derive(Debug)]
 pub struct FileLock {
     file: File,
 }
 
 impl FileLock {
-    /// Locks the file at `path`, which is created if necessary. Returns `None` if the file is already locked.
+    /// Locks the file at `path`, which is created if necessary. Returns `None` if the file is
+    /// already locked.
     ///
     /// # Errors
     /// The file cannot be opened, or its file system has no locks.

@@ -5,14 +5,15 @@ use std::os::fd::AsFd;
 /// The reserve is a sixteenth of the volume, up to this size.
 const MAX_RESERVE_BYTES: u64 = 128 << 20;
 
-/// The bytes that new data may take on the volume of `file`. The rest is reserved for the small writes
-/// that reading, deleting and restarting need. `u64::MAX` if the file system reports no size.
+/// The bytes that new data may take on the volume of `file`. The rest is reserved for the small
+/// writes that reading, deleting and restarting need. `u64::MAX` if the file system reports no
+/// size.
 pub fn room_for_data(file: impl AsFd) -> u64 {
     room(file, |reserve| reserve)
 }
 
-/// Like [`room_for_data`], with half of the reserve. Data that was accepted must still be backed up,
-/// and erasing a record from the backup rewrites its neighbours.
+/// Like [`room_for_data`], with half of the reserve. Data that was accepted must still be backed
+/// up, and erasing a record from the backup rewrites its neighbours.
 pub fn room_for_backups(file: impl AsFd) -> u64 {
     room(file, |reserve| reserve / 2)
 }

@@ -1,7 +1,7 @@
 //! The system calls that write files to disk. `clippy.toml` forbids them everywhere else.
 //!
-//! On macOS, `fsync` only hands data to the drive, and `F_FULLFSYNC` also empties the drive's cache. Some
-//! file systems, such as exFAT and network shares, do not support that call.
+//! On macOS, `fsync` only hands data to the drive, and `F_FULLFSYNC` also empties the drive's
+//! cache. Some file systems, such as exFAT and network shares, do not support that call.
 #![expect(clippy::disallowed_methods, reason = "this module wraps them")]
 
 use std::io;
@@ -10,8 +10,8 @@ use std::os::fd::AsFd;
 use rustix::fs;
 use rustix::io::retry_on_intr;
 
-/// The number of paths up to which a [`SyncBatch`] syncs each separately. Syncing a whole file system also
-/// waits for other programs' writes, so it is slower when there are few paths.
+/// The number of paths up to which a [`SyncBatch`] syncs each separately. Syncing a whole file
+/// system also waits for other programs' writes, so it is slower when there are few paths.
 const MAX_SEPARATE_SYNCS: usize = 16;
 
 /// Makes a file's contents and metadata, or a directory's entries, durable.
@@ -34,7 +34,8 @@ pub fn sync_contents(file: impl AsFd) -> io::Result<()> {
 
 /// Makes the changes to all directories on the file system of `directory` durable.
 ///
-/// Only Linux also waits for the contents of files, so sync those with [`sync_file`] or a [`SyncBatch`].
+/// Only Linux also waits for the contents of files, so sync those with [`sync_file`] or a
+/// [`SyncBatch`].
 pub fn sync_file_system(directory: impl AsFd) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     fs::syncfs(directory)?;
@@ -48,15 +49,17 @@ pub fn sync_file_system(directory: impl AsFd) -> io::Result<()> {
 
 /// Makes many files and directories of one file system durable, with few waits for the drive.
 ///
-/// Pass each of them to [`add_file`](Self::add_file), and then call [`finish`](Self::finish). A large batch costs one
-/// `syncfs` on Linux. Elsewhere it costs a plain `fsync` for each file, and one full sync.
+/// Pass each of them to [`add_file`](Self::add_file), and then call [`finish`](Self::finish). A
+/// large batch costs one `syncfs` on Linux. Elsewhere it costs a plain `fsync` for each file, and
+/// one full sync.
 #[derive(Clone, Copy, Debug)]
 pub struct SyncBatch {
     syncs_file_system: bool,
 }
 
 impl SyncBatch {
-    /// A batch that also has the effect of [`sync_file_system`], for changes whose paths are unknown.
+    /// A batch that also has the effect of [`sync_file_system`], for changes whose paths are
+    /// unknown.
     pub const FILE_SYSTEM: SyncBatch = SyncBatch {
         syncs_file_system: true,
     };
@@ -68,7 +71,8 @@ impl SyncBatch {
         }
     }
 
-    /// Whether [`add_file`](Self::add_file) has an effect. If not, a caller need not open the files.
+    /// Whether [`add_file`](Self::add_file) has an effect. If not, a caller need not open the
+    /// files.
     pub fn needs_each_file(self) -> bool {
         !(self.syncs_file_system && cfg!(target_os = "linux"))
     }
@@ -83,7 +87,8 @@ impl SyncBatch {
         Ok(())
     }
 
-    /// Waits until everything that was added is durable. `directory` must be on the same file system.
+    /// Waits until everything that was added is durable. `directory` must be on the same file
+    /// system.
     pub fn finish(self, directory: impl AsFd) -> io::Result<()> {
         if self.syncs_file_system {
             sync_file_system(directory)?;
@@ -92,8 +97,8 @@ impl SyncBatch {
     }
 }
 
-/// Calls `plain_sync` only if the file system does not support `full_sync`. After an I/O error, a second
-/// call could succeed although the kernel has dropped the data.
+/// Calls `plain_sync` only if the file system does not support `full_sync`. After an I/O error, a
+/// second call could succeed although the kernel has dropped the data.
 #[cfg(any(target_vendor = "apple", test))]
 fn with_fallback(
     full_sync: impl FnMut() -> rustix::io::Result<()>,

@@ -65,9 +65,9 @@ impl<K: Copy + Eq + Hash> SocketRanking<K> {
         (sockets > PROTECTED_SOCKETS.min(1 + capacity / 16)).then_some((account, sockets))
     }
 
-    /// Makes room in a full process for a new socket of `account`, which is `None` if it is not known
-    /// yet. Returns the socket to close, or `None` if the new one must be refused. Otherwise the
-    /// sockets of the heaviest accounts would displace each other without end.
+    /// Makes room in a full process for a new socket of `account`, which is `None` if it is not
+    /// known yet. Returns the socket to close, or `None` if the new one must be refused. Otherwise
+    /// the sockets of the heaviest accounts would displace each other without end.
     pub fn evict_for(&mut self, account: Option<K>, capacity: usize) -> Option<u64> {
         let (_, most) = self.over_share(capacity)?;
         let own = account.map_or(0, |account| self.count_of(&account));

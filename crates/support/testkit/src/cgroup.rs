@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 pub struct Cgroup(PathBuf);
 
 impl Cgroup {
-    /// Creates a cgroup (v1 or v2) in which the kernel kills a process that needs more than `bytes`.
+    /// Creates a cgroup (v1 or v2) in which the kernel kills a process that needs more than
+    /// `bytes`.
     pub fn with_limit(bytes: u64) -> Cgroup {
         static CREATED: AtomicU32 = AtomicU32::new(0);
         crate::services::require("root");

@@ -1,5 +1,5 @@
-//! A real local EVM node (Anvil) with the token contracts of `tests/evm`, behind a proxy that injects the
-//! faults of public nodes.
+//! A real local EVM node (Anvil) with the token contracts of `tests/evm`, behind a proxy that
+//! injects the faults of public nodes.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -39,7 +39,8 @@ pub enum NodeFault {
     MaxLogs(usize),
     /// Returns only this many logs, and no error.
     TruncatesLogs(usize),
-    /// Answers with this HTTP status after this many requests, until a tenth of a second has passed.
+    /// Answers with this HTTP status after this many requests, until a tenth of a second has
+    /// passed.
     RateLimit(u16, u32),
     /// Returns an incomplete answer instead of more than one log.
     CutsLogs,
@@ -131,7 +132,8 @@ impl EvmNode {
         *self.proxy.fault.lock().unwrap() = fault;
     }
 
-    /// Answers `eth_getBlockReceipts` with the HTTP `status`, whatever the fault is. `None` serves the method again.
+    /// Answers `eth_getBlockReceipts` with the HTTP `status`, whatever the fault is. `None` serves
+    /// the method again.
     pub fn refuse_receipts(&self, status: Option<u16>) {
         let status = status.map(|status| StatusCode::from_u16(status).unwrap());
         *self.proxy.receipts_refusal.lock().unwrap() = status;
@@ -168,7 +170,8 @@ impl EvmNode {
             .await;
     }
 
-    /// Sends `count` transfers of `crowd_units` to the operator, and then one of `units`, in one transaction.
+    /// Sends `count` transfers of `crowd_units` to the operator, and then one of `units`, in one
+    /// transaction.
     pub async fn send_behind_crowd(&self, count: u64, crowd_units: u64, units: u64) {
         let function = "transferBehindCrowd(address,uint256,uint256,uint256)";
         let numbers = [count, crowd_units, units];
@@ -225,7 +228,8 @@ impl EvmNode {
         assert_eq!(self.call("evm_revert", json!([mark])).await, true);
     }
 
-    /// Forks at `mark`, and mines the transaction `hash` again behind another, which changes its log index.
+    /// Forks at `mark`, and mines the transaction `hash` again behind another, which changes its
+    /// log index.
     pub async fn move_transaction(&self, hash: &str, mark: Value) {
         let signed = self
             .call("eth_getRawTransactionByHash", json!([hash]))

@@ -1,7 +1,7 @@
 //! Finds the compiled program of a crate's example.
 //!
-//! `cargo test` builds the examples, but not if it is given a filter or a target, and nextest is given targets.
-//! An earlier build may then still be there.
+//! `cargo test` builds the examples, but not if it is given a filter or a target, and nextest is
+//! given targets. An earlier build may then still be there.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 /// The example `name` in the target folder of the running test.
 ///
 /// # Panics
-/// If it has not been built, or if a source file of the example or of its libraries has changed since.
+/// If it has not been built, or if a source file of the example or of its libraries has changed
+/// since.
 pub fn binary(name: &str) -> PathBuf {
     let test = std::env::current_exe().unwrap();
     let target = test.ancestors().nth(2).unwrap();

@@ -27,8 +27,8 @@ pub fn binary() -> PathBuf {
     binary
 }
 
-/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, an in-process host uses
-/// gRPC and a spawned process uses a channel, so that one run covers both.
+/// `TEST_LINK=grpc` or `channel` selects the link of every host. By default, an in-process host
+/// uses gRPC and a spawned process uses a channel, so that one run covers both.
 pub fn link_override() -> Option<String> {
     std::env::var("TEST_LINK").ok()
 }

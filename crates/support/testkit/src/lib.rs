@@ -3,12 +3,12 @@
 //! - Signed test data: [`signer`], [`shapes`], and [`accounts`] for the hosting vectors.
 //! - Buckets: [`s3_server`] and [`garage_server`], and the wrapper [`flaky_bucket`], which injects
 //!   faults and counts requests.
-//! - Other processes: [`host_process`], [`example`], [`postgres_server`], [`smtp_server`] and [`cluster`].
-//!   [`services`] checks that a test's group declares them.
+//! - Other processes: [`host_process`], [`example`], [`postgres_server`], [`smtp_server`] and
+//!   [`cluster`]. [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`] and [`evm_node`].
-//! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for invalid
-//!   traffic.
+//! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for
+//!   invalid traffic.
 //! - Devices: [`sync_client`], the model of upstream's client.
 //! - Assertions: [`poll`].
 //!

@@ -116,8 +116,8 @@ impl S3Server {
         self.state.has_stalled.load(Ordering::SeqCst)
     }
 
-    /// From now on, answers like a versioned bucket with these lifecycle `rules` in XML. It keeps no
-    /// versions.
+    /// From now on, answers like a versioned bucket with these lifecycle `rules` in XML. It keeps
+    /// no versions.
     pub fn claim_versioning(&self, rules: &'static str) {
         self.state.versioning.set(rules).unwrap();
     }

@@ -1,10 +1,11 @@
 //! Keeps each test to the external programs that its group declares.
 
-/// Called by a fixture before it uses `program`, which is `root` or a name from `tests/groups.toml`.
+/// Called by a fixture before it uses `program`, which is `root` or a name from
+/// `tests/groups.toml`.
 ///
 /// # Panics
-/// If `./test` runs the test in the fast tier, or in a group that does not list `program`. Whether the
-/// program is installed makes no difference.
+/// If `./test` runs the test in the fast tier, or in a group that does not list `program`. Whether
+/// the program is installed makes no difference.
 pub fn require(program: &str) {
     let Ok(declared) = std::env::var("TEST_PROGRAMS") else {
         return;

@@ -8,10 +8,12 @@ use std::process::{Child, Command, Stdio};
 /// Mounts the disk, prints a newline, and keeps the namespace alive until stdin closes. A killed
 /// test therefore leaves no mount behind.
 const MOUNT_SCRIPT: &str = r#"mount -t tmpfs -o size="$1" small "$0" && echo && exec cat"#;
-/// The same for an ext4 image beside the mount point. The kernel frees its loop device with the mount.
+/// The same for an ext4 image beside the mount point. The kernel frees its loop device with the
+/// mount.
 const EXT4_SCRIPT: &str = r#"truncate -s "$1" "$0.image" && mkfs.ext4 -q "$0.image" >/dev/null &&
     mount -o loop "$0.image" "$0" && echo && exec cat"#;
-/// The shutdown stops whichever file system it is given, so the script first checks that the path is the image's mount point.
+/// The shutdown stops whichever file system it is given, so the script first checks that the path
+/// is the image's mount point.
 const SHUTDOWN_SCRIPT: &str = r#"test "$(losetup -n -O BACK-FILE "$(findmnt -n -o SOURCE --mountpoint "$0")")" = "$0.image" &&
     xfs_io -x -c "$1" "$0""#;
 const REMOUNT_SCRIPT: &str = r#"umount "$0" && mount -o loop "$0.image" "$0""#;
@@ -39,7 +41,8 @@ impl SmallDisk {
         SmallDisk::mount_with(MOUNT_SCRIPT, folder, mebibytes)
     }
 
-    /// Mounts an ext4 image at `folder`, which must be a canonical path. Needs root and a loop device.
+    /// Mounts an ext4 image at `folder`, which must be a canonical path. Needs root and a loop
+    /// device.
     pub fn mount_ext4(folder: PathBuf, mebibytes: u32) -> SmallDisk {
         crate::services::require("ext4-tools");
         SmallDisk::mount_with(EXT4_SCRIPT, folder, mebibytes)

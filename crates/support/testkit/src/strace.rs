@@ -1,4 +1,5 @@
-//! Lists a program's file system changes with strace, and kills the program just before one of them.
+//! Lists a program's file system changes with strace, and kills the program just before one of
+//! them.
 //!
 //! This simulates a crash of the process, not a power failure.
 

@@ -1,7 +1,8 @@
 //! An in-process stand-in for the parts of Stripe that the host uses.
 //!
 //! A test plays the payer, and gets the resulting events. It then delivers them as webhooks, in any
-//! order and as often as it likes. The `control-plane` tests check this server with Stripe's own SDK.
+//! order and as often as it likes. The `control-plane` tests check this server with Stripe's own
+//! SDK.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -109,7 +110,8 @@ impl StripeServer {
         self.account().failure = status.map(|status| StatusCode::from_u16(status).unwrap());
     }
 
-    /// Refuses new Checkout sessions with HTTP 400 and this error code, until it is reset with `None`.
+    /// Refuses new Checkout sessions with HTTP 400 and this error code, until it is reset with
+    /// `None`.
     pub fn refuse_checkouts(&self, code: Option<&'static str>) {
         self.account().checkout_error = code;
     }
@@ -167,8 +169,9 @@ impl StripeServer {
             .map(|kind| account.event(&format!("checkout.session.{kind}"), session.clone()))
     }
 
-    /// Starts a bank debit for a single payment, or for the next month of a monthly checkout that has
-    /// been completed. [`Self::settle`] completes it. Only a single payment has an event so far.
+    /// Starts a bank debit for a single payment, or for the next month of a monthly checkout that
+    /// has been completed. [`Self::settle`] completes it. Only a single payment has an event so
+    /// far.
     pub fn start_debit(&self, checkout: &str) -> Payment {
         let mut account = self.account();
         let mut object = account.sessions[checkout].0.clone();

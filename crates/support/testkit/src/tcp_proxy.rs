@@ -75,7 +75,8 @@ pub(crate) enum Upstream {
 /// The kind of network that a proxy simulates.
 #[derive(Clone, Copy)]
 enum Network {
-    /// Has no latency and no queue, so a sender notices at once that the receiver has stopped reading.
+    /// Has no latency and no queue, so a sender notices at once that the receiver has stopped
+    /// reading.
     Local,
     /// Queues each packet until its own delivery time, so latency does not reduce throughput.
     WideArea,
@@ -195,7 +196,8 @@ impl TcpProxy {
             .send_modify(|control| control.latency = latency);
     }
 
-    /// In front of a bucket: delays each request that writes by `delay`, in addition to the latency.
+    /// In front of a bucket: delays each request that writes by `delay`, in addition to the
+    /// latency.
     pub fn delay_writes(&self, delay: Duration) {
         self.shared
             .control

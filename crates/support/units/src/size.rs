@@ -9,8 +9,9 @@ use crate::{Parser, in_largest_unit, in_range};
 /// Far below the point at which budget arithmetic or a TOML integer overflows.
 const MAX_SIZE: u64 = PIB;
 
-/// Parses a size such as `512MiB`, `512Mi`, `20gb` or a number of bytes, and returns bytes. The unit's
-/// case is ignored. A fraction is rounded to the nearest byte, and an overflow gives `u64::MAX`.
+/// Parses a size such as `512MiB`, `512Mi`, `20gb` or a number of bytes, and returns bytes. The
+/// unit's case is ignored. A fraction is rounded to the nearest byte, and an overflow gives
+/// `u64::MAX`.
 pub fn parse_size(text: &str) -> Option<u64> {
     if let Ok(bytes) = text.parse() {
         return Some(bytes);

@@ -1,7 +1,7 @@
 //! The life of paying subscribers on a cluster, with a real SMTP server and a stand-in for Stripe.
 //!
-//! The price is high enough for balances to run out within seconds. Only the end of the quota notice,
-//! which is days away, is moved.
+//! The price is high enough for balances to run out within seconds. Only the end of the quota
+//! notice, which is days away, is moved.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -112,7 +112,8 @@ async fn a_host_needs_no_operator_after_a_failover_that_it_did_not_see() {
     cluster.start(node).await;
     cluster.stop(node).await;
 
-    // The new data folder stands for another machine. An outdated copy on the same timeline is refused there.
+    // The new data folder stands for another machine. An outdated copy on the same timeline is
+    // refused there.
     let folder = tempfile::tempdir().unwrap();
     cluster.set_flags(node, &[&format!("--data={}", folder.path().display())]);
     cluster.postgres().revert_to_snapshot();

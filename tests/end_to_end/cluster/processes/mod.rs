@@ -255,7 +255,8 @@ async fn the_checker_fails_with_fencing_disabled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_checker_finds_lost_writes_with_the_durability_barrier_disabled() {
-    // The leases outlast the loss of the standbys, so that only the barrier withholds acknowledgements.
+    // The leases outlast the loss of the standbys, so that only the barrier withholds
+    // acknowledgements.
     let mut cluster = Cluster::on_patroni(BINARY, &["--lease-ttl=30s"]).await;
     cluster.run_sql(
         "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
@@ -333,7 +334,8 @@ async fn write_during_takeover(cluster: &Cluster, node: NodeId, audit: &Audit) {
     }
 }
 
-/// Restarts one node at a time with the selected binary, and waits for acknowledged writes after each.
+/// Restarts one node at a time with the selected binary, and waits for acknowledged writes after
+/// each.
 async fn restart_in_turn(cluster: &mut Cluster, load: &mut Load, nodes: &[NodeId]) {
     for &node in nodes {
         log(format_args!("restarting {}", cluster[node].process_name()));

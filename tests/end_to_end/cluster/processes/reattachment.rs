@@ -1,4 +1,5 @@
-//! A front-end keeps quiet sockets while their worker changes, and the new owner decides their access.
+//! A front-end keeps quiet sockets while their worker changes, and the new owner decides their
+//! access.
 
 use std::time::Duration;
 
@@ -266,7 +267,8 @@ impl Fixture {
         until_detached(&self.cluster, self.members_front, &mut self.members, 0).await;
     }
 
-    /// Asserts that a key change, and a note with the new key, reach the members on their first sockets.
+    /// Asserts that a key change, and a note with the new key, reach the members on their first
+    /// sockets.
     async fn assert_members_survive_a_key_change(&mut self) {
         let note = Box::pin(change_key(&mut self.founder)).await;
         until_received(&mut self.members, note).await;
@@ -274,8 +276,8 @@ impl Fixture {
         assert_never_disconnected(&self.members);
     }
 
-    /// A new owner that checked the notes again would treat both members as anonymous. It would then
-    /// serve the removed member, and disconnect the other at the key change.
+    /// A new owner that checked the notes again would treat both members as anonymous. It would
+    /// then serve the removed member, and disconnect the other at the key change.
     async fn remove_a_member_whose_note_has_expired(&mut self) {
         log("two members connect with notes that then expire");
         self.add_members(2).await;
@@ -298,7 +300,8 @@ impl Fixture {
         self.assert_members_survive_a_key_change().await;
     }
 
-    /// The remaining member proved a key that has since been replaced, so it also needs its identity.
+    /// The remaining member proved a key that has since been replaced, so it also needs its
+    /// identity.
     async fn remove_a_detached_member(&mut self) {
         log("the members' front-end loses its link, and one member is removed");
         self.add_members(1).await;

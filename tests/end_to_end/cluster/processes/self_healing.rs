@@ -1,4 +1,5 @@
-//! A cluster routes around a process that cannot serve, and tolerates processes whose settings differ.
+//! A cluster routes around a process that cannot serve, and tolerates processes whose settings
+//! differ.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -10,7 +10,8 @@ use crate::support::BINARY;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_and_files_survive_a_killed_worker_and_a_lost_database() {
-    // No timer flushes during the test, so the second worker must back up what the first one stored.
+    // No timer flushes during the test, so the second worker must back up what the first one
+    // stored.
     let mut cluster = Cluster::new(BINARY, &["--bucket-flush-interval=1h"]);
     let audit = Audit::install(&mut cluster);
     let nodes =

@@ -124,8 +124,9 @@ async fn mix_with_previous_release() {
         idle_during(&mut members, restart).await;
     }
 
-    // The old workers know the members only from this release's tickets. A worker that misread a ticket would
-    // treat the member as an anonymous holder of the key, and a removal would not affect that member.
+    // The old workers know the members only from this release's tickets. A worker that misread a
+    // ticket would treat the member as an anonymous holder of the key, and a removal would not
+    // affect that member.
     Box::pin(settle(&mut members)).await;
     assert_never_disconnected(&members);
     let mut leaver = Box::new(members.pop().unwrap());

@@ -161,7 +161,8 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
 
             let response = call(&kit, method, &target, &token, &body).await;
             let text = String::from_utf8_lossy(&response.body);
-            // The only worker cannot be drained, and this host is not private and takes no payments.
+            // The only worker cannot be drained, and this host is not private and takes no
+            // payments.
             let expected = match id {
                 "drain_worker" | "erase" | "list_accounts" | "allow_account" | "deny_account" => {
                     409..410

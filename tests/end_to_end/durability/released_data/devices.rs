@@ -1,4 +1,5 @@
-//! What devices store since 0.3.0: restorable mirrors, lost edits and ignore rules that stay in force.
+//! What devices store since 0.3.0: restorable mirrors, lost edits and ignore rules that stay in
+//! force.
 
 use minca_client::{Client, MemberFolder};
 

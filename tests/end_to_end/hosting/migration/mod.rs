@@ -149,7 +149,8 @@ async fn a_host_never_serves_an_incomplete_migration() {
     assert!(start_error(&host).await.contains("not imported yet"));
     std::fs::remove_file(host.object("host/wallet/spent/card:damaged")).unwrap();
 
-    // A file in the place of the heartbeats' folder fails the conversion after the ledgers are written.
+    // A file in the place of the heartbeats' folder fails the conversion after the ledgers are
+    // written.
     host.put("host/heartbeats", "");
     recovery::restore(&config, false).await.unwrap_err();
     assert!(host.object("host/ledger").exists());

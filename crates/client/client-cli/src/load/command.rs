@@ -38,7 +38,8 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Arguments of `holdfast load`.
 #[derive(Args, Debug)]
 pub struct LoadArgs {
-    /// The host's WebSocket URL, such as wss://host.example/peer. Repeat it to spread devices over front-ends
+    /// The host's WebSocket URL, such as wss://host.example/peer. Repeat it to spread devices over
+    /// front-ends
     #[arg(long = "url", value_name = "URL", required = true)]
     urls: Vec<String>,
     /// File with the seed of the account to subscribe with, created if missing. Needed if the

@@ -29,7 +29,8 @@ pub struct IntervalReport {
     pub bulk: Option<Summary>,
     /// Devices that lost their connection and have not reconnected.
     pub disconnected: u64,
-    /// The scheduled time of the oldest version in flight, relative to the start. It is not printed.
+    /// The scheduled time of the oldest version in flight, relative to the start. It is not
+    /// printed.
     #[serde(skip)]
     pub oldest_unacknowledged: Option<Duration>,
 }

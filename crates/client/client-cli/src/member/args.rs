@@ -81,7 +81,8 @@ pub(crate) struct CommonArgs {
     pub(super) json: bool,
 }
 
-/// Calls `read` with the replica of any space, including the account's own. Fails if one of its queries has failed.
+/// Calls `read` with the replica of any space, including the account's own. Fails if one of its
+/// queries has failed.
 pub(super) fn inspect<T>(
     folder: &MemberFolder,
     entry: &SpaceEntry,

@@ -203,7 +203,8 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::DifferentHost { new, .. } => {
             format!("To add it as a separate host, run `holdfast member host use {new}`")
         }
-        // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent there.
+        // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent
+        // there.
         ClientError::Offline { origin, space, notice, is_subscriber: false } if notice.cause == Cause::Lapsed => format!(
             "A payment to the lapsed subscription that hosted it brings it back. Anyone can pay at \
              {origin}/host/pay?space={space}"

@@ -1,5 +1,5 @@
-//! `holdfast member join` and `recover`: adds a space from an invite, a link or a card, or all of an
-//! account's spaces from its host.
+//! `holdfast member join` and `recover`: adds a space from an invite, a link or a card, or all of
+//! an account's spaces from its host.
 
 use std::path::Path;
 

@@ -20,10 +20,12 @@ pub(super) enum LostCommand {
     List(CommonArgs),
     /// Print the content of lost edits, and what their records contain now.
     Show(Selection),
-    /// Write lost edits again, with this account as their author. That replaces the records' content.
+    /// Write lost edits again, with this account as their author. That replaces the records'
+    /// content.
     ///
-    /// After a conflict, --all restores an edit only if it and the winner replace the same version. It restores at
-    /// most one edit of each record, and no other device's withdrawn write. It names and keeps the other edits.
+    /// After a conflict, --all restores an edit only if it and the winner replace the same version.
+    /// It restores at most one edit of each record, and no other device's withdrawn write. It names
+    /// and keeps the other edits.
     Restore(Selection),
     /// Erase lost edits and their files.
     Dismiss(Selection),

@@ -32,7 +32,8 @@ pub enum MirrorCommand {
         /// The directory.
         directory: PathBuf,
     },
-    /// List this state directory's mirrors, when each was last complete, and how much other devices wrote there.
+    /// List this state directory's mirrors, when each was last complete, and how much other devices
+    /// wrote there.
     List,
 }
 

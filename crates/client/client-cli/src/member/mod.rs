@@ -85,8 +85,8 @@ impl MemberArgs {
         }
     }
 
-    /// Whether the command takes access away in the default space `id`, and first reads its mirrors.
-    /// [`run_reduction`] runs such a command on another device.
+    /// Whether the command takes access away in the default space `id`, and first reads its
+    /// mirrors. [`run_reduction`] runs such a command on another device.
     pub fn reads_mirrors_to_reduce(&self, id: &str) -> bool {
         let reduce = match &self.command {
             Command::Leave(args) => return args.common.selector.selects(id),
@@ -138,7 +138,8 @@ enum Command {
     Delete(records::DeleteArgs),
     /// List the records of a space.
     List(records::ListArgs),
-    /// Show, restore or dismiss the lost edits: content that only this device has, and that readers do not see.
+    /// Show, restore or dismiss the lost edits: content that only this device has, and that readers
+    /// do not see.
     #[command(subcommand)]
     Lost(lost_edits::LostCommand),
     /// Upload and download files attached to records.

@@ -1,4 +1,5 @@
-//! The settings of the binary that mounts these commands: its name in advice, and its default space.
+//! The settings of the binary that mounts these commands: its name in advice, and its default
+//! space.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,8 @@ pub fn set_program(program: &'static str) {
     PROGRAM.get_or_init(|| program);
 }
 
-/// Selects the space of the commands that need one and have no `--space`. Only the first call has an effect.
+/// Selects the space of the commands that need one and have no `--space`. Only the first call has
+/// an effect.
 pub fn set_default_space(id: String) {
     DEFAULT_SPACE.get_or_init(|| id);
 }
@@ -26,8 +28,8 @@ pub(super) fn default_space() -> Option<&'static String> {
     DEFAULT_SPACE.get()
 }
 
-/// Names the state directory of the current working directory, whose own device key `access` then shows.
-/// Only the first call has an effect.
+/// Names the state directory of the current working directory, whose own device key `access` then
+/// shows. Only the first call has an effect.
 pub fn set_working_state(path: PathBuf) {
     WORKING_STATE.get_or_init(|| path);
 }

@@ -114,7 +114,8 @@ fn print_record(out: Output<'_>, record: &Record) -> Result<()> {
 
 pub(super) fn describe_body(body: &OpenedBody) -> String {
     match body {
-        // The ordered form is valid UTF-8 but leaves the control characters U+007F to U+009F unescaped.
+        // The ordered form is valid UTF-8 but leaves the control characters U+007F to U+009F
+        // unescaped.
         OpenedBody::Body(body) => escape_control(&String::from_utf8_lossy(&body.ordered())),
         OpenedBody::Unreadable => "(unreadable: encrypted with another key)".to_owned(),
         OpenedBody::Deleted => "(deleted)".to_owned(),

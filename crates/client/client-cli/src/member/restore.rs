@@ -1,4 +1,5 @@
-//! `holdfast member recover DIRECTORY`: restores an account from a mirror, a copy of a bucket or a hub drive.
+//! `holdfast member recover DIRECTORY`: restores an account from a mirror, a copy of a bucket or a
+//! hub drive.
 
 use std::path::Path;
 

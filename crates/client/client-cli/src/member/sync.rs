@@ -14,7 +14,8 @@ use super::output::{Output, display_name, print_json, print_line};
 use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
-/// Follows the name of a space whose host refuses this device for good. That fails only a command for that one space.
+/// Follows the name of a space whose host refuses this device for good. That fails only a command
+/// for that one space.
 pub(super) const LOST_ACCESS: &str = "is closed to this device, and no longer syncs";
 
 /// `holdfast member sync`
@@ -228,7 +229,8 @@ async fn watch_spaces(client: Client, space: Option<ContentId>, out: Output<'_>)
         Some(space) => vec![space],
         None => client.spaces()?.iter().map(Space::id).collect(),
     };
-    // The handles keep the spaces loaded until the sync starts. An event reports a space that cannot be loaded.
+    // The handles keep the spaces loaded until the sync starts. An event reports a space that
+    // cannot be loaded.
     let handles: Vec<_> = spaces.iter().map(|space| client.space(*space)).collect();
     let with_count = |space| (space, version_count(&client, space).unwrap_or(0));
     let version_counts = spaces.into_iter().map(with_count).collect();
@@ -257,7 +259,8 @@ fn version_count(client: &Client, space: ContentId) -> Result<usize, ClientError
         .inspect(|replica| replica.store().len())
 }
 
-/// Prints changes and connection states until the process is stopped. `version_counts` has each watched space.
+/// Prints changes and connection states until the process is stopped. `version_counts` has each
+/// watched space.
 async fn print_events(
     client: &Client,
     mut version_counts: HashMap<ContentId, usize>,

@@ -140,7 +140,8 @@ impl FolderArgs {
     }
 
     /// Opens `account`, or the selected account for `None`. Creates the account if the folder is
-    /// empty, or adds `account` if `--account` is an unused name, and then prints a notice, to standard error for `json`.
+    /// empty, or adds `account` if `--account` is an unused name, and then prints a notice, to
+    /// standard error for `json`.
     ///
     /// # Errors
     /// Returns a user-facing error if the account cannot be unlocked or created.

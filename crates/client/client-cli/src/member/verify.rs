@@ -20,7 +20,8 @@ use super::sync::{LOST_ACCESS, space_name};
 /// `holdfast member verify`
 #[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
-    /// Read every version and file. Otherwise, the command checks that every file exists, and reads a random sample.
+    /// Read every version and file. Otherwise, the command checks that every file exists, and reads
+    /// a random sample.
     #[arg(long)]
     all: bool,
     /// Send each host and mirror what it lacks, and check that again.
@@ -150,7 +151,8 @@ fn status(report: &Report) -> &'static str {
     }
 }
 
-/// Summarizes a place by its worst state. If that is not the state of every space, counts the others too.
+/// Summarizes a place by its worst state. If that is not the state of every space, counts the
+/// others too.
 fn summarize(reports: &[&Report]) -> String {
     let mut parts = Vec::new();
     for state in STATUSES {

@@ -1,4 +1,5 @@
-//! Tests of the commands that take access away, which read every place first and upload their change.
+//! Tests of the commands that take access away, which read every place first and upload their
+//! change.
 
 use crate::support::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
 use crate::support::group::TestGroup;

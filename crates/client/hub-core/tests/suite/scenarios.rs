@@ -422,7 +422,8 @@ fn a_change_that_a_merge_has_left_out_is_not_patched_again() {
     assert_eq!(divergences(&peers[0]), [["partial", "winner"].map(blob)]);
 }
 
-/// Lets the first two replicas each write the sibling for one conflict. Returns the file and both copies.
+/// Lets the first two replicas each write the sibling for one conflict. Returns the file and both
+/// copies.
 fn concurrent_siblings() -> ([Peer; 3], NodeId, [NodeId; 2]) {
     let (mut peers, [.., x]) = start();
     let [loser, _] = race(&mut peers, [edit(x, "A"), edit(x, "B")]);

@@ -220,7 +220,8 @@ impl Peer {
         delta.iter().map(|op| op.id).collect()
     }
 
-    /// The ops to send to a peer that is at version `have`, whose unknown ids are ignored (hub §4.3).
+    /// The ops to send to a peer that is at version `have`, whose unknown ids are ignored (hub
+    /// §4.3).
     pub(crate) fn delta(&self, have: &Frontier) -> Vec<&Op> {
         let known = have.iter().copied().filter(|&id| self.history.contains(id));
         self.history

@@ -72,7 +72,8 @@ pub(super) enum Command {
         /// Record the deletion of most files, or of those that a changed mount hides.
         #[arg(long)]
         confirm_deletions: bool,
-        /// Store the current files again that a host or a mirror lacks. The new copies count towards the quota for good.
+        /// Store the current files again that a host or a mirror lacks. The new copies count
+        /// towards the quota for good.
         #[arg(long)]
         repair: bool,
     },
@@ -80,7 +81,8 @@ pub(super) enum Command {
     Watch,
     /// Free the space that the history takes, by continuing the folder in a new space.
     ///
-    /// The founder runs this first. Every other device then runs it to move there, with its unsynced changes.
+    /// The founder runs this first. Every other device then runs it to move there, with its
+    /// unsynced changes.
     Prune {
         /// Do not ask before giving up the history.
         #[arg(short, long)]
@@ -120,12 +122,13 @@ pub(super) enum Command {
     Mv { from: PathBuf, to: PathBuf },
     /// Record changes, then delete files or directories. Earlier versions keep them.
     ///
-    /// Nothing is removed if an argument matches nothing, or if deleting it would first record a new path.
+    /// Nothing is removed if an argument matches nothing, or if deleting it would first record a
+    /// new path.
     Rm {
         /// Files, directories or quoted wildcards.
         ///
-        /// `*` matches within one name, and `**/` at any depth. A wildcard matches no directory, excluded file or
-        /// .hubignore.
+        /// `*` matches within one name, and `**/` at any depth. A wildcard matches no directory,
+        /// excluded file or .hubignore.
         #[arg(value_name = "PATH", required = true)]
         paths: Vec<PathBuf>,
         /// Stop syncing the paths, keep their files on every device, and add them to .hubignore.
@@ -134,16 +137,16 @@ pub(super) enum Command {
     },
     /// Record edits, then remove directories from this device only, and stop downloading them.
     ///
-    /// The folder and the other devices keep them. Ignored files stay. A directory with new files is refused:
-    /// sync them first, or keep them private with .hubignore.
+    /// The folder and the other devices keep them. Ignored files stay. A directory with new files
+    /// is refused: sync them first, or keep them private with .hubignore.
     Exclude {
         #[arg(value_name = "DIR", required = true)]
         directories: Vec<PathBuf>,
     },
     /// Download excluded directories again.
     ///
-    /// For a directory inside an excluded one, the other directories there stay excluded. The files of its parents
-    /// are downloaded too, and so are directories that are added to those later.
+    /// For a directory inside an excluded one, the other directories there stay excluded. The files
+    /// of its parents are downloaded too, and so are directories that are added to those later.
     Include {
         /// Excluded directories, directories inside them, or directories that contain some.
         #[arg(value_name = "DIR", required = true)]
@@ -151,7 +154,8 @@ pub(super) enum Command {
     },
     /// Accept changes that make this device sync files that it has ignored so far.
     ///
-    /// An ignore rule that another device removes or negates stays in force here. `hub status` lists such rules.
+    /// An ignore rule that another device removes or negates stays in force here. `hub status`
+    /// lists such rules.
     Unignore {
         /// Rules or paths, as `hub status` prints them.
         #[arg(value_name = "RULE", required_unless_present = "all")]
@@ -162,7 +166,8 @@ pub(super) enum Command {
     },
     /// Bring back deleted files or an earlier version, and record the result. Newer files are kept.
     Restore(RestoreArgs),
-    /// Show the changed lines: unrecorded ones, those since a version, or those between two versions.
+    /// Show the changed lines: unrecorded ones, those since a version, or those between two
+    /// versions.
     Diff {
         /// Up to two versions, and then paths to which the output is limited.
         #[arg(value_name = "VERSION|PATH")]
@@ -213,8 +218,8 @@ pub(super) enum Command {
     /// Manage the account: its members, keys, hosts and recovery. See `hub member --help`.
     #[command(disable_help_flag = true)]
     Member {
-        // `hub member` parses these arguments with its own parser, because some of its flags have the same
-        // names as hub's global flags.
+        // `hub member` parses these arguments with its own parser, because some of its flags have
+        // the same names as hub's global flags.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
@@ -266,7 +271,8 @@ pub(super) struct RestoreArgs {
     /// Files, directories or quoted wildcards. Defaults to the whole folder.
     #[arg(value_name = "PATH")]
     pub(super) paths: Vec<PathBuf>,
-    /// The version or date to return to, such as `yesterday`. Without this, only the latest deletion is undone.
+    /// The version or date to return to, such as `yesterday`. Without this, only the latest
+    /// deletion is undone.
     #[arg(long, value_name = "VERSION")]
     pub(super) at: Option<String>,
     /// Undo the earlier deletions too.

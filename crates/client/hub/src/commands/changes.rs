@@ -91,7 +91,8 @@ pub(super) fn edit(repository: &mut Repository, edit: &Edit) -> Result<RecordRep
     Ok(edited(repository, changes, problems))
 }
 
-/// Makes the arguments of `rm` relative to the root. A final slash stays, so that `*/` matches no file.
+/// Makes the arguments of `rm` relative to the root. A final slash stays, so that `*/` matches no
+/// file.
 pub(super) fn removal_arguments(location: &Location, paths: &[PathBuf]) -> Result<Vec<String>> {
     let mut arguments = Vec::new();
     for path in paths {

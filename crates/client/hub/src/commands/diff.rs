@@ -1,5 +1,5 @@
-//! The `hub diff` command, which compares two versions of the folder, or one version with the files on
-//! disk.
+//! The `hub diff` command, which compares two versions of the folder, or one version with the files
+//! on disk.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -202,9 +202,9 @@ fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>
         .collect())
 }
 
-/// Pairs each old file with its new counterpart. Files are matched by node id, which survives a rename, and
-/// the remaining files by path. An added or deleted file has `None` on one side. The result is sorted by
-/// path.
+/// Pairs each old file with its new counterpart. Files are matched by node id, which survives a
+/// rename, and the remaining files by path. An added or deleted file has `None` on one side. The
+/// result is sorted by path.
 fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     let mut by_node: HashMap<_, _> = old.into_iter().map(|side| (side.node, side)).collect();
     let mut by_path = BTreeMap::new();
@@ -224,8 +224,9 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     replaced
 }
 
-/// Returns the content of the file on one side of a comparison, or `None` if it exceeds `MAX_TEXT_BYTES` or
-/// its recorded content is unreadable. If `side` is `None`, the content is empty.
+/// Returns the content of the file on one side of a comparison, or `None` if it exceeds
+/// `MAX_TEXT_BYTES` or its recorded content is unreadable. If `side` is `None`, the content is
+/// empty.
 fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u8>>> {
     let Some(Side { path, blob, .. }) = side else {
         return Ok(Some(Vec::new()));

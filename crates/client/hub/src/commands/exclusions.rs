@@ -75,8 +75,8 @@ fn describe_recorded(f: &mut fmt::Formatter<'_>, changes: usize) -> fmt::Result 
     )
 }
 
-/// Receives the latest history if this device does not know one of the directories. Otherwise the user would have to
-/// sync first, which downloads that directory.
+/// Receives the latest history if this device does not know one of the directories. Otherwise the
+/// user would have to sync first, which downloads that directory.
 pub(super) async fn receive_unknown(
     mut repository: Repository,
     arguments: &[PathBuf],
@@ -182,8 +182,8 @@ pub(super) async fn exclude(
     })
 }
 
-/// Records the edits, and returns their number. Records nothing and fails if one of `paths` is no directory of the
-/// folder, or has a new path at or below it.
+/// Records the edits, and returns their number. Records nothing and fails if one of `paths` is no
+/// directory of the folder, or has a new path at or below it.
 fn record_before_excluding(repository: &mut Repository, paths: &[String]) -> Result<usize> {
     let roots: BTreeSet<String> = paths.iter().cloned().collect();
     let head = repository.head_tree()?;
@@ -199,7 +199,8 @@ fn record_before_excluding(repository: &mut Repository, paths: &[String]) -> Res
             is_within(path, &roots)
                 || path_at_head(path).is_some_and(|path| is_within(&path, &roots))
         };
-        // A sync could not record the new files either, so they stay on the disk, and the exclusion frees room.
+        // A sync could not record the new files either, so they stay on the disk, and the exclusion
+        // frees room.
         if scan.changed_bytes() > room {
             let new = added_paths(scan, is_leaving);
             scan.postpone_contents(|path| new.contains(path));
@@ -220,8 +221,8 @@ fn record_before_excluding(repository: &mut Repository, paths: &[String]) -> Res
     })
 }
 
-/// Returns the room that the files below `directory` take. A partly downloaded pack is a sparse file, so its length
-/// would overstate that.
+/// Returns the room that the files below `directory` take. A partly downloaded pack is a sparse
+/// file, so its length would overstate that.
 fn allocated_bytes(directory: &Path) -> u64 {
     let files = files_below(directory).into_iter();
     files
@@ -230,7 +231,8 @@ fn allocated_bytes(directory: &Path) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-/// Fails unless each file's content is intact in a local pack, or a host confirms now that it has the content.
+/// Fails unless each file's content is intact in a local pack, or a host confirms now that it has
+/// the content.
 async fn ensure_other_copies(
     repository: &mut Repository,
     files: &[(String, BlobId)],
@@ -269,7 +271,8 @@ async fn ensure_other_copies(
 #[derive(Serialize)]
 pub(super) struct IncludeReport {
     included: Vec<String>,
-    /// The formerly excluded directories above `included`, whose other subdirectories stay excluded.
+    /// The formerly excluded directories above `included`, whose other subdirectories stay
+    /// excluded.
     parents: Vec<String>,
     /// Those of `included` that the checked-out version does not have yet.
     pending: Vec<String>,
@@ -404,8 +407,8 @@ pub(super) async fn include(
     })
 }
 
-/// Fails if the next sync would record a change outside `included` that an exclusion holds back now. `remaining` are
-/// the exclusions that stay.
+/// Fails if the next sync would record a change outside `included` that an exclusion holds back
+/// now. `remaining` are the exclusions that stay.
 fn ensure_nothing_released(
     repository: &Repository,
     projection: &Projection,
@@ -489,8 +492,8 @@ pub(super) fn folder_paths(arguments: &[PathBuf]) -> Result<Vec<String>> {
     Ok(paths)
 }
 
-/// Receives the history, and fails unless it has the directories that `clone` has excluded. A misspelt name would
-/// otherwise fill the disk.
+/// Receives the history, and fails unless it has the directories that `clone` has excluded. A
+/// misspelt name would otherwise fill the disk.
 pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Result<Repository> {
     if paths.is_empty() {
         return Ok(repository);

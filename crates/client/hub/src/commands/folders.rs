@@ -13,8 +13,8 @@ use super::Session;
 use crate::repository::{Location, state_from_environment};
 use crate::space::folder_name;
 
-/// The name of every space that hub creates. The host can read a space's name, so hub does not put the
-/// folder's name there. It stores the folder's name in an encrypted record instead.
+/// The name of every space that hub creates. The host can read a space's name, so hub does not put
+/// the folder's name there. It stores the folder's name in an encrypted record instead.
 pub(super) const SPACE_NAME: &str = "hub";
 
 #[derive(Serialize)]
@@ -70,8 +70,8 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
     entry.space.constitution().name().as_str() == Some(SPACE_NAME)
 }
 
-/// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not wait for
-/// uploads of file contents.
+/// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not
+/// wait for uploads of file contents.
 pub(super) async fn sync_records(
     client: &Client,
     session: &Session<'_>,
@@ -93,8 +93,8 @@ pub(super) async fn sync_records(
     Ok(outcomes)
 }
 
-/// Returns the flags that select the account. A flag that the command line omits is taken from the working
-/// directory's configuration, unless the command line has `--folder`.
+/// Returns the flags that select the account. A flag that the command line omits is taken from the
+/// working directory's configuration, unless the command line has `--folder`.
 fn account_flags(session: &Session<'_>) -> Result<FolderArgs> {
     let flags = session.account;
     let location = match flags.folder {

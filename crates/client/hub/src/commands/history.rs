@@ -18,14 +18,15 @@ use crate::console::{Console, short};
 use crate::repository::{Change, Repository, label_names, resolve_version};
 use crate::sync::require_contents;
 
-/// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary file.
+/// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary
+/// file.
 const MAX_BUFFERED_BYTES: u64 = 32 << 20;
 
 /// The maximum number of changes that `log` prints per entry. The JSON output lists all changes.
 const MAX_LOGGED_CHANGES: usize = 10;
 
-/// Returns the file tree of the folder version that the argument `version` names. `None` selects the
-/// version that is checked out.
+/// Returns the file tree of the folder version that the argument `version` names. `None` selects
+/// the version that is checked out.
 fn tree_at(repository: &mut Repository, version: Option<&str>) -> Result<Arc<Tree>> {
     match version {
         Some(name) => {
@@ -76,8 +77,8 @@ pub(super) fn list(repository: &mut Repository, version: Option<&str>) -> Result
     })
 }
 
-/// A file's content whose hash has been verified. It is buffered, so it can be printed after the repository
-/// is closed.
+/// A file's content whose hash has been verified. It is buffered, so it can be printed after the
+/// repository is closed.
 pub(super) struct Content {
     blob: BlobId,
     size: u64,
@@ -90,8 +91,8 @@ enum Buffer {
 }
 
 impl Content {
-    /// Prints the content. The JSON output includes the content only if it is UTF-8 and was buffered in
-    /// memory.
+    /// Prints the content. The JSON output includes the content only if it is UTF-8 and was
+    /// buffered in memory.
     pub(super) fn print(self, console: &Console) -> io::Result<()> {
         let mut out = io::stdout().lock();
         match self.buffer {
@@ -151,9 +152,9 @@ pub(super) struct Log {
     entries: Vec<LogEntry>,
 }
 
-/// One entry of `hub log`. It is usually a batch: the file operations that a device recorded together. A
-/// folder version that no single batch produced, such as a merge, gets an entry if it has a ref or a
-/// checkpoint.
+/// One entry of `hub log`. It is usually a batch: the file operations that a device recorded
+/// together. A folder version that no single batch produced, such as a merge, gets an entry if it
+/// has a ref or a checkpoint.
 #[derive(Default, Serialize)]
 struct LogEntry {
     version: String,
@@ -165,8 +166,8 @@ struct LogEntry {
     withdrawn: bool,
     /// Whether a change in this entry is the losing side of an open conflict.
     conflicted: bool,
-    /// The entry's changes. Each change shows the most recent path of its file or directory, not the path
-    /// at the time of the change.
+    /// The entry's changes. Each change shows the most recent path of its file or directory, not
+    /// the path at the time of the change.
     changes: Vec<Change>,
     labels: Vec<String>,
 }
@@ -271,9 +272,9 @@ pub(super) fn log(repository: &mut Repository, path: Option<&Path>) -> Result<Lo
     Ok(Log { entries })
 }
 
-/// Returns the changes of each batch (the operations that were recorded together), keyed by the batch's
-/// replica id. If `selected` is given, only the files and directories in it are included. Several
-/// operations of the same kind on one file count as one change.
+/// Returns the changes of each batch (the operations that were recorded together), keyed by the
+/// batch's replica id. If `selected` is given, only the files and directories in it are included.
+/// Several operations of the same kind on one file count as one change.
 fn changes_by_batch(
     repository: &Repository,
     tree: &Tree,
@@ -350,8 +351,8 @@ pub(super) fn show(repository: &mut Repository, name: &str) -> Result<VersionRep
         _ => None,
     };
 
-    // Choose the version to compare with. For a single recording, that is the version on which it was made.
-    // For a merge, it is the common ancestor of the merged versions.
+    // Choose the version to compare with. For a single recording, that is the version on which it
+    // was made. For a merge, it is the common ancestor of the merged versions.
     let mut heads = version.iter().map(|&op| Frontier::from(op));
     let parent = match batch {
         Some(batch) => batch.base().clone(),

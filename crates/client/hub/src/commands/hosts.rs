@@ -1,5 +1,5 @@
-//! Copies the file contents of the account's folders between hosts when `hub member host` adds or leaves a
-//! host.
+//! Copies the file contents of the account's folders between hosts when `hub member host` adds or
+//! leaves a host.
 
 use std::io::{stderr, stdout};
 
@@ -55,8 +55,9 @@ pub(super) async fn leave(
 
     member::run(args, &mut stdout()).await?;
 
-    // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device that
-    // recovers the account from one of them would get the old list, and connect to the host that was left.
+    // Sync, so that the remaining hosts get the account's updated host list. Otherwise a device
+    // that recovers the account from one of them would get the old list, and connect to the host
+    // that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
     Box::pin(sync_records(&Client::new(folder), session)).await?;
     Ok(())
@@ -78,7 +79,8 @@ async fn hand_over(
         .hosts()
         .carried_spaces(departure.url, departure.addresses)?;
     spaces.retain(is_folder);
-    // The subscription no longer hosts a folder to which the account has lost access, and nothing can be copied.
+    // The subscription no longer hosts a folder to which the account has lost access, and nothing
+    // can be copied.
     for outcome in outcomes {
         if outcome.has_lost_access && outcome.url.is_some_and(|url| is_same_node(&url, &node)) {
             spaces.retain(|entry| entry.space.id() != outcome.space);

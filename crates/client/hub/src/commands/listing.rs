@@ -23,7 +23,8 @@ const SAMPLE_MESSAGES: usize = 2;
 pub(super) trait Row: Display {
     fn path(&self) -> &str;
 
-    /// Returns the line with `subject` in place of the path. Rows with equal results are of one kind.
+    /// Returns the line with `subject` in place of the path. Rows with equal results are of one
+    /// kind.
     fn describe(&self, subject: &str) -> String {
         subject.to_owned()
     }

@@ -1,5 +1,5 @@
-//! The `hub member` command. It embeds the command-line client of `holdfast member`, so that a hub user
-//! does not need the server binary.
+//! The `hub member` command. It embeds the command-line client of `holdfast member`, so that a hub
+//! user does not need the server binary.
 
 use std::ffi::OsString;
 use std::io::stdout;
@@ -48,8 +48,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         Location::find()?
     };
     if let Some(location) = &location {
-        // Fail if the working directory's configuration is damaged. A fallback to the default account could
-        // run the command on the wrong account.
+        // Fail if the working directory's configuration is damaged. A fallback to the default
+        // account could run the command on the wrong account.
         let config = location.config()?;
         member::set_default_space(config.space);
         member::set_working_state(location.state_path("state"));
@@ -76,7 +76,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
 
         if let Some(command) = args.verify_args() {
-            // Only the working directory's own device knows its mirrors, and what the hosts have confirmed.
+            // Only the working directory's own device knows its mirrors, and what the hosts have
+            // confirmed.
             let verify =
                 async |client: &Client| member::verify(client, command, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&own_login()?, verify)).await;
@@ -119,7 +120,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
     member::run(args, &mut stdout()).await
 }
 
-/// Fails if leaving would delete withdrawn changes. The library does not keep hub's batches as lost edits.
+/// Fails if leaving would delete withdrawn changes. The library does not keep hub's batches as lost
+/// edits.
 async fn check_nothing_is_withdrawn(login: &Login) -> Result<()> {
     let repository = Box::pin(Repository::open(login)).await?;
     // The departure itself reports a host that cannot be read.

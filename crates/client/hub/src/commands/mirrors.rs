@@ -1,4 +1,5 @@
-//! `hub member mirror` in a working directory, where it manages that directory's own list of mirrors.
+//! `hub member mirror` in a working directory, where it manages that directory's own list of
+//! mirrors.
 
 use std::fmt;
 

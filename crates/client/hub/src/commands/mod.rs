@@ -1,6 +1,6 @@
-//! The `hub` commands. Each command returns a report, which is printed as text or JSON. Printing happens
-//! after the working directory's lock is released, so that a slow reader of the output does not block other
-//! commands.
+//! The `hub` commands. Each command returns a report, which is printed as text or JSON. Printing
+//! happens after the working directory's lock is released, so that a slow reader of the output does
+//! not block other commands.
 
 mod args;
 mod changes;
@@ -63,8 +63,9 @@ pub fn run(cli: &Cli) -> ExitCode {
     }
 
     if let Some(IncompleteError(problems)) = error.downcast_ref() {
-        // Print the problems to standard error, and add no JSON error object to standard output. The
-        // command has already printed its report there, and the JSON output must remain one object.
+        // Print the problems to standard error, and add no JSON error object to standard output.
+        // The command has already printed its report there, and the JSON output must remain one
+        // object.
         problems
             .lines()
             .for_each(|problem| session.console.notify(&format!("hub: {problem}")));
@@ -79,7 +80,8 @@ pub fn run(cli: &Cli) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// The global options of one run of `hub`: the output format, and the flags that select the account.
+/// The global options of one run of `hub`: the output format, and the flags that select the
+/// account.
 struct Session<'a> {
     console: Console,
     account: &'a AccountArgs,
@@ -90,7 +92,8 @@ impl Session<'_> {
         Login::new(Location::discover()?, self.account, &self.console)
     }
 
-    /// Unlocks the account that `flags` select. Returns `None` if the working directory belongs to another account.
+    /// Unlocks the account that `flags` select. Returns `None` if the working directory belongs to
+    /// another account.
     fn login_with(&self, flags: &FolderArgs, location: &Location) -> Result<Option<Login>> {
         let account = flags.unlock_account(&mut io::stderr())?;
         Login::with_account(location.clone(), account, &self.console)
@@ -105,7 +108,8 @@ impl Session<'_> {
             .await
     }
 
-    /// Like [`with_repository`](Session::with_repository), for a command that may download contents.
+    /// Like [`with_repository`](Session::with_repository), for a command that may download
+    /// contents.
     async fn with_hosts<T>(
         &self,
         command: impl AsyncFnOnce(&mut Repository) -> Result<T>,
@@ -114,8 +118,8 @@ impl Session<'_> {
     }
 }
 
-/// Fails with [`IncompleteError`] if there are any `problems`. Call this after printing the command's
-/// report.
+/// Fails with [`IncompleteError`] if there are any `problems`. Call this after printing the
+/// command's report.
 fn fail_for(problems: &[String]) -> Result<()> {
     match problems {
         [] => Ok(()),
@@ -127,8 +131,8 @@ fn fail_for(problems: &[String]) -> Result<()> {
 #[error("{0}")]
 struct IncompleteError(String);
 
-/// Runs `command`, saves the repository's cache files even if the command failed, and releases the working
-/// directory's lock.
+/// Runs `command`, saves the repository's cache files even if the command failed, and releases the
+/// working directory's lock.
 async fn finish<T>(
     mut repository: Repository,
     command: impl AsyncFnOnce(&mut Repository) -> Result<T>,

@@ -33,8 +33,8 @@ pub(super) struct SetupReport {
     root: String,
     space: String,
     account: String,
-    /// The account's recovery code, if the account is new. The text output omits this field, because the
-    /// code was already printed when the account was created.
+    /// The account's recovery code, if the account is new. The text output omits this field,
+    /// because the code was already printed when the account was created.
     recovery_code: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -176,8 +176,8 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
                     None,
                 )
             }
-            // Convert the error to text. For a typed `ClientError`, the console would append a hint that is
-            // meant for `hub member` and not for `hub clone`.
+            // Convert the error to text. For a typed `ClientError`, the console would append a hint
+            // that is meant for `hub member` and not for `hub clone`.
             Err(error) => bail!("{error}"),
         },
     };
@@ -290,8 +290,8 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
     })
 }
 
-/// Returns the space id of the account's folder with this name. Returns `None` if no folder has the name,
-/// or if the folders cannot be listed, for example because there is no account.
+/// Returns the space id of the account's folder with this name. Returns `None` if no folder has the
+/// name, or if the folders cannot be listed, for example because there is no account.
 async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<ContentId>> {
     let folders = super::folders::list(session)
         .await

@@ -36,8 +36,8 @@ pub(super) struct Status {
     mirrors: Vec<MirrorReport>,
     changes: Vec<Change>,
     unsynced: usize,
-    /// The files that may not be uploaded yet. Either a host has reported a file's content as missing, or
-    /// no host has confirmed that it stores the content.
+    /// The files that may not be uploaded yet. Either a host has reported a file's content as
+    /// missing, or no host has confirmed that it stores the content.
     unsent: Vec<UnsentFile>,
     removed: bool,
     kept_directories: Vec<String>,
@@ -194,8 +194,8 @@ impl Display for Status {
     }
 }
 
-/// Runs `hub status`. The command normally reads the cached `Summary`. It locks the working directory and
-/// unlocks the account only if that cache must be rebuilt.
+/// Runs `hub status`. The command normally reads the cached `Summary`. It locks the working
+/// directory and unlocks the account only if that cache must be rebuilt.
 pub(super) async fn status(
     session: &Session<'_>,
     list_ignored: bool,
@@ -209,8 +209,8 @@ pub(super) async fn status(
     let mut index = worktree.load_index()?;
     let summary = match Summary::load(&location.state_directory()) {
         Some(summary) if !summary.is_outdated && summary.target.version == *index.base() => summary,
-        // The cached summary is outdated, but another command holds the lock and will update it. Use the
-        // summary instead of waiting for that command.
+        // The cached summary is outdated, but another command holds the lock and will update it.
+        // Use the summary instead of waiting for that command.
         Some(mut summary) if Lock::is_held(&location) => {
             if summary.head == summary.target.version && !index.is_pinned() {
                 summary.head = index.base().clone();
@@ -344,9 +344,9 @@ pub(super) fn warnings(repository: &mut Repository) -> Result<Warnings> {
     let unrestored = describe_withdrawn(repository).into_iter();
     warnings.extend(unrestored.map(|(warning, _)| warning));
 
-    // List the withdrawn folder versions here and not in the cached summary. A command loads another
-    // account's withdrawn changes only while something refers to them, so a cached list could name versions
-    // that `hub show` no longer finds.
+    // List the withdrawn folder versions here and not in the cached summary. A command loads
+    // another account's withdrawn changes only while something refers to them, so a cached list
+    // could name versions that `hub show` no longer finds.
     let withdrawn = repository
         .store
         .batches()

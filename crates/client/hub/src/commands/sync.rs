@@ -20,8 +20,8 @@ const EDITOR: &str = "editor";
 
 #[derive(Serialize)]
 pub(super) struct SyncReport {
-    /// Whether the sync is complete. This requires at least one host or mirror, and that all of them and
-    /// this device have every change and every current file.
+    /// Whether the sync is complete. This requires at least one host or mirror, and that all of
+    /// them and this device have every change and every current file.
     synced: bool,
     version: String,
     recorded: usize,
@@ -222,8 +222,8 @@ pub(super) async fn invite(
         let handle = client.space(space)?;
         if has_host && !long {
             match Box::pin(handle.members().invite_link(role, lifetime)).await {
-                // Fall back to a long (self-contained) invite only if no expiry was requested, because a
-                // long invite cannot expire.
+                // Fall back to a long (self-contained) invite only if no expiry was requested,
+                // because a long invite cannot expire.
                 Err(error @ (ClientError::NoMailbox(_) | ClientError::LinkTooLarge(_)))
                     if expires.is_none() =>
                 {
@@ -246,8 +246,8 @@ pub(super) async fn invite(
 
     let mut failure = None;
     if !is_link {
-        // A long (self-contained) invite works only once a host or a mirror has the record that authorizes it, so
-        // upload that record now.
+        // A long (self-contained) invite works only once a host or a mirror has the record that
+        // authorizes it, so upload that record now.
         (repository, failure) = exchange_records(repository, None).await?;
     }
     repository.save_caches()?;

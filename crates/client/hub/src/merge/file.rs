@@ -10,14 +10,16 @@ pub(super) trait ContentStore {
     /// Returns whether a content is too large to compare line by line.
     fn is_too_large(&self, blob: &BlobId) -> bool;
 
-    /// Returns whether this device has an intact copy of a content. A batch can refer only to such contents.
+    /// Returns whether this device has an intact copy of a content. A batch can refer only to such
+    /// contents.
     fn has_content(&mut self, blob: &BlobId) -> bool;
 
     /// Returns `None` if the content is too large or cannot be read.
     fn read_content(&mut self, blob: &BlobId) -> Option<Vec<u8>>;
 }
 
-/// A conflict between two concurrent edits of a file that is not deleted. No device has merged them yet.
+/// A conflict between two concurrent edits of a file that is not deleted. No device has merged them
+/// yet.
 pub(super) struct ContentConflict {
     pub(super) node: NodeId,
     pub(super) winner: BlobId,
@@ -25,8 +27,8 @@ pub(super) struct ContentConflict {
     pub(super) losing_op: OpId,
 }
 
-/// Returns the unresolved conflicts between concurrent edits of the visible files in `tree`, sorted by the
-/// file's node id.
+/// Returns the unresolved conflicts between concurrent edits of the visible files in `tree`, sorted
+/// by the file's node id.
 pub(super) fn content_conflicts(tree: &Tree) -> impl Iterator<Item = ContentConflict> {
     tree.open_conflicts()
         .filter_map(move |conflict| match conflict.kind {
@@ -81,8 +83,8 @@ pub(super) struct FileMerge<'a> {
     pub(super) overlapping: Vec<&'a ContentConflict>,
 }
 
-/// Merges the open `conflicts` of one file, of which there must be at least one. Leaves out each conflict for
-/// which `store` lacks a content.
+/// Merges the open `conflicts` of one file, of which there must be at least one. Leaves out each
+/// conflict for which `store` lacks a content.
 pub(super) fn merge_file<'a>(
     store: &mut impl ContentStore,
     tree: &Tree,
@@ -111,8 +113,8 @@ pub(super) fn merge_file<'a>(
     merge
 }
 
-/// Applies the `patches` of the losing content `theirs` to `ours`, the content of the file at `path`. Returns
-/// `None` if this device lacks a content that the merge or the sibling needs.
+/// Applies the `patches` of the losing content `theirs` to `ours`, the content of the file at
+/// `path`. Returns `None` if this device lacks a content that the merge or the sibling needs.
 fn merge_conflict(
     store: &mut impl ContentStore,
     path: &str,
@@ -144,8 +146,8 @@ fn merge_conflict(
     (!result.has_overlap || store.has_content(&theirs)).then_some(result)
 }
 
-/// Applies the changes from `base` to `theirs` to `ours`. Different changes of a binary or very large
-/// content always overlap. Returns `None` if this device lacks a content that it needs.
+/// Applies the changes from `base` to `theirs` to `ours`. Different changes of a binary or very
+/// large content always overlap. Returns `None` if this device lacks a content that it needs.
 fn apply_patch(
     store: &mut impl ContentStore,
     ours: Content,

@@ -1,8 +1,10 @@
-//! Merges concurrent edits of files. If the edits overlap, the losing content becomes a sibling file.
+//! Merges concurrent edits of files. If the edits overlap, the losing content becomes a sibling
+//! file.
 //!
-//! The merged content is recorded and synced as an ordinary edit, so all devices reach the same state
-//! whatever the merge algorithm does. Several devices may merge the same edits concurrently. If they use
-//! the same algorithm, they record the same content and the same siblings, which causes no new conflict.
+//! The merged content is recorded and synced as an ordinary edit, so all devices reach the same
+//! state whatever the merge algorithm does. Several devices may merge the same edits concurrently.
+//! If they use the same algorithm, they record the same content and the same siblings, which causes
+//! no new conflict.
 
 mod file;
 #[cfg(test)]
@@ -64,9 +66,9 @@ impl<'a> Merger<'a> {
         Ok(open)
     }
 
-    /// Merges the concurrent edits of each current file whose contents are downloaded, and records the
-    /// result in one batch, together with a sibling for each losing edit that overlaps. Returns the number
-    /// of merged files and the new records. Does nothing if the account may not write.
+    /// Merges the concurrent edits of each current file whose contents are downloaded, and records
+    /// the result in one batch, together with a sibling for each losing edit that overlaps. Returns
+    /// the number of merged files and the new records. Does nothing if the account may not write.
     pub(crate) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.repository.head_tree()?;
         if needs_merge(&tree) && check_writable(&mut self.repository.replica).is_ok() {
@@ -76,8 +78,8 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Returns the contents that this device needs to merge the conflicts of `tree`. A content that is too
-    /// large to compare is needed only for a sibling.
+    /// Returns the contents that this device needs to merge the conflicts of `tree`. A content that
+    /// is too large to compare is needed only for a sibling.
     pub(crate) fn contents_to_merge(&mut self, tree: &Tree) -> Result<HashSet<BlobId>> {
         let mut blobs = HashSet::new();
         let open = self.conflicts(tree)?;
@@ -116,8 +118,8 @@ impl<'a> Merger<'a> {
             let merge = merge_file(self.repository, tree, of_file);
 
             if merge.content.id() == winner && merge.overlapping.len() + 1 == merge.replaces.len() {
-                // Nothing was merged. An edit that repeats the winning content would conflict with later
-                // edits, and would revive the file if another device deletes it meanwhile.
+                // Nothing was merged. An edit that repeats the winning content would conflict with
+                // later edits, and would revive the file if another device deletes it meanwhile.
                 for conflict in &merge.overlapping {
                     draft.resolve_edit(node, conflict.losing_op);
                 }
@@ -170,7 +172,8 @@ pub(crate) fn read_small(repository: &mut Repository, blob: &BlobId) -> Option<V
     (size <= MAX_TEXT_BYTES && repository.read_blob(blob, &mut content).is_ok()).then_some(content)
 }
 
-/// The last head whose concurrent edits were merged, as far as possible, since the repository was opened.
+/// The last head whose concurrent edits were merged, as far as possible, since the repository was
+/// opened.
 #[derive(Default)]
 pub(crate) struct MergedHead(Option<Frontier>);
 
@@ -180,8 +183,8 @@ impl MergedHead {
         self.0 = Some(repository.store.head().clone());
     }
 
-    /// Returns whether the folder's latest version needs a merge that has not been attempted. That can
-    /// happen without news from other devices, for example after an edit of an outdated file.
+    /// Returns whether the folder's latest version needs a merge that has not been attempted. That
+    /// can happen without news from other devices, for example after an edit of an outdated file.
     pub(crate) fn is_merge_due(&mut self, repository: &mut Repository) -> Result<bool> {
         let head = repository.store.head().clone();
         if repository.index().is_pinned() || self.0.as_ref() == Some(&head) {
@@ -196,8 +199,8 @@ impl MergedHead {
     }
 }
 
-/// Returns the paths that could clash with a sibling. They are case-folded, because another device may have
-/// a case-insensitive disk.
+/// Returns the paths that could clash with a sibling. They are case-folded, because another device
+/// may have a case-insensitive disk.
 fn suffixed_paths(tree: &Tree) -> HashSet<String> {
     let projection = tree.projection();
     let suffixed = projection.iter().filter(|(path, _)| path.contains('~'));

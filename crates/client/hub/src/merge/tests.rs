@@ -1,4 +1,5 @@
-//! Devices that edit separate lines of one file, while saves, recordings, exchanges, merges and checkouts interleave.
+//! Devices that edit separate lines of one file, while saves, recordings, exchanges, merges and
+//! checkouts interleave.
 
 use std::collections::HashMap;
 
@@ -40,7 +41,8 @@ impl ContentStore for Contents {
 struct Device {
     number: u8,
     history: History,
-    /// The version that was last checked out or recorded. The file is outdated if that checkout skipped it.
+    /// The version that was last checked out or recorded. The file is outdated if that checkout
+    /// skipped it.
     base: Tree,
     /// The content that the file had when it was last written or recorded.
     indexed: BlobId,
@@ -223,7 +225,8 @@ fn simulate(seed: u64) {
 #[ignore = "slow: ./test core"]
 fn edits_of_separate_lines_merge_in_any_interleaving() {
     let is_exhaustive = std::env::var_os("HOLDFAST_EXHAUSTIVE_TESTS").is_some();
-    // The first two seeds are rare cases: a checkout lacks an edit and its undoing, and equal losers stand for each other.
+    // The first two seeds are rare cases: a checkout lacks an edit and its undoing, and equal
+    // losers stand for each other.
     for seed in [576, 1961]
         .into_iter()
         .chain(0..if is_exhaustive { 2_000 } else { 60 })

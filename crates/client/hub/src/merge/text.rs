@@ -1,4 +1,5 @@
-//! Compares and merges texts line by line. The results depend only on the texts, so all devices agree.
+//! Compares and merges texts line by line. The results depend only on the texts, so all devices
+//! agree.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -9,11 +10,12 @@ use gix_imara_diff::{
     UnifiedDiffPrinter,
 };
 
-/// The number of lines, in both texts together, above which only [similar](are_similar) texts get a full
-/// comparison. The library's cost limit still lets the time for other texts grow faster than their length.
+/// The number of lines, in both texts together, above which only [similar](are_similar) texts get a
+/// full comparison. The library's cost limit still lets the time for other texts grow faster than
+/// their length.
 const LONG_COMPARISON_LINES: usize = 100_000;
-/// The steps that [`are_similar`] may take, besides one for each line. They cover 2,000 to 3,000 changed lines
-/// in most texts.
+/// The steps that [`are_similar`] may take, besides one for each line. They cover 2,000 to 3,000
+/// changed lines in most texts.
 const MAX_SIMILARITY_STEPS: usize = 5_000_000;
 
 /// Returns whether a content is text, which means that it has no NUL byte.
@@ -77,8 +79,8 @@ pub(crate) fn merge(base: &[u8], ours: &[u8], theirs: &[u8]) -> Merged<Vec<u8>> 
     }
 }
 
-/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. The merge keeps every
-/// line, because losing an ignore rule could publish private files.
+/// Merges two ignore files by appending to `ours` the lines that only `theirs` has. The merge keeps
+/// every line, because losing an ignore rule could publish private files.
 pub(super) fn union_of_lines(ours: &[u8], theirs: &[u8]) -> Vec<u8> {
     let known: HashSet<_> = lines(ours).map(<[u8]>::trim_ascii_end).collect();
     let added = lines(theirs).filter(|line| !known.contains(line.trim_ascii_end()));
@@ -99,7 +101,8 @@ struct Change<'a> {
     added: &'a [Token],
 }
 
-/// Returns the lines in `range` of `base` after `changes`, which must be sorted and within that range.
+/// Returns the lines in `range` of `base` after `changes`, which must be sorted and within that
+/// range.
 fn apply(base: &[Token], range: Range<usize>, changes: &[Change<'_>]) -> Vec<Token> {
     let mut result = Vec::new();
     let mut position = range.start;
@@ -112,8 +115,8 @@ fn apply(base: &[Token], range: Range<usize>, changes: &[Change<'_>]) -> Vec<Tok
     result
 }
 
-/// Returns their changes that we have not made too. Two diffs can divide one edit differently, so this
-/// function also compares the results of each run of changes that touch each other.
+/// Returns their changes that we have not made too. Two diffs can divide one edit differently, so
+/// this function also compares the results of each run of changes that touch each other.
 fn missing_changes<'a>(
     base: &[Token],
     mut ours: &[Change<'a>],
@@ -165,7 +168,8 @@ fn common_length<'a>(
 /// Returns whether Myers' search gets from `old` to `new` within [`MAX_SIMILARITY_STEPS`].
 fn are_similar(old: &[Token], new: &[Token]) -> bool {
     let mut steps = 0;
-    // For each number of deletions among the edits so far, the furthest position in `old` that they reach.
+    // For each number of deletions among the edits so far, the furthest position in `old` that they
+    // reach.
     let mut furthest = vec![0_usize];
     loop {
         let edits = furthest.len() - 1;
@@ -202,8 +206,9 @@ impl<'a> LineTable<'a> {
         lines(text).map(|line| self.lines.intern(line)).collect()
     }
 
-    /// Compares two texts with git's default algorithm, whose cost limit counts steps and not time. At that
-    /// limit, or if long texts differ widely, the diff is still correct, but may be longer than necessary.
+    /// Compares two texts with git's default algorithm, whose cost limit counts steps and not time.
+    /// At that limit, or if long texts differ widely, the diff is still correct, but may be longer
+    /// than necessary.
     fn diff(&self, old: &[Token], new: &[Token]) -> Diff {
         let mut diff = Diff::default();
         let token_count = self.lines.num_tokens() + 2;
@@ -217,8 +222,9 @@ impl<'a> LineTable<'a> {
         diff
     }
 
-    /// Returns both texts with only the [anchors](Self::anchors), and the equal lines next to an anchor or at
-    /// either end. All other lines become tokens that the other text lacks, so a diff does not search for them.
+    /// Returns both texts with only the [anchors](Self::anchors), and the equal lines next to an
+    /// anchor or at either end. All other lines become tokens that the other text lacks, so a diff
+    /// does not search for them.
     fn mask_differences(&self, old: &[Token], new: &[Token]) -> (Vec<Token>, Vec<Token>) {
         let mut masked_old = old.to_vec();
         let mut masked_new = new.to_vec();
@@ -244,12 +250,13 @@ impl<'a> LineTable<'a> {
         (masked_old, masked_new)
     }
 
-    /// Returns the old and the new positions of the longest sequence of lines that occur once in each text,
-    /// and have the same order in both.
+    /// Returns the old and the new positions of the longest sequence of lines that occur once in
+    /// each text, and have the same order in both.
     fn anchors(&self, old: &[Token], new: &[Token]) -> Vec<(usize, usize)> {
         let old_positions = self.unique_positions(old);
         let new_positions = self.unique_positions(new);
-        // For each length, the old and the new position of the last line of the best sequence so far.
+        // For each length, the old and the new position of the last line of the best sequence so
+        // far.
         let mut ends: Vec<(usize, usize)> = Vec::new();
         let mut predecessors = vec![None; new.len()];
         for line in new {
@@ -294,8 +301,8 @@ impl<'a> LineTable<'a> {
         diff.hunks().map(to_change).collect()
     }
 
-    /// Returns whether two changes that touch each other cannot both apply. Unlike in git, changes of
-    /// adjacent lines can, unless that would repeat a line that both add, or join two lines.
+    /// Returns whether two changes that touch each other cannot both apply. Unlike in git, changes
+    /// of adjacent lines can, unless that would repeat a line that both add, or join two lines.
     fn overlap(&self, ours: &Change<'_>, theirs: &Change<'_>) -> bool {
         let intersect = ours.base.start < theirs.base.end && theirs.base.start < ours.base.end;
         if intersect || ours.base == theirs.base {
@@ -311,8 +318,9 @@ impl<'a> LineTable<'a> {
             || theirs.added.iter().any(|line| our_lines.contains(line))
     }
 
-    /// Returns the positions `selected` in `changes`, and the positions of all changes that are linked to
-    /// those by a line that `side` has moved. Applying only half of a move would drop or repeat the line.
+    /// Returns the positions `selected` in `changes`, and the positions of all changes that are
+    /// linked to those by a line that `side` has moved. Applying only half of a move would drop or
+    /// repeat the line.
     fn with_moves(
         &self,
         base: &[Token],
@@ -354,8 +362,8 @@ impl<'a> LineTable<'a> {
     }
 }
 
-/// The library's own printer needs UTF-8, and its output for empty ranges and for a missing final line break
-/// is not what `patch` expects.
+/// The library's own printer needs UTF-8, and its output for empty ranges and for a missing final
+/// line break is not what `patch` expects.
 impl UnifiedDiffPrinter for LineTable<'_> {
     fn display_header(
         &self,
@@ -396,8 +404,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds a text with one line for each character of `letters`. A final `!` removes the last line
-    /// break.
+    /// Builds a text with one line for each character of `letters`. A final `!` removes the last
+    /// line break.
     fn text(letters: &str) -> Vec<u8> {
         let text: String = letters.chars().flat_map(|letter| [letter, '\n']).collect();
         text.replace("\n!\n", "").into_bytes()

@@ -99,8 +99,8 @@ impl NewContents<'_> {
         Ok(())
     }
 
-    /// Merges the edit from `base` to `ours` into the new space's content `theirs`, and adds the result. Returns
-    /// `None` if a content is binary, too large or not on this device.
+    /// Merges the edit from `base` to `ours` into the new space's content `theirs`, and adds the
+    /// result. Returns `None` if a content is binary, too large or not on this device.
     pub(super) fn add_merged(
         &mut self,
         base: &mut Content,

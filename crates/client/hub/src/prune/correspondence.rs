@@ -1,4 +1,5 @@
-//! Matches the files and directories of a folder's old space with those of its new space, by their origins.
+//! Matches the files and directories of a folder's old space with those of its new space, by their
+//! origins.
 
 use std::collections::HashMap;
 
@@ -41,7 +42,8 @@ impl Correspondence {
         index
     }
 
-    /// Returns the origins of a node of the old space. There are several if `tree` shows several nodes as one.
+    /// Returns the origins of a node of the old space. There are several if `tree` shows several
+    /// nodes as one.
     pub(super) fn origins(&self, tree: &Tree, node: NodeId) -> Vec<ShortId> {
         let nodes = tree.merged_nodes(node).into_iter();
         nodes
@@ -52,8 +54,8 @@ impl Correspondence {
             .collect()
     }
 
-    /// Returns the node of the new space's `tree` that continues the node `old` with these origins. A deleted node
-    /// is returned only if there is no live one.
+    /// Returns the node of the new space's `tree` that continues the node `old` with these origins.
+    /// A deleted node is returned only if there is no live one.
     pub(super) fn target<'a>(
         &self,
         tree: &'a Tree,
@@ -68,7 +70,8 @@ impl Correspondence {
             .min_by_key(|node| !node.live)
     }
 
-    /// Returns the files of `ours` that `theirs` has deleted, each with its last content in `theirs`.
+    /// Returns the files of `ours` that `theirs` has deleted, each with its last content in
+    /// `theirs`.
     pub(super) fn deleted_files(&self, ours: &Tree, theirs: &Tree) -> HashMap<NodeId, BlobId> {
         let files = ours.nodes().filter(|node| node.kind == Kind::File);
         files
@@ -79,8 +82,9 @@ impl Correspondence {
             .collect()
     }
 
-    /// Returns the content that the new space received in place of the old space's content `blob`. That is `blob`
-    /// itself unless a transfer omitted it, and `None` if the transfer omitted the whole file.
+    /// Returns the content that the new space received in place of the old space's content `blob`.
+    /// That is `blob` itself unless a transfer omitted it, and `None` if the transfer omitted the
+    /// whole file.
     pub(super) fn transferred(&self, origins: &[ShortId], blob: BlobId) -> Option<BlobId> {
         let mut origins = origins.iter();
         let omission = origins.find_map(|origin| self.omissions.get(&(*origin, blob)));

@@ -1,4 +1,5 @@
-//! Transfers a working directory's changes into the folder's new space, and builds the index for that space.
+//! Transfers a working directory's changes into the folder's new space, and builds the index for
+//! that space.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
@@ -54,8 +55,8 @@ struct Versions {
     blobs: HashSet<BlobId>,
 }
 
-/// Gives the new space the changes of this space that it lacks, in one batch. A repeated call writes nothing.
-/// The founder may leave only the `announced` contents to other devices.
+/// Gives the new space the changes of this space that it lacks, in one batch. A repeated call
+/// writes nothing. The founder may leave only the `announced` contents to other devices.
 pub(super) async fn transfer_changes(
     repository: &mut Repository,
     new: &mut Destination,
@@ -171,7 +172,8 @@ pub(super) async fn transfer_changes(
              repeat the command"
         );
     }
-    // An edit that lost a conflict could not be merged without its content. Its author's move repeats the conflict.
+    // An edit that lost a conflict could not be merged without its content. Its author's move
+    // repeats the conflict.
     for (node, blob) in losing_edits(&ours) {
         if !repository.absent_blobs([blob])?.is_empty() {
             let base = Some(BlobId::EMPTY);
@@ -180,8 +182,9 @@ pub(super) async fn transfer_changes(
         }
     }
 
-    // A member who has missed several prunes compares its history with the newest ledger, so that ledger
-    // also gets the entries of this space. Only the nodes of this space have no meaning there.
+    // A member who has missed several prunes compares its history with the newest ledger, so that
+    // ledger also gets the entries of this space. Only the nodes of this space have no meaning
+    // there.
     let inherited = old_ledger.entries().into_iter();
     entries.extend(inherited.filter(|entry| !matches!(entry, LedgerEntry::Node { .. })));
     entries.extend(versions.batches.iter().copied().map(LedgerEntry::Batch));
@@ -234,8 +237,8 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
         if let Some(node) = node.and_then(|node| correspondence.target(&theirs, &node, &origins)) {
             return Some(node.id);
         }
-        // The new space does not know the node. If the node was deleted, the next checkout removes its file
-        // unless that has changed. If it was only untracked, the file must stay.
+        // The new space does not know the node. If the node was deleted, the next checkout removes
+        // its file unless that has changed. If it was only untracked, the file must stay.
         let is_untracked = origins
             .into_iter()
             .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
@@ -260,7 +263,8 @@ pub(super) fn exclusions_for(repository: &mut Repository, new: &Destination) -> 
     Ok(exclusions)
 }
 
-/// Returns the contents of the changes that a follower's [transfer](transfer_changes) would add to the new space.
+/// Returns the contents of the changes that a follower's [transfer](transfer_changes) would add to
+/// the new space.
 pub(super) fn untransferred_contents(
     repository: &Repository,
     new: &Destination,
@@ -274,7 +278,8 @@ pub(super) fn untransferred_contents(
     .blobs)
 }
 
-/// Returns the paths of the changes in the space `old` that the repository's space, which succeeds it, lacks.
+/// Returns the paths of the changes in the space `old` that the repository's space, which succeeds
+/// it, lacks.
 pub(super) fn untransferred_paths(repository: &Repository, old: &Replica) -> Result<Vec<String>> {
     let old = Store::without_snapshot(old)?;
     let versions = versions_to_transfer(
@@ -305,8 +310,8 @@ fn versions_to_transfer(
 
     let is_included =
         |batch: &Batch| ledger.contains(&LedgerEntry::Batch(ShortId::of_batch(batch.replica())));
-    // This device may have missed the removal of a member. The removal withdraws that member's changes that
-    // the founder had not seen, unless someone has built on them.
+    // This device may have missed the removal of a member. The removal withdraws that member's
+    // changes that the founder had not seen, unless someone has built on them.
     let is_wanted = |batch: &Batch| {
         batch.is_in_head()
             && (role == Role::Founder

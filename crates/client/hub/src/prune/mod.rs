@@ -1,15 +1,17 @@
-//! `hub prune`, which continues a folder in a new space without its history (decision 0025). The founder's first
-//! run creates that space, and every other working directory follows with the same command.
+//! `hub prune`, which continues a folder in a new space without its history (decision 0025). The
+//! founder's first run creates that space, and every other working directory follows with the same
+//! command.
 //!
 //! Each step is durable, and can be repeated after a crash:
 //!
 //! 1. Sync and record in the old space, and ask the user.
 //! 2. Found the new space with the same members, or join it.
 //! 3. Transfer the changes that the new space lacks.
-//! 4. As the founder, name the successor in the old space, and transfer what has arrived there meanwhile.
+//! 4. As the founder, name the successor in the old space, and transfer what has arrived there
+//!    meanwhile.
 //! 5. Free the mirrors that are too full, and switch the working directory to the new space.
-//! 6. Update the files, and keep copies of those that this deletes or replaces. Upload, and retire the old space.
-//!    If a host states that it lacks room for both spaces, retiring comes first.
+//! 6. Update the files, and keep copies of those that this deletes or replaces. Upload, and retire
+//!    the old space. If a host states that it lacks room for both spaces, retiring comes first.
 //! 7. Delete the old history from this device, once every host has every current file.
 
 mod contents;
@@ -51,11 +53,12 @@ use transfer::hidden_files;
 
 pub(crate) use destination::Role;
 
-/// How long to wait for the old space's host. At its ceiling, a host never confirms this device's records.
+/// How long to wait for the old space's host. At its ceiling, a host never confirms this device's
+/// records.
 const OLD_SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long to wait for a host to report a full quota, or to notice the room that the old space has freed.
-/// Hosts measure usage every minute.
+/// How long to wait for a host to report a full quota, or to notice the room that the old space has
+/// freed. Hosts measure usage every minute.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -81,7 +84,8 @@ pub(crate) struct PrunePlan {
     pub(crate) withdrawn: usize,
     /// The same number for the account's other devices.
     pub(crate) withdrawn_elsewhere: usize,
-    /// The current files whose contents neither this device nor a host has. Only the founder's plan lists them.
+    /// The current files whose contents neither this device nor a host has. Only the founder's plan
+    /// lists them.
     pub(crate) unavailable: Vec<UnsentFile>,
     /// Whether the current files alone would exceed the account's quota.
     pub(crate) exceeds_quota: bool,
@@ -152,7 +156,8 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
         None => room::check_excluded(repository)?,
     }
     let downloaded = Box::pin(download_current_files(repository, &unneeded)).await;
-    // The old space may be offline. A follower needs only its own changes, which are on this device.
+    // The old space may be offline. A follower needs only its own changes, which are on this
+    // device.
     if role == Role::Founder {
         downloaded.context("cannot download the current files")?;
     }
@@ -209,7 +214,8 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     })))
 }
 
-/// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files yet.
+/// Joins the folder's new space. Returns `None` if there is none, or if it does not have the files
+/// yet.
 async fn join_destination(
     repository: &mut Repository,
     admission: Admission,
@@ -229,7 +235,8 @@ async fn join_destination(
     Ok(destination.ledger().is_founded().then_some(destination))
 }
 
-/// Fails unless this device may create the new space. `failure` is the result of the exchange with the hosts.
+/// Fails unless this device may create the new space. `failure` is the result of the exchange with
+/// the hosts.
 fn check_may_found(repository: &Repository, failure: Option<Error>) -> Result<()> {
     let is_founder = account_is_founder(repository);
     ensure!(
@@ -251,7 +258,8 @@ fn check_may_found(repository: &Repository, failure: Option<Error>) -> Result<()
     Ok(())
 }
 
-/// Returns the contents of the current files that are neither downloaded nor in the working directory.
+/// Returns the contents of the current files that are neither downloaded nor in the working
+/// directory.
 fn absent_contents(repository: &mut Repository) -> Result<HashSet<BlobId>> {
     let working_files = scan_working_files(repository)?;
     let tree = repository.head_tree()?;
@@ -301,8 +309,8 @@ fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
         .collect()
 }
 
-/// Names the changes that stay behind on a mirror that was away when this directory switched to the new space.
-/// Reading the old space also gives that mirror the record that names the successor.
+/// Names the changes that stay behind on a mirror that was away when this directory switched to the
+/// new space. Reading the old space also gives that mirror the record that names the successor.
 fn warn_of_changes_on_mirrors(repository: &Repository) -> Result<()> {
     if repository.replica.mirror_statuses().is_empty() {
         return Ok(());
@@ -326,8 +334,8 @@ fn warn_of_changes_on_mirrors(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Transfers the changes that the new space lacks. The founder may leave only the `announced` contents to other
-/// devices.
+/// Transfers the changes that the new space lacks. The founder may leave only the `announced`
+/// contents to other devices.
 async fn transfer(
     repository: &mut Repository,
     new: &mut Destination,
@@ -344,8 +352,9 @@ async fn transfer(
     Ok(())
 }
 
-/// Transfers the changes that reached the old space before it named its successor. Their authors were told that
-/// they are synced. Warns of those that cannot be transferred, apart from the `announced` contents.
+/// Transfers the changes that reached the old space before it named its successor. Their authors
+/// were told that they are synced. Warns of those that cannot be transferred, apart from the
+/// `announced` contents.
 async fn transfer_late_changes(
     repository: &mut Repository,
     new: &mut Destination,
@@ -411,8 +420,8 @@ async fn host_confirms_lack_of_room(repository: &mut Repository, failure: &Error
         || Box::pin(repository.client.hosts().is_at_ceiling()).await?)
 }
 
-/// Returns whether a host may be refusing the new space or its files for lack of room. An outage looks the same,
-/// so this justifies only a retry.
+/// Returns whether a host may be refusing the new space or its files for lack of room. An outage
+/// looks the same, so this justifies only a retry.
 fn may_lack_room(repository: &Repository, failure: &Error) -> bool {
     match failure.downcast_ref::<ClientError>() {
         Some(error) => error.is_not_served() || error.suggests_full_quota(),
@@ -442,7 +451,8 @@ async fn exchange_with_old_space(repository: Repository) -> Result<(Repository, 
     Ok((repository, failure))
 }
 
-/// Transfers the files to the new space, and switches the working directory to it. [`finish_prune`] must follow.
+/// Transfers the files to the new space, and switches the working directory to it. [`finish_prune`]
+/// must follow.
 pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> Result<()> {
     let mut new = match plan.destination {
         Some(destination) => destination,
@@ -460,11 +470,13 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     Box::pin(transfer(&mut repository, &mut new, plan.role, announced)).await?;
 
     let space = new.replica.space().id();
-    // After a crash, the founder can find its own new space on a mirror, and then continues as a follower.
+    // After a crash, the founder can find its own new space on a mirror, and then continues as a
+    // follower.
     if account_is_founder(&repository) {
         drop(new);
         if !repository.replica.has_named_successor() {
-            // Members who pay for the old space themselves are still served there, and see only this record.
+            // Members who pay for the old space themselves are still served there, and see only
+            // this record.
             repository
                 .replica
                 .inheritance()
@@ -498,7 +510,8 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 
     if !plan.full_mirrors.is_empty() {
         room::free_mirrors(&repository, repository.login().space()?, &plan.full_mirrors);
-        // Reopening the old space writes the record that names its successor, which may not have fitted.
+        // Reopening the old space writes the record that names its successor, which may not have
+        // fitted.
         let reopen = async |_: &Client| ();
         (repository, ()) = repository.with_client(reopen).await?;
     }
@@ -506,8 +519,8 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     begin_switch(repository.login(), space, &index)
 }
 
-/// Updates the files, and uploads to every host what it lacks. Returns a failure if anything is still missing
-/// on a host or on this device.
+/// Updates the files, and uploads to every host what it lacks. Returns a failure if anything is
+/// still missing on a host or on this device.
 async fn complete_new_space(mut repository: Repository) -> Result<(Repository, Option<Error>)> {
     let mut failure;
     (repository, failure) = Box::pin(exchange_records(repository, None)).await?;

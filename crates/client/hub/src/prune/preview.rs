@@ -20,7 +20,8 @@ pub(crate) struct Preview {
     pub(crate) deleted: Vec<String>,
     /// The paths of the files that get another content, sorted.
     pub(crate) replaced: Vec<String>,
-    /// The files that are only in the old history, and that the move must keep. See [`deleted_work`].
+    /// The files that are only in the old history, and that the move must keep. See
+    /// [`deleted_work`].
     pub(crate) deleted_work: Vec<(String, BlobId)>,
     pub(super) demand: Demand,
 }
@@ -72,7 +73,8 @@ impl Preview {
         let mut preview = Preview::default();
         for (path, node, blob) in index.tracked_files() {
             let after = contents.get(&node).copied();
-            // This device's own edit survives as it is, unless the new space has a newer one to merge with.
+            // This device's own edit survives as it is, unless the new space has a newer one to
+            // merge with.
             let is_kept = untransferred.contains(&blob)
                 && after.is_none_or(|after| after == BlobId::EMPTY || known.contains(&after));
             if !is_kept && !projection.is_untracked(node) {
@@ -96,7 +98,8 @@ impl Preview {
         Ok(preview)
     }
 
-    /// Adds what `.hub/set-aside` receives apart from the files on disk, and the room that it needs.
+    /// Adds what `.hub/set-aside` receives apart from the files on disk, and the room that it
+    /// needs.
     pub(super) fn with_set_aside(
         mut self,
         repository: &mut Repository,
@@ -115,7 +118,8 @@ impl Preview {
         Ok(self)
     }
 
-    /// Notes that the file at `path` goes from the content `before` to `after`, which is `None` if it is deleted.
+    /// Notes that the file at `path` goes from the content `before` to `after`, which is `None` if
+    /// it is deleted.
     fn note(&mut self, path: &str, before: BlobId, after: Option<BlobId>) {
         match after {
             None => self.deleted.push(path.to_owned()),
@@ -125,8 +129,9 @@ impl Preview {
     }
 }
 
-/// Returns the last path and content of each file that this account wrote last, and that another account has deleted
-/// recently. A sync has already removed such a file from the disk, so the old history has its last copy.
+/// Returns the last path and content of each file that this account wrote last, and that another
+/// account has deleted recently. A sync has already removed such a file from the disk, so the old
+/// history has its last copy.
 fn deleted_work(repository: &mut Repository, head: &Tree) -> Result<Vec<(String, BlobId)>> {
     let store = &repository.store;
     let account = repository.login().account();

@@ -1,4 +1,5 @@
-//! Checks that the new space fits on this device and on its mirrors, and frees the room that the old space takes.
+//! Checks that the new space fits on this device and on its mirrors, and frees the room that the
+//! old space takes.
 
 use std::path::PathBuf;
 
@@ -26,7 +27,8 @@ pub(super) struct Demand {
     pub(super) written: u64,
 }
 
-/// Fails unless the move fits on this device. The old space cannot make room, because it is deleted last.
+/// Fails unless the move fits on this device. The old space cannot make room, because it is deleted
+/// last.
 pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> {
     let disks = repository.login().disks();
     let space = DiskSpace::measure(&disks, repository.index());
@@ -46,8 +48,8 @@ pub(super) fn check_disk(repository: &Repository, demand: Demand) -> Result<()> 
     )
 }
 
-/// Fails unless the founder's device has room to download the excluded directories and to store them again. This
-/// check precedes the download, which would otherwise fill the disk in vain.
+/// Fails unless the founder's device has room to download the excluded directories and to store
+/// them again. This check precedes the download, which would otherwise fill the disk in vain.
 pub(super) fn check_excluded(repository: &mut Repository) -> Result<()> {
     let tree = repository.head_tree()?;
     let excluded = repository.excluded(&tree)?.contents(&tree.projection());
@@ -73,8 +75,8 @@ pub(super) fn check_excluded(repository: &mut Repository) -> Result<()> {
     Ok(())
 }
 
-/// Returns the connected mirrors on which the old space's packs take more room than the move would leave. Fails if
-/// the new space does not fit on a mirror even without those packs.
+/// Returns the connected mirrors on which the old space's packs take more room than the move would
+/// leave. Fails if the new space does not fit on a mirror even without those packs.
 pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Vec<PathBuf>> {
     let space = repository.login().space()?;
     let needed = demand.transferred.saturating_add(OVERHEAD_BYTES);
@@ -105,8 +107,8 @@ pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Ve
     Ok(full)
 }
 
-/// Deletes the packs of the old space `id` from the `full` mirrors. This device must have transferred all current
-/// contents that it found there.
+/// Deletes the packs of the old space `id` from the `full` mirrors. This device must have
+/// transferred all current contents that it found there.
 pub(super) fn free_mirrors(repository: &Repository, id: ContentId, full: &[PathBuf]) {
     for path in full {
         if let Err(error) = mirrors::delete_files(path, id) {
@@ -117,7 +119,8 @@ pub(super) fn free_mirrors(repository: &Repository, id: ContentId, full: &[PathB
     }
 }
 
-/// Returns a sentence for each mirror that cannot be written and still has packs of an earlier space.
+/// Returns a sentence for each mirror that cannot be written and still has packs of an earlier
+/// space.
 pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<String>> {
     let mut sentences = Vec::new();
     for status in repository.replica.mirror_statuses() {
@@ -135,8 +138,9 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
     Ok(sentences)
 }
 
-/// Deletes this working directory's encrypted copy of the old space `id`, and names each directory that still has
-/// contents of that space. Those stay, because a working directory that has not moved may need them.
+/// Deletes this working directory's encrypted copy of the old space `id`, and names each directory
+/// that still has contents of that space. Those stay, because a working directory that has not
+/// moved may need them.
 pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<()> {
     let folder = repository.client.folder();
     let mut directories = vec![folder.discard_contents(id)?];

@@ -1,11 +1,14 @@
-//! Drafts the changes that a folder's old space has and its new space lacks. This is a three-way merge of trees:
+//! Drafts the changes that a folder's old space has and its new space lacks. This is a three-way
+//! merge of trees:
 //!
-//! - *base* is the part of the old history that the new space includes. It is empty for the founder's first transfer.
+//! - *base* is the part of the old history that the new space includes. It is empty for the
+//!   founder's first transfer.
 //! - *ours* is the old space's latest version on this device.
 //! - *theirs* is the new space's latest version, on which the draft builds.
 //!
-//! As in a sync, an edit prevails over a delete, and edits that do not merge become a conflict. The edit restores
-//! the deleted node, because another device's concurrent edit can revive that node, and the two must then merge.
+//! As in a sync, an edit prevails over a delete, and edits that do not merge become a conflict. The
+//! edit restores the deleted node, because another device's concurrent edit can revive that node,
+//! and the two must then merge.
 
 use std::collections::{HashMap, HashSet};
 
@@ -29,10 +32,11 @@ pub(super) struct Trees<'a> {
     pub(super) paths: &'a Projection,
     pub(super) theirs: &'a Tree,
     pub(super) correspondence: &'a Correspondence,
-    /// The checked-out content of each file, if the new space lacks the edit that wrote it. It is transferred if
-    /// the file's latest content is not on this device.
+    /// The checked-out content of each file, if the new space lacks the edit that wrote it. It is
+    /// transferred if the file's latest content is not on this device.
     pub(super) fallbacks: &'a HashMap<NodeId, BlobId>,
-    /// The files of `ours` that the new space has deleted with a content that they once had in the old space.
+    /// The files of `ours` that the new space has deleted with a content that they once had in the
+    /// old space.
     pub(super) deleted_unedited: &'a HashSet<NodeId>,
 }
 
@@ -41,7 +45,8 @@ pub(super) struct Trees<'a> {
 pub(super) struct Drafted {
     /// The new ledger entries. Their nodes have the batch's provisional id.
     pub(super) entries: Vec<LedgerEntry>,
-    /// For each old file whose content was written without a merge, its node in the new space and that content.
+    /// For each old file whose content was written without a merge, its node in the new space and
+    /// that content.
     pub(super) written: HashMap<NodeId, (NodeId, BlobId)>,
 }
 
@@ -70,8 +75,9 @@ pub(super) fn losing_edits(tree: &Tree) -> impl Iterator<Item = (NodeId, BlobId)
     })
 }
 
-/// Returns the files that a delete removed although its author had not seen them or their last edit. Only the old
-/// history has such a file while its conflict is open, so a transfer brings it back.
+/// Returns the files that a delete removed although its author had not seen them or their last
+/// edit. Only the old history has such a file while its conflict is open, so a transfer brings it
+/// back.
 pub(super) fn hidden_files(tree: &Tree) -> Vec<Node<'_>> {
     let conflicts = tree.open_conflicts().filter(|conflict| {
         matches!(
@@ -115,7 +121,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         };
 
         let mut progress = Progress::files("Moving");
-        // Parents precede their children, so each directory is in its final place before anything moves into it.
+        // Parents precede their children, so each directory is in its final place before anything
+        // moves into it.
         for (done, (path, entry)) in trees.paths.iter().enumerate() {
             progress.set(done as u64, trees.paths.len() as u64);
             if let Some(node) = trees.ours.node(entry.node) {
@@ -231,8 +238,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(())
     }
 
-    /// Notes that the latest content of `node` is left to a device that has it, and writes the checked-out
-    /// content instead if that is new.
+    /// Notes that the latest content of `node` is left to a device that has it, and writes the
+    /// checked-out content instead if that is new.
     fn omit(
         &mut self,
         path: &str,
@@ -245,7 +252,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
             && let Some(content) = self.old.open(fallback)?
         {
             self.write(path, node, content, base, target)?;
-            // After a conflict, the omitted content was not derived from the fallback and must not replace it.
+            // After a conflict, the omitted content was not derived from the fallback and must not
+            // replace it.
             base = if self.conflicted.contains(&node.id) {
                 base.or(Some(BlobId::EMPTY))
             } else {
@@ -261,8 +269,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(())
     }
 
-    /// Applies `content`, which is an edit of `base`, to the file `target`. Restores the file if it is deleted, and
-    /// creates it if there is none.
+    /// Applies `content`, which is an edit of `base`, to the file `target`. Restores the file if it
+    /// is deleted, and creates it if there is none.
     fn write(
         &mut self,
         path: &str,
@@ -290,7 +298,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
 
         if !target.live {
             self.restore(path, node, &target)?;
-            // A file that returned in the old space has no base, but its earlier content needs no merge.
+            // A file that returned in the old space has no base, but its earlier content needs no
+            // merge.
             if self.trees.deleted_unedited.contains(&node.id) {
                 base = base.or(Some(target.blob));
             }
@@ -318,7 +327,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
             return Ok(());
         }
 
-        // Record both sides as concurrent edits. The next merge then writes the losing one as a sibling.
+        // Record both sides as concurrent edits. The next merge then writes the losing one as a
+        // sibling.
         self.new.add(content)?;
         self.draft.derive_content(target.id, blob, vec![base])?;
         if let Some(merged) = merged {
@@ -341,8 +351,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(())
     }
 
-    /// Returns the new space's node for the directory at `path` in ours. Creates the directory and its parents if
-    /// the new space lacks them or has deleted them.
+    /// Returns the new space's node for the directory at `path` in ours. Creates the directory and
+    /// its parents if the new space lacks them or has deleted them.
     fn directory(&mut self, path: &str) -> Result<NodeId> {
         if path.is_empty() {
             return Ok(ROOT);
@@ -378,8 +388,8 @@ impl<'a, 'b> Transfer<'a, 'b> {
         Ok(node)
     }
 
-    /// Repeats the deletes, except those of files that the new space has edited and of directories that still have
-    /// contents there.
+    /// Repeats the deletes, except those of files that the new space has edited and of directories
+    /// that still have contents there.
     fn remove_deleted(&mut self) -> Result<()> {
         let trees = self.trees;
         let kept: HashSet<NodeId> = self.targets.values().copied().collect();

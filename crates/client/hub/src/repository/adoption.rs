@@ -1,8 +1,10 @@
-//! Adoption, which matches files of an unknown version with the folder. A clone into an existing directory and the
-//! repair of a lost index both need it. Equal files then need no transfer, the folder's ignore rules apply to the
-//! other files, and leftovers of deleted and moved files are set aside.
+//! Adoption, which matches files of an unknown version with the folder. A clone into an existing
+//! directory and the repair of a lost index both need it. Equal files then need no transfer, the
+//! folder's ignore rules apply to the other files, and leftovers of deleted and moved files are set
+//! aside.
 //!
-//! While `.hub/adoption` exists, every recording and checkout first completes the adoption. Each step can be repeated.
+//! While `.hub/adoption` exists, every recording and checkout first completes the adoption. Each
+//! step can be repeated.
 
 use anyhow::{Context, Result, ensure};
 use clock::UnixTime;
@@ -18,8 +20,8 @@ use crate::worktree::{IGNORE_FILE, LocalChanges, Omissions, Reason, Target, is_a
 const FILE: &str = "adoption";
 const FORMAT: &str = "hub/adoption/1";
 
-/// The journal of an unfinished adoption. Each change is saved before it is made, so that the command that
-/// finishes the adoption can report all of them.
+/// The journal of an unfinished adoption. Each change is saved before it is made, so that the
+/// command that finishes the adoption can report all of them.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Adoption {
     /// Whether a clone has yet to download the history. A partial history makes old files look new.
@@ -88,14 +90,15 @@ impl Repository {
         Ok(())
     }
 
-    /// Returns whether [`adopt_files`](Self::adopt_files) would have files to match with a version of the folder.
+    /// Returns whether [`adopt_files`](Self::adopt_files) would have files to match with a version
+    /// of the folder.
     pub(crate) fn needs_adoption(&self) -> Result<bool> {
         Ok(Adoption::is_pending(self.location())
             || (self.index.base().is_empty() && has_files(self.location())?))
     }
 
-    /// Adopts the files if the folder has a version and none is checked out, as after the clone of a folder that
-    /// was still empty. Call this before recording.
+    /// Adopts the files if the folder has a version and none is checked out, as after the clone of
+    /// a folder that was still empty. Call this before recording.
     pub(crate) fn adopt_files(&mut self) -> Result<()> {
         self.resume_checkout()?;
         if self.index.base().is_empty() && !self.store.head().is_empty() {
@@ -129,8 +132,9 @@ impl Repository {
         Adoption::remove(self.location())
     }
 
-    /// Sets aside the old files in each directory whose exclusion a checkout of `tree` is about to end. A clone
-    /// into an old copy leaves those files alone, and the next recording would add them to the folder again.
+    /// Sets aside the old files in each directory whose exclusion a checkout of `tree` is about to
+    /// end. A clone into an old copy leaves those files alone, and the next recording would add
+    /// them to the folder again.
     pub(super) fn set_old_files_aside(&self, tree: &Tree, omissions: &Omissions) -> Result<()> {
         let worktree = self.worktree();
         let ending: Vec<&str> = self
@@ -172,8 +176,8 @@ impl Repository {
             version: adoption.version.clone(),
             pinned: false,
         };
-        // Resuming a checkout would rename every file that differs from the folder's. The checkouts of an adoption
-        // only create files, so they can start again instead.
+        // Resuming a checkout would rename every file that differs from the folder's. The checkouts
+        // of an adoption only create files, so they can start again instead.
         self.worktree().abandon_checkout(&self.index)?;
         self.apply(&target, LocalChanges::Keep)?;
 
@@ -182,7 +186,8 @@ impl Repository {
             .unmaterialized()
             .any(|outdated| outdated == (IGNORE_FILE, Reason::Unrecorded));
         if has_own_rules {
-            // A file named `.hubignore~SUFFIX` also supplies rules, so the rules of both files apply.
+            // A file named `.hubignore~SUFFIX` also supplies rules, so the rules of both files
+            // apply.
             let root = self.location().root();
             let name = (UnixTime::now().seconds()..=u64::MAX)
                 .map(|suffix| format!("{IGNORE_FILE}~{suffix}"))

@@ -33,8 +33,8 @@ pub(crate) fn is_within(path: &str, roots: &BTreeSet<String>) -> bool {
     ancestors(path).any(|at| roots.contains(at))
 }
 
-/// Returns the paths that a recording of `scan` would add to the folder, if `is_selected` accepts them. A rename
-/// adds no path.
+/// Returns the paths that a recording of `scan` would add to the folder, if `is_selected` accepts
+/// them. A rename adds no path.
 pub(crate) fn added_paths(scan: &Scan<'_>, is_selected: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let changes = scan.changes().into_iter();
     changes
@@ -52,12 +52,13 @@ pub(crate) fn refuse_new(paths: &BTreeSet<String>) -> Result<(), ArgumentError> 
     Err(ArgumentError::NewPaths(outermost.cloned().collect()))
 }
 
-/// Returns the entries of `known` that the arguments of `rm` select. Fails if an argument selects none.
+/// Returns the entries of `known` that the arguments of `rm` select. Fails if an argument selects
+/// none.
 ///
-/// The leading names of an argument are literal as far as they are in `known` or exist below `root`. If the rest
-/// has a `*`, it is a pattern. A pattern matches no directory, no file with ignore rules, and no file that
-/// `is_excluded` accepts. If it fits the name of a directory, a new path at or below that directory is an error,
-/// unless that path is selected.
+/// The leading names of an argument are literal as far as they are in `known` or exist below
+/// `root`. If the rest has a `*`, it is a pattern. A pattern matches no directory, no file with
+/// ignore rules, and no file that `is_excluded` accepts. If it fits the name of a directory, a new
+/// path at or below that directory is an error, unless that path is selected.
 pub(super) fn select(
     arguments: &[String],
     root: &Path,
@@ -106,8 +107,8 @@ pub(super) fn select(
     Ok(selected)
 }
 
-/// Returns whether `pattern` matches all of `path`. The component `**` matches any number of directories, or
-/// everything below a directory if it is the last one.
+/// Returns whether `pattern` matches all of `path`. The component `**` matches any number of
+/// directories, or everything below a directory if it is the last one.
 fn matches_path(pattern: &str, path: &str) -> bool {
     let names: Vec<&str> = path.split('/').collect();
     let last = (split(pattern).1 == "**").then_some("*");

@@ -17,8 +17,9 @@ use crate::space::Warning;
 const MAX_PAST_VERSIONS: usize = 256;
 
 impl Repository {
-    /// Saves the cache files in `.hub` (`summary`, `snapshot`, `missing-packs` and `mirror-status`) if they
-    /// need an update, and returns the current summary. A failure to write only causes a warning.
+    /// Saves the cache files in `.hub` (`summary`, `snapshot`, `missing-packs` and `mirror-status`)
+    /// if they need an update, and returns the current summary. A failure to write only causes a
+    /// warning.
     pub(crate) fn save_caches(&mut self) -> Result<Summary> {
         self.print_notices();
         let summary = summarize(self)?;
@@ -48,8 +49,9 @@ impl Repository {
         &self.mirrors
     }
 
-    /// Exchanges data with the mirrors before the replica is closed, so that the next reports include the
-    /// result. Ignores an error of the data folder, which the closing of the replica reports.
+    /// Exchanges data with the mirrors before the replica is closed, so that the next reports
+    /// include the result. Ignores an error of the data folder, which the closing of the replica
+    /// reports.
     pub(crate) fn flush_mirrors(&mut self) {
         if !self.replica.mirror_statuses().is_empty() {
             self.replica.sync_mirrors().ok();
@@ -73,7 +75,8 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         repository.store.sizes(&repository.replica, &tree)
     };
 
-    // Open conflicts are described again even in the same version, because a member's name may have changed.
+    // Open conflicts are described again even in the same version, because a member's name may have
+    // changed.
     let is_cached = last.target.version == target.version
         && !last.is_outdated
         && last.tree_conflicts.is_empty();
@@ -200,7 +203,8 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
         && status.missing_versions == 0;
     let failure = match &status.failure {
         None | Some(MirrorFailure::Absent) => None,
-        // Otherwise, a file that is too large for the drive would fail every sync even after its deletion.
+        // Otherwise, a file that is too large for the drive would fail every sync even after its
+        // deletion.
         Some(MirrorFailure::Write(_)) if lacks_only_earlier_contents => None,
         Some(MirrorFailure::Read(cause)) => {
             Some(format!("cannot read all of the mirror {path:?}: {cause}"))

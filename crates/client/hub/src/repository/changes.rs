@@ -1,6 +1,6 @@
-//! Records the changes in the working directory, and checks out versions of the folder. After either
-//! operation, the files match the *projection* of the checked-out version, which is its mapping from paths
-//! to contents (hub §1.5).
+//! Records the changes in the working directory, and checks out versions of the folder. After
+//! either operation, the files match the *projection* of the checked-out version, which is its
+//! mapping from paths to contents (hub §1.5).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
@@ -107,27 +107,28 @@ impl fmt::Display for Change {
     }
 }
 
-/// A callback that returns whether to leave a changed file for a later recording. Its arguments are the
-/// file's path, its size in bytes, and the time since it last changed.
+/// A callback that returns whether to leave a changed file for a later recording. Its arguments are
+/// the file's path, its size in bytes, and the time since it last changed.
 pub(crate) type Deferral<'a> = &'a mut dyn FnMut(&str, u64, Duration) -> bool;
 
-/// A callback that sees the scan and its base before anything is recorded. It can postpone changes, or fail to
-/// prevent the recording.
+/// A callback that sees the scan and its base before anything is recorded. It can postpone changes,
+/// or fail to prevent the recording.
 pub(crate) type Review<'a> = &'a mut dyn FnMut(&mut Scan<'_>, &Tree) -> Result<()>;
 
 /// The options of recording the working directory.
 #[derive(Default)]
 pub(crate) struct RecordOptions<'a> {
-    /// Whether to record the deletion of most files, or of files that a changed mount point hides. Without
-    /// this confirmation, such deletions stay unrecorded.
+    /// Whether to record the deletion of most files, or of files that a changed mount point hides.
+    /// Without this confirmation, such deletions stay unrecorded.
     confirm_deletions: bool,
-    /// The number of files whose deletion an earlier recording stored a short time ago. This number is
-    /// added to the new deletions when checking for a [mass deletion](worktree::Scan::mass_deletion).
+    /// The number of files whose deletion an earlier recording stored a short time ago. This number
+    /// is added to the new deletions when checking for a
+    /// [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
     pub(crate) deferral: Option<Deferral<'a>>,
     review: Option<Review<'a>>,
-    /// The paths that the caller is about to untrack. Their contents stay unrecorded, and a rule that matches them
-    /// causes no warning.
+    /// The paths that the caller is about to untrack. Their contents stay unrecorded, and a rule
+    /// that matches them causes no warning.
     untracked: Option<&'a BTreeSet<String>>,
 }
 
@@ -174,7 +175,8 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
-    /// Returns whether every change was recorded, apart from the kinds of files that hub never tracks.
+    /// Returns whether every change was recorded, apart from the kinds of files that hub never
+    /// tracks.
     pub(crate) fn is_complete(&self) -> bool {
         use SkipReason::{NotUtf8, SpecialFile, Symlink};
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
@@ -235,8 +237,8 @@ impl Recording {
     }
 }
 
-/// The error for a recording that was abandoned because the file at this path is still changing, for
-/// example during an editor's save (hub §1.6).
+/// The error for a recording that was abandoned because the file at this path is still changing,
+/// for example during an editor's save (hub §1.6).
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
 pub(crate) struct UnstablePathError(String);
@@ -247,8 +249,8 @@ impl UnstablePathError {
     }
 }
 
-/// The modification time that a checkout gives to a file at a new path. A file that replaces another always
-/// gets the current time.
+/// The modification time that a checkout gives to a file at a new path. A file that replaces
+/// another always gets the current time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewFileTime {
     /// The time that the file had on the device that recorded it.
@@ -410,8 +412,8 @@ impl Repository {
         worktree.promote_index(&recorded.index)?;
         self.index = recorded.index;
 
-        // Files with colliding names are told apart by a suffix. The recorded changes may have altered
-        // those suffixes, so update the files on disk to match.
+        // Files with colliding names are told apart by a suffix. The recorded changes may have
+        // altered those suffixes, so update the files on disk to match.
         self.apply(&self.target(), LocalChanges::Keep)?;
 
         recording.changes = changes.into_iter().map(Change::from).collect();
@@ -419,8 +421,9 @@ impl Repository {
         Ok(recording)
     }
 
-    /// Checks out head if a recording would restore withdrawn changes that only the user may restore. A recording
-    /// builds on the checked-out version, which returns all of that version's changes to head.
+    /// Checks out head if a recording would restore withdrawn changes that only the user may
+    /// restore. A recording builds on the checked-out version, which returns all of that version's
+    /// changes to head.
     fn leave_stopped_changes(&mut self) -> Result<()> {
         let base = self.index.base();
         if self.store.includes_stopped_batch(&self.replica, base)
@@ -433,8 +436,8 @@ impl Repository {
         Ok(())
     }
 
-    /// Records the changes in the working directory and returns them. Prints a warning for changes that
-    /// stay unrecorded until the user acts.
+    /// Records the changes in the working directory and returns them. Prints a warning for changes
+    /// that stay unrecorded until the user acts.
     pub(crate) fn record_with_warnings(
         &mut self,
         options: RecordOptions<'_>,
@@ -449,8 +452,9 @@ impl Repository {
         Ok(recording.changes)
     }
 
-    /// Records the changes before the exclusions change, if this device can. Deletions wait, because the user
-    /// may have made them only to free room. Returns the number of recorded changes.
+    /// Records the changes before the exclusions change, if this device can. Deletions wait,
+    /// because the user may have made them only to free room. Returns the number of recorded
+    /// changes.
     pub(crate) fn record_edits(&mut self, review: Review<'_>) -> Result<usize> {
         self.resume_checkout()?;
         if self.index.is_pinned() || check_writable(&mut self.replica).is_err() {
@@ -468,7 +472,8 @@ impl Repository {
         if has_room || error.is::<ArgumentError>() {
             return Err(error);
         }
-        // An exclusion frees the room that the recording needs, and a checkout keeps every unrecorded change.
+        // An exclusion frees the room that the recording needs, and a checkout keeps every
+        // unrecorded change.
         self.load_index()?;
         self.login.console.warn(format!(
             "the disk is nearly full, so your changes wait for the next sync: {error:#}"
@@ -476,8 +481,8 @@ impl Repository {
         Ok(0)
     }
 
-    /// Scans the working directory, and returns the first path that has an unrecorded change or that a former
-    /// ignore rule holds back.
+    /// Scans the working directory, and returns the first path that has an unrecorded change or
+    /// that a former ignore rule holds back.
     pub(crate) fn first_unrecorded_path(&self) -> Result<Option<String>> {
         let worktree = self.location().worktree();
         let scan = worktree.scan(&self.index)?;
@@ -486,9 +491,9 @@ impl Repository {
         Ok(changed.or(still_ignored))
     }
 
-    /// Updates the files on disk to `version`, or to the folder's latest version if `version` is `None`. A
-    /// file whose content is not downloaded is not updated. Returns the number of files written, moved or
-    /// removed.
+    /// Updates the files on disk to `version`, or to the folder's latest version if `version` is
+    /// `None`. A file whose content is not downloaded is not updated. Returns the number of files
+    /// written, moved or removed.
     pub(crate) fn checkout(
         &mut self,
         version: Option<Frontier>,
@@ -496,8 +501,8 @@ impl Repository {
     ) -> Result<usize> {
         let resumed = self.resume_checkout()?;
         self.check_base()?;
-        // If the account was removed from the space, the latest version (head) lacks the account's last
-        // changes. A checkout of head would undo those changes on disk.
+        // If the account was removed from the space, the latest version (head) lacks the account's
+        // last changes. A checkout of head would undo those changes on disk.
         let follows_head = version.is_none() && !self.index.is_pinned();
         ensure!(!(follows_head && self.is_removed()), REMOVED);
 
@@ -510,9 +515,9 @@ impl Repository {
         let previous = short_id(base);
 
         if is_shrinking {
-            // The checkout will remove withdrawn changes from the files. Add a checkpoint of the current
-            // version first, because withdrawn changes survive a rebuild of the caches only if a checkpoint
-            // or ref refers to them.
+            // The checkout will remove withdrawn changes from the files. Add a checkpoint of the
+            // current version first, because withdrawn changes survive a rebuild of the caches only
+            // if a checkpoint or ref refers to them.
             add_checkpoint(self, "before changes were withdrawn")?;
         }
 
@@ -554,8 +559,9 @@ impl Repository {
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
     }
 
-    /// Updates the files on disk to `target`, and returns the number of files written, moved or removed. New
-    /// files get their recorded times only if the working directory follows head, as it does in a sync.
+    /// Updates the files on disk to `target`, and returns the number of files written, moved or
+    /// removed. New files get their recorded times only if the working directory follows head, as
+    /// it does in a sync.
     pub(crate) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
         // `hub checkout` never passes `Keep`, but resuming an interrupted checkout does.
         let follows_head =
@@ -613,7 +619,8 @@ impl Repository {
         Ok(self.omitted_files(&tree, &exclusions.locate(&tree)))
     }
 
-    /// Applies new exclusions. The caller must have found another copy of each [leaving file](Self::files_leaving).
+    /// Applies new exclusions. The caller must have found another copy of each
+    /// [leaving file](Self::files_leaving).
     pub(crate) fn remove_excluded_files(&mut self) -> Result<()> {
         let tree = self.base_tree()?;
         let omissions = self.omissions(&tree)?;
@@ -708,7 +715,8 @@ impl Repository {
         Ok(checkout.written + checkout.moved + checkout.removed)
     }
 
-    /// Sets the recorded modification times of the files that were created before those times arrived.
+    /// Sets the recorded modification times of the files that were created before those times
+    /// arrived.
     pub(crate) fn correct_times(&self) {
         let files = self.index.files_with_estimated_times();
         let times = self.store.file_times(&self.replica, files);
@@ -716,8 +724,8 @@ impl Repository {
         worktree.correct_times(&self.index, &times);
     }
 
-    /// Returns whether every file on disk has been updated to the folder's latest version or, if the
-    /// working directory is pinned to another version, to that version.
+    /// Returns whether every file on disk has been updated to the folder's latest version or, if
+    /// the working directory is pinned to another version, to that version.
     pub(crate) fn is_checked_out(&self) -> bool {
         (self.index.is_pinned() || self.index.base() == self.store.head())
             && self.index.unmaterialized().next().is_none()
@@ -726,7 +734,8 @@ impl Repository {
 
 struct Blobs<'a> {
     tree: &'a Tree,
-    /// The contents that are not written, because this device has yet to merge them with the files on disk.
+    /// The contents that are not written, because this device has yet to merge them with the files
+    /// on disk.
     unmerged: HashSet<BlobId>,
     space: DiskSpace,
     forecast: PackForecast,
@@ -737,7 +746,8 @@ struct Blobs<'a> {
 }
 
 impl Blobs<'_> {
-    /// Returns why `blob` is unavailable. A content that does not fit on the disk is not downloaded.
+    /// Returns why `blob` is unavailable. A content that does not fit on the disk is not
+    /// downloaded.
     fn explain_absence(&mut self, blob: BlobId) -> Reason {
         let size = self.store.blob_size(&blob).unwrap_or_default();
         match self.forecast.largest_completed(&mut self.reader, &blob) {

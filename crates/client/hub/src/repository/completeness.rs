@@ -1,8 +1,9 @@
-//! Decides whether a folder is synced: every host has every current file, and this device has every change.
+//! Decides whether a folder is synced: every host has every current file, and this device has every
+//! change.
 //!
-//! File contents are uploaded in encrypted bundles called *packs*. Each check asks the host which packs it
-//! has. An earlier confirmation is not enough: it may have come from another host, or the host may have
-//! lost the pack since.
+//! File contents are uploaded in encrypted bundles called *packs*. Each check asks the host which
+//! packs it has. An earlier confirmation is not enough: it may have come from another host, or the
+//! host may have lost the pack since.
 
 use std::collections::HashSet;
 
@@ -17,14 +18,15 @@ use crate::console::address;
 use crate::space::MissingInput;
 use crate::text::list_some;
 
-/// The files in the folder's latest version that the hosts lack. Each list has the largest file first.
+/// The files in the folder's latest version that the hosts lack. Each list has the largest file
+/// first.
 #[derive(Default)]
 pub(crate) struct UnsentReport {
     pub(super) all: Vec<UnsentFile>,
     /// The files that a host has not stored, although this device offers their contents for upload.
     offered: Vec<UnsentFile>,
-    /// For each host's URL, the files that the host lacks and that this device cannot upload, because it
-    /// has no complete copy of the packs that hold them.
+    /// For each host's URL, the files that the host lacks and that this device cannot upload,
+    /// because it has no complete copy of the packs that hold them.
     unsendable: Vec<(String, Vec<UnsentFile>)>,
 }
 
@@ -44,9 +46,9 @@ impl UnsentReport {
         problems
     }
 
-    /// Returns a warning for each host that lacks files which this device cannot upload, because the device
-    /// has no complete copy of the packs (bundles of file contents) that hold them. The warning suggests
-    /// `hub sync --repair`.
+    /// Returns a warning for each host that lacks files which this device cannot upload, because
+    /// the device has no complete copy of the packs (bundles of file contents) that hold them. The
+    /// warning suggests `hub sync --repair`.
     pub(crate) fn describe_unsendable(&self) -> Vec<String> {
         let describe = |(node, files): &(String, Vec<UnsentFile>)| {
             format!(
@@ -61,8 +63,8 @@ impl UnsentReport {
     }
 }
 
-/// Returns the files in the folder's latest version that a host lacked when it was last asked, or that
-/// no host has confirmed.
+/// Returns the files in the folder's latest version that a host lacked when it was last asked, or
+/// that no host has confirmed.
 pub(crate) fn unsent_report(repository: &mut Repository) -> Result<UnsentReport> {
     let unconfirmed = repository.store.unsent_packs(&repository.replica);
     let mut missing_sets = Vec::new();
@@ -113,8 +115,8 @@ pub(super) fn describe_unchecked_hosts(repository: &Repository) -> Result<Vec<St
     Ok(nodes.iter().map(describe).collect())
 }
 
-/// Returns whether a received change cannot be applied because only a newer version of hub knows its
-/// format.
+/// Returns whether a received change cannot be applied because only a newer version of hub knows
+/// its format.
 pub(crate) fn needs_upgrade(repository: &Repository) -> bool {
     let waiting = repository.store.waiting();
     waiting

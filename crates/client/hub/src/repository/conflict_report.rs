@@ -12,8 +12,8 @@ pub(crate) struct ConflictReport {
     pub(super) path: String,
     pub(super) description: String,
     pub(super) show: Vec<Step>,
-    /// The alternative ways to resolve the conflict. If the conflict concerns a file or directory and not a
-    /// ref, the first alternative keeps that file or directory as it is.
+    /// The alternative ways to resolve the conflict. If the conflict concerns a file or directory
+    /// and not a ref, the first alternative keeps that file or directory as it is.
     pub(super) resolve: Vec<Step>,
 }
 
@@ -36,8 +36,8 @@ impl ConflictReport {
         &self.path
     }
 
-    /// Returns whether two reports have the same kind, path and description. Their commands are not compared,
-    /// because the commands for one conflict change when the file changes.
+    /// Returns whether two reports have the same kind, path and description. Their commands are not
+    /// compared, because the commands for one conflict change when the file changes.
     pub(crate) fn is_like(&self, other: &ConflictReport) -> bool {
         self.kind == other.kind && self.path == other.path && self.description == other.description
     }

@@ -1,5 +1,5 @@
-//! Describes open conflicts for the user, together with the commands that show and resolve them. Also
-//! implements `hub resolve`.
+//! Describes open conflicts for the user, together with the commands that show and resolve them.
+//! Also implements `hub resolve`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +36,8 @@ pub(super) fn describe_tree(repository: &Repository, tree: &Tree) -> Vec<Conflic
     reports
 }
 
-/// Returns a warning about the files that have more than [`MAX_SIBLINGS`] siblings. It finds siblings by their
-/// names, because a prune keeps the files but not their conflicts.
+/// Returns a warning about the files that have more than [`MAX_SIBLINGS`] siblings. It finds
+/// siblings by their names, because a prune keeps the files but not their conflicts.
 pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
     let mut siblings: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for node in tree.nodes() {
@@ -95,9 +95,9 @@ pub(super) fn describe_ref(name: &str, state: &PublishedRef) -> ConflictReport {
     }
 }
 
-/// Adds operations to `draft` that resolve the conflicts at `path` without changing any path or content. If
-/// the file or directory that is now at `path` has conflicts, only those are resolved. Otherwise the
-/// conflicts of deleted entries that last had this path are resolved.
+/// Adds operations to `draft` that resolve the conflicts at `path` without changing any path or
+/// content. If the file or directory that is now at `path` has conflicts, only those are resolved.
+/// Otherwise the conflicts of deleted entries that last had this path are resolved.
 pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), DraftError> {
     let has_path = |node| settling_path(&tree.last_path(node).unwrap_or_default()) == path;
     let (live, deleted): (Vec<_>, Vec<_>) = tree
@@ -113,8 +113,8 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
             &conflict.kind,
             live_node(tree, conflict).and_then(|node| node.parent),
         ) {
-            // Resolve a name collision by renaming the entry to the name under which it is displayed,
-            // including the suffix that tells it apart.
+            // Resolve a name collision by renaming the entry to the name under which it is
+            // displayed, including the suffix that tells it apart.
             (ConflictKind::NameCollision { .. }, Some(parent)) => {
                 let projected = tree.path(conflict.node).unwrap_or_default();
                 draft.move_to(conflict.node, parent, split(&projected).1)?;
@@ -125,15 +125,15 @@ pub(super) fn settle(tree: &Tree, path: &str, draft: &mut Draft) -> Result<(), D
     Ok(())
 }
 
-/// Returns the path by which `hub resolve` selects a conflict at `path`. This is `path` itself unless it
-/// contains NUL. A command-line argument cannot contain NUL, so such a conflict is selected by the root
-/// path, which is empty.
+/// Returns the path by which `hub resolve` selects a conflict at `path`. This is `path` itself
+/// unless it contains NUL. A command-line argument cannot contain NUL, so such a conflict is
+/// selected by the root path, which is empty.
 fn settling_path(path: &str) -> &str {
     if path.contains('\0') { "" } else { path }
 }
 
-/// Returns the file or directory that a conflict affects. Returns `None` if that entry is deleted, or if
-/// the conflict reports an invalid operation.
+/// Returns the file or directory that a conflict affects. Returns `None` if that entry is deleted,
+/// or if the conflict reports an invalid operation.
 fn live_node<'a>(tree: &'a Tree, conflict: &Conflict) -> Option<Node<'a>> {
     let is_invalid = matches!(conflict.kind, ConflictKind::InvalidOp { .. });
     tree.node(conflict.node)
@@ -269,8 +269,8 @@ impl Describer<'_> {
         Some(format!("recorded by {member}{device} at {time}"))
     }
 
-    /// Returns the path to which the operation `op` moves a file or directory. Returns `None` if `op` is
-    /// not a move, or if the destination directory has no path.
+    /// Returns the path to which the operation `op` moves a file or directory. Returns `None` if
+    /// `op` is not a move, or if the destination directory has no path.
     fn destination(&self, op: OpId) -> Option<String> {
         let Payload::Move { parent, name, .. } = &self.repository.store.history().get(op)?.payload
         else {
@@ -279,8 +279,8 @@ impl Describer<'_> {
         Some(join(&self.tree.path(*parent)?, name))
     }
 
-    /// Returns whether a file could be created at `path`. This includes a check of the name, because
-    /// another member may have chosen a name that is unusable on this device.
+    /// Returns whether a file could be created at `path`. This includes a check of the name,
+    /// because another member may have chosen a name that is unusable on this device.
     fn is_free(&self, path: &str) -> bool {
         let parent = split(path).0;
         let is_directory = self.paths.directory(parent).is_some();

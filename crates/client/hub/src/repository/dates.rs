@@ -16,8 +16,8 @@ const LOCAL_FORMATS: [&str; 4] = [
     "%Y-%m-%dT%H:%M:%S",
 ];
 
-/// Parses `yesterday`, `today`, `2026-12-30`, or a date with a time and an optional offset. A day means its
-/// last second. Returns `None` for any other text.
+/// Parses `yesterday`, `today`, `2026-12-30`, or a date with a time and an optional offset. A day
+/// means its last second. Returns `None` for any other text.
 pub(crate) fn parse_date(text: &str) -> Option<UnixTime> {
     let seconds = match text.parse::<DateTime<FixedOffset>>() {
         Ok(time) => time.timestamp(),
@@ -95,10 +95,12 @@ struct Stamp<'a> {
     time: UnixTime,
 }
 
-/// Returns the last operations of the batches up to `time`. Each batch must follow those that it builds on.
+/// Returns the last operations of the batches up to `time`. Each batch must follow those that it
+/// builds on.
 ///
-/// A batch counts as no older than its base, so that a slow clock cannot bring in later changes. A batch from
-/// after `now` counts as being as old as its base, so that a fast clock cannot hide all later history.
+/// A batch counts as no older than its base, so that a slow clock cannot bring in later changes. A
+/// batch from after `now` counts as being as old as its base, so that a fast clock cannot hide all
+/// later history.
 fn last_ops_at<'a>(
     batches: impl Iterator<Item = Stamp<'a>>,
     time: UnixTime,
@@ -126,7 +128,8 @@ mod tests {
 
     use super::*;
 
-    /// Takes each batch's time and the positions of its base, and returns the positions that `time` selects.
+    /// Takes each batch's time and the positions of its base, and returns the positions that `time`
+    /// selects.
     fn select(batches: &[(u64, &[u8])], time: u64) -> Vec<u64> {
         let op = |position: u8| OpId::new(position.into(), ReplicaId::from_bytes([position; 16]));
         let bases: Vec<Vec<OpId>> = batches

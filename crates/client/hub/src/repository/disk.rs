@@ -3,17 +3,18 @@
 use crate::disks::Disks;
 use crate::worktree::Index;
 
-/// The disk space that stays free when large file contents are stored, so that the index and small changes
-/// can still be written.
+/// The disk space that stays free when large file contents are stored, so that the index and small
+/// changes can still be written.
 const RESERVED_BYTES: u64 = 1 << 20;
 
 const RESERVED_BYTES_PER_FILE: u64 = 256;
 
-/// A file of up to this many bytes is always downloaded, even if it takes some of the disk space that
-/// `RESERVED_BYTES` keeps free.
+/// A file of up to this many bytes is always downloaded, even if it takes some of the disk space
+/// that `RESERVED_BYTES` keeps free.
 const SMALL_CONTENT_BYTES: u64 = 256 << 10;
 
-/// The free space on the file system of the working directory or of the data folder, whichever is less.
+/// The free space on the file system of the working directory or of the data folder, whichever is
+/// less.
 #[derive(Clone, Copy)]
 pub(crate) struct DiskSpace {
     free: u64,
@@ -22,8 +23,9 @@ pub(crate) struct DiskSpace {
     unwritten: u64,
     /// The size in bytes of the largest pack that the accepted downloads complete.
     largest_pack: u64,
-    /// How many times a new pack (bundle of file contents) may be on the file system at once. Its copy in `.hub`
-    /// is deleted only after the data folder has one, which counts if it is on the same file system.
+    /// How many times a new pack (bundle of file contents) may be on the file system at once. Its
+    /// copy in `.hub` is deleted only after the data folder has one, which counts if it is on the
+    /// same file system.
     copies: u64,
 }
 
@@ -43,14 +45,15 @@ impl DiskSpace {
         self.free / self.copies
     }
 
-    /// Returns how many more bytes must be free to store `stored_bytes` of packs and write files of `size` bytes.
+    /// Returns how many more bytes must be free to store `stored_bytes` of packs and write files of
+    /// `size` bytes.
     pub(crate) fn shortfall(self, stored_bytes: u64, size: u64) -> u64 {
         let needed = stored_bytes.saturating_mul(self.copies);
         needed.saturating_add(size).saturating_sub(self.free)
     }
 
-    /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns whether
-    /// the download may go ahead, which is always true for a small file.
+    /// Reserves space for downloading `stored_bytes` and writing a file of `size` bytes. Returns
+    /// whether the download may go ahead, which is always true for a small file.
     ///
     /// `pack_bytes` is the size of the largest pack that the download completes. A complete pack is
     /// copied to the data folder as a whole, even if only its last part was missing.

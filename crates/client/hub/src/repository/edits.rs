@@ -63,7 +63,8 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
     }
 }
 
-/// Records the changes, and then commits what `write` drafts. `write` gets the recorded tree and its paths.
+/// Records the changes, and then commits what `write` drafts. `write` gets the recorded tree and
+/// its paths.
 fn record_and_draft(
     repository: &mut Repository,
     write: impl FnOnce(&Repository, &Tree, &Projection, &mut Draft<'_>) -> Result<()>,
@@ -74,7 +75,8 @@ fn record_and_draft(
 }
 
 impl Repository {
-    /// Commits what `write` drafts on the checked-out tree, updates the files, and returns the changes.
+    /// Commits what `write` drafts on the checked-out tree, updates the files, and returns the
+    /// changes.
     pub(super) fn commit_edit(
         &mut self,
         write: impl FnOnce(&Repository, &Tree, &Projection, &mut Draft<'_>) -> Result<()>,
@@ -97,8 +99,8 @@ fn ensure_included(repository: &Repository, tree: &Tree, path: &str) -> Result<(
     Ok(())
 }
 
-/// Returns the parent directory and the name for a new file or directory at `path`. Fails if the parent
-/// is not tracked, the path exists, or the name is unusable on this device.
+/// Returns the parent directory and the name for a new file or directory at `path`. Fails if the
+/// parent is not tracked, the path exists, or the name is unusable on this device.
 fn free_place<'p>(
     repository: &Repository,
     paths: &Projection,

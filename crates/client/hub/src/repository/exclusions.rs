@@ -46,8 +46,8 @@ impl Exclusions {
         self.paths.extend(paths.iter().cloned());
     }
 
-    /// Replaces each path at which `tree` has a directory with its node, and adds the nodes that `tree` merges with
-    /// a listed one. Returns whether the list has changed.
+    /// Replaces each path at which `tree` has a directory with its node, and adds the nodes that
+    /// `tree` merges with a listed one. Returns whether the list has changed.
     pub(crate) fn resolve(&mut self, tree: &Tree) -> bool {
         let before = (self.nodes.len(), self.paths.len());
         if !self.paths.is_empty() {
@@ -73,8 +73,8 @@ impl Exclusions {
             .collect()
     }
 
-    /// Removes the directories at or below `path`, including deleted ones. The first of `trees` that has a directory
-    /// gives its path. Returns whether there was one.
+    /// Removes the directories at or below `path`, including deleted ones. The first of `trees`
+    /// that has a directory gives its path. Returns whether there was one.
     pub(crate) fn remove(&mut self, trees: &[&Tree], path: &str) -> bool {
         let before = self.nodes.len() + self.paths.len();
         self.paths.retain(|other| !is_at_or_below(other, path));
@@ -85,8 +85,9 @@ impl Exclusions {
         self.nodes.len() + self.paths.len() < before
     }
 
-    /// Includes the directory at `path` in `named` although a directory above it is excluded. The other directories
-    /// along the path replace that one in the list, also if they are deleted or only `other` has them.
+    /// Includes the directory at `path` in `named` although a directory above it is excluded. The
+    /// other directories along the path replace that one in the list, also if they are deleted or
+    /// only `other` has them.
     pub(crate) fn narrow(&mut self, named: &Tree, other: &Tree, path: &str) {
         self.resolve(named);
         let excluded = self.locate(named);
@@ -121,8 +122,8 @@ impl Exclusions {
         self.nodes.retain(|node| !opened.contains(node));
     }
 
-    /// Adds the node that continues each directory in another space. The old nodes stay, so the list is valid
-    /// before and after the switch.
+    /// Adds the node that continues each directory in another space. The old nodes stay, so the
+    /// list is valid before and after the switch.
     pub(crate) fn continue_as(&mut self, successor: impl Fn(NodeId) -> Option<NodeId>) {
         let successors: Vec<NodeId> = self.nodes.iter().copied().filter_map(successor).collect();
         self.nodes.extend(successors);
@@ -141,8 +142,9 @@ impl Exclusions {
 }
 
 impl Repository {
-    /// Keeps the files that an exclusion holds back on this device, if a checkout of `tree` would end or move that
-    /// exclusion. Only `hub include` may share them, and it removes their directory from `exclusions` first.
+    /// Keeps the files that an exclusion holds back on this device, if a checkout of `tree` would
+    /// end or move that exclusion. Only `hub include` may share them, and it removes their
+    /// directory from `exclusions` first.
     pub(crate) fn withhold_excluded_files(
         &mut self,
         exclusions: &Exclusions,

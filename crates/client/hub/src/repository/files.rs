@@ -14,8 +14,8 @@ use crate::worktree::split;
 /// The maximum number of files that a message names. `hub status --all` lists all files.
 const MAX_NAMED_FILES: usize = 20;
 
-/// A file in the folder's latest version whose content may be missing on a host. Either a host has reported
-/// the content as missing, or no host has confirmed it.
+/// A file in the folder's latest version whose content may be missing on a host. Either a host has
+/// reported the content as missing, or no host has confirmed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnsentFile {
     path: String,
@@ -53,8 +53,8 @@ pub(crate) fn files_where(
     files
 }
 
-/// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of the
-/// rest.
+/// Formats a list of files for a message: up to [`MAX_NAMED_FILES`] by name, and then the number of
+/// the rest.
 pub(crate) fn list_files(files: &[impl ToString]) -> String {
     list_some(files, MAX_NAMED_FILES)
 }
@@ -66,7 +66,8 @@ pub(super) fn outermost(paths: &[String]) -> Vec<&str> {
     paths.filter(|path| !all.contains(split(path).0)).collect()
 }
 
-/// Explains what to do about the tracked `paths` that the user deleted while they were ignored, if there are any.
+/// Explains what to do about the tracked `paths` that the user deleted while they were ignored, if
+/// there are any.
 pub(crate) fn describe_ignored_deletions(paths: &[String]) -> Option<String> {
     let roots = outermost(paths);
     let first = *roots.first()?;

@@ -1,5 +1,6 @@
-//! Labels, which name versions of the folder. A *checkpoint* attaches a message to a version, and a *ref*
-//! is a movable name. This module also resolves the version arguments of commands (hub §3.4, §3.8).
+//! Labels, which name versions of the folder. A *checkpoint* attaches a message to a version, and a
+//! *ref* is a movable name. This module also resolves the version arguments of commands (hub §3.4,
+//! §3.8).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,8 +85,8 @@ pub(crate) fn label_names(repository: &Repository) -> Result<BTreeMap<Frontier, 
     Ok(names)
 }
 
-/// Lists each ref's name and target. The private refs come first. The published refs follow, with the
-/// prefix `published/`.
+/// Lists each ref's name and target. The private refs come first. The published refs follow, with
+/// the prefix `published/`.
 pub(crate) fn list_refs(repository: &Repository) -> Result<Vec<(String, Frontier)>> {
     let labels = all_labels(repository)?;
     let published = labels
@@ -134,7 +135,8 @@ pub(crate) fn set_ref(
 }
 
 /// Shares a ref or a checkpoint with the other members. `name` is a private ref, or the message or
-/// version of a checkpoint. Returns `"ref"` or `"checkpoint"`, and the folder version that it names.
+/// version of a checkpoint. Returns `"ref"` or `"checkpoint"`, and the folder version that it
+/// names.
 pub(crate) fn publish_label(
     repository: &mut Repository,
     name: &str,
@@ -163,8 +165,8 @@ pub(crate) fn publish_label(
     Ok(("checkpoint", version))
 }
 
-/// Returns all checkpoints and refs: those published in the space, and this working directory's private
-/// ones.
+/// Returns all checkpoints and refs: those published in the space, and this working directory's
+/// private ones.
 fn all_labels(repository: &Repository) -> Result<Labels> {
     let private = load_private_labels(repository.location())?;
     let mut labels = repository.store.labels().clone();

@@ -20,8 +20,8 @@ use crate::worktree::{STATE_DIRECTORY, Worktree};
 
 const CONFIG: &str = "config";
 
-/// The environment variable that lists, separated by colons, the working directories that hub trusts whoever owns
-/// their `.hub`.
+/// The environment variable that lists, separated by colons, the working directories that hub
+/// trusts whoever owns their `.hub`.
 const SAFE_DIRECTORY: &str = "HUB_SAFE_DIRECTORY";
 
 /// The flags that locate and unlock the account.
@@ -49,7 +49,8 @@ pub(crate) struct AccountArgs {
 pub(crate) struct Config {
     /// The data folder.
     pub(crate) folder: PathBuf,
-    /// The state directory with the key that unlocks the account, or `None` for the default directory.
+    /// The state directory with the key that unlocks the account, or `None` for the default
+    /// directory.
     pub(crate) state: Option<PathBuf>,
     /// The account's DID.
     pub(crate) account: String,
@@ -63,8 +64,8 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// Returns the location of the working directory at `root`, which must be an absolute, canonical path.
-    /// Fails if `root` has a `.hub` that this user cannot trust.
+    /// Returns the location of the working directory at `root`, which must be an absolute,
+    /// canonical path. Fails if `root` has a `.hub` that this user cannot trust.
     pub(crate) fn open(root: PathBuf) -> Result<Location> {
         let location = Location {
             worktree: Worktree::new(root),
@@ -78,7 +79,8 @@ impl Location {
     pub(super) fn hide_from_git(&self) {
         let path = self.state_path(".gitignore");
         if !fs::metadata(&path).is_ok_and(|file| file.len() > 0) {
-            // `.hub` may not exist yet, or its disk may be full or read-only. The next command tries again.
+            // `.hub` may not exist yet, or its disk may be full or read-only. The next command
+            // tries again.
             fs::write(path, "*\n").ok();
         }
     }
@@ -101,8 +103,9 @@ impl Location {
             .find(|path| path.join(STATE_DIRECTORY).is_dir())
     }
 
-    /// Fails if another user owns `.hub` or can write to it, unless [`SAFE_DIRECTORY`] lists the root. Whoever
-    /// writes `.hub` chooses which of the user's folders hub decrypts into this directory.
+    /// Fails if another user owns `.hub` or can write to it, unless [`SAFE_DIRECTORY`] lists the
+    /// root. Whoever writes `.hub` chooses which of the user's folders hub decrypts into this
+    /// directory.
     pub(super) fn check_owner(&self) -> Result<()> {
         let directory = self.state_directory();
         let link = match fs::symlink_metadata(&directory) {
@@ -115,8 +118,9 @@ impl Location {
         let user = rustix::process::geteuid().as_raw();
         let is_shared =
             |metadata: &fs::Metadata| metadata.uid() != user || metadata.mode() & 0o022 != 0;
-        // Whoever can write to the root can rename one of the user's synced directories to `.hub`, and so choose
-        // its files. hub creates `.hub` with the mode 700, and never with another `.hub` inside.
+        // Whoever can write to the root can rename one of the user's synced directories to `.hub`,
+        // and so choose its files. hub creates `.hub` with the mode 700, and never with another
+        // `.hub` inside.
         let may_be_renamed = self.root().metadata().is_ok_and(|root| is_shared(&root))
             && (target.mode() & 0o077 != 0 || directory.join(STATE_DIRECTORY).exists());
         let problem = if link.uid() != user || target.uid() != user {
@@ -164,7 +168,8 @@ impl Location {
         self.state_directory().join(name)
     }
 
-    /// Opens an empty file in `.hub` that has no name. The caller must hold the working directory's lock.
+    /// Opens an empty file in `.hub` that has no name. The caller must hold the working directory's
+    /// lock.
     pub(crate) fn temporary_file(&self) -> Result<fs::File> {
         let path = self.state_path("unnamed");
         let mut options = fs::File::options();
@@ -176,7 +181,8 @@ impl Location {
         Ok(file)
     }
 
-    /// Fails if the data folder or the state directory of `config` is inside this working directory.
+    /// Fails if the data folder or the state directory of `config` is inside this working
+    /// directory.
     fn check_account_is_outside(&self, config: &Config) -> Result<()> {
         let state = config.state.clone().or_else(DataFolder::default_state);
         for path in state.iter().chain([&config.folder]) {
@@ -190,7 +196,8 @@ impl Location {
         Ok(())
     }
 
-    /// Fails if a mirror at `path` would be inside any working directory, or inside `new_root`, which will become one.
+    /// Fails if a mirror at `path` would be inside any working directory, or inside `new_root`,
+    /// which will become one.
     pub(crate) fn check_outside(path: &Path, new_root: Option<&Path>) -> Result<()> {
         let path = std::path::absolute(path)?;
         let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
@@ -204,8 +211,8 @@ impl Location {
         Ok(())
     }
 
-    /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must exist,
-    /// because a missing parent usually means that the drive is not mounted.
+    /// Fails unless `path` can become a mirror of this working directory. The parent of `path` must
+    /// exist, because a missing parent usually means that the drive is not mounted.
     pub(crate) fn check_new_mirror(&self, path: &Path) -> Result<()> {
         check_mirror_is_local(path)?;
         let path = std::path::absolute(path)?;
@@ -217,7 +224,8 @@ impl Location {
         Location::check_outside(&path, Some(self.root()))
     }
 
-    /// Names the account's mirrors, so that `Synced` does not seem to cover them. They belong to another device.
+    /// Names the account's mirrors, so that `Synced` does not seem to cover them. They belong to
+    /// another device.
     pub(crate) fn note_account_mirrors(&self, console: &Console) {
         let list = || {
             let config = self.read_config().ok()??;
@@ -234,7 +242,8 @@ impl Location {
         }
     }
 
-    /// Converts a path argument to a path relative to the root. The root itself becomes the empty string.
+    /// Converts a path argument to a path relative to the root. The root itself becomes the empty
+    /// string.
     pub(crate) fn relative(&self, argument: &Path) -> Result<String> {
         let path = normalize(argument)?;
         let path = path.strip_prefix(self.root());
@@ -288,7 +297,8 @@ pub(crate) enum IfNoAccount {
     Fail,
 }
 
-/// A working directory together with its unlocked account. A `Login` does not hold the directory's lock.
+/// A working directory together with its unlocked account. A `Login` does not hold the directory's
+/// lock.
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(super) location: Location,
@@ -323,8 +333,8 @@ impl Login {
         })
     }
 
-    /// Creates a login from an account that is already unlocked. Returns `None` if the working directory
-    /// belongs to a different account.
+    /// Creates a login from an account that is already unlocked. Returns `None` if the working
+    /// directory belongs to a different account.
     pub(crate) fn with_account(
         location: Location,
         account: Account,
@@ -348,7 +358,8 @@ impl Login {
         if_no_account: IfNoAccount,
         console: &Console,
     ) -> Result<(Login, Option<String>)> {
-        // If the directory already has a configuration, as when a clone is repeated, keep its account.
+        // If the directory already has a configuration, as when a clone is repeated, keep its
+        // account.
         let old = location.read_config()?;
         let folder = args.folder.clone().or_else(|| Some(old.clone()?.folder));
         let folder = folder.or_else(DataFolder::default_path);
@@ -424,8 +435,8 @@ impl Login {
         self.config.space = space.to_string();
     }
 
-    /// Opens the account with this working directory's own device key. The caller must hold the working
-    /// directory's lock.
+    /// Opens the account with this working directory's own device key. The caller must hold the
+    /// working directory's lock.
     pub(super) fn client(&self) -> Result<Client> {
         let console = self.console.clone();
         let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
@@ -438,8 +449,8 @@ impl Login {
         Ok(Client::new(data.open(&summary, self.account.clone())?))
     }
 
-    /// Writes `.hub/config` if the configuration has changed. The caller must hold the working directory's
-    /// lock.
+    /// Writes `.hub/config` if the configuration has changed. The caller must hold the working
+    /// directory's lock.
     pub(super) fn save_config(&self) -> Result<()> {
         if self.location.read_config()?.as_ref() != Some(&self.config) {
             let text = serde_json::to_string_pretty(&self.config)? + "\n";
@@ -456,8 +467,8 @@ pub(crate) fn state_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Builds the flags that select and unlock the account. Also sets the flags that the console adds to the
-/// `hub member` commands in its hints.
+/// Builds the flags that select and unlock the account. Also sets the flags that the console adds
+/// to the `hub member` commands in its hints.
 fn folder_args(
     config: &Config,
     account: Option<String>,

@@ -1,9 +1,10 @@
 //! The lock on a working directory, which `watch` hands over to other commands.
 //!
-//! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. A process that waits
-//! for `lock` thus holds `queue`. The holder of `lock` detects the waiting process by testing `queue`.
-//! After releasing `lock`, it cannot take `lock` again ahead of that process, because it would first need
-//! `queue`. The waiting process also truncates `queue`, so that a file system event wakes the holder.
+//! A process locks the file `queue`, then the file `lock`, and then unlocks `queue`. A process that
+//! waits for `lock` thus holds `queue`. The holder of `lock` detects the waiting process by testing
+//! `queue`. After releasing `lock`, it cannot take `lock` again ahead of that process, because it
+//! would first need `queue`. The waiting process also truncates `queue`, so that a file system
+//! event wakes the holder.
 
 use std::path::Path;
 use std::pin::pin;
@@ -17,8 +18,8 @@ use tokio::sync::mpsc::{Sender, channel};
 use super::location::{Location, Login};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
-/// The shortest time for which `watch` keeps the lock. Without file system events, this is also the interval at
-/// which it tests `queue`.
+/// The shortest time for which `watch` keeps the lock. Without file system events, this is also the
+/// interval at which it tests `queue`.
 const CONTENTION_INTERVAL: Duration = Duration::from_millis(100);
 const NOTICE_DELAY: Duration = Duration::from_secs(3);
 
@@ -75,8 +76,8 @@ impl Lock {
         Ok(lock.map(Lock))
     }
 
-    /// Waits for the lock on the file at `path`. This polls instead of blocking, so that a signal such as
-    /// SIGINT can cancel the wait.
+    /// Waits for the lock on the file at `path`. This polls instead of blocking, so that a signal
+    /// such as SIGINT can cancel the wait.
     async fn wait_for(path: &Path) -> Result<Lock> {
         loop {
             if let Some(lock) = Lock::try_acquire(path)? {

@@ -1,5 +1,5 @@
-//! Names members in messages. Each member chooses its own profile name, so a name is always quoted, and
-//! followed by the account's DID or the end of it.
+//! Names members in messages. Each member chooses its own profile name, so a name is always quoted,
+//! and followed by the account's DID or the end of it.
 
 use minca_client::advanced::replica::Replica;
 use minca_record::did::Did;
@@ -22,7 +22,8 @@ impl<'a> MemberNames<'a> {
         Some(profile.name)
     }
 
-    /// Formats a member as `"Ann" …Xb3kP9qz`. It shows the end of the DID, because all DIDs start alike.
+    /// Formats a member as `"Ann" …Xb3kP9qz`. It shows the end of the DID, because all DIDs start
+    /// alike.
     pub(super) fn describe(&self, account: &str) -> String {
         let end = account.get(account.len().saturating_sub(8)..);
         let end = end.unwrap_or(account);
@@ -32,7 +33,8 @@ impl<'a> MemberNames<'a> {
         }
     }
 
-    /// Puts the name before each DID in `message`. The DID stays, because `hub member remove` needs it.
+    /// Puts the name before each DID in `message`. The DID stays, because `hub member remove` needs
+    /// it.
     pub(super) fn insert_into(&self, message: &str) -> String {
         insert_names(message, |account| self.get(account))
     }

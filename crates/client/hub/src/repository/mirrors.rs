@@ -1,5 +1,5 @@
-//! Reports what each mirror lacks. A mirror is a directory, such as a USB drive, that holds the encrypted records
-//! and packs (bundles of file contents) of the folder.
+//! Reports what each mirror lacks. A mirror is a directory, such as a USB drive, that holds the
+//! encrypted records and packs (bundles of file contents) of the folder.
 
 use std::path::PathBuf;
 
@@ -30,8 +30,8 @@ pub(crate) struct MirrorReport {
 }
 
 impl MirrorReport {
-    /// Reads the saved reports, and checks which mirrors are connected now. This needs no lock. Returns no
-    /// reports if the file is missing or damaged.
+    /// Reads the saved reports, and checks which mirrors are connected now. This needs no lock.
+    /// Returns no reports if the file is missing or damaged.
     pub(crate) fn load(location: &Location) -> Vec<MirrorReport> {
         let mut reports: Vec<MirrorReport> = read_cache(&location.state_path(FILE), FORMAT);
         for report in &mut reports {

@@ -31,15 +31,15 @@ use crate::worktree::{self, Index, Omissions, Target, Worktree, has_rules, open_
 
 /// An open, locked working directory.
 ///
-/// Syncing, merging, restoring and pruning borrow several of the `pub(crate)` fields at once. Each of those
-/// fields has a type that keeps its own invariants.
+/// Syncing, merging, restoring and pruning borrow several of the `pub(crate)` fields at once. Each
+/// of those fields has a type that keeps its own invariants.
 pub(crate) struct Repository {
     pub(super) login: Login,
     pub(crate) store: Store,
     pub(super) index: Index,
     trees: TreeCache,
-    /// The summary that this process last read from or wrote to `.hub/summary`. `None` if that file was
-    /// missing or damaged, and has not been written since.
+    /// The summary that this process last read from or wrote to `.hub/summary`. `None` if that file
+    /// was missing or damaged, and has not been written since.
     pub(super) summary: Option<Summary>,
     pub(crate) refused: RefusedPacks,
     pub(crate) missing_packs: MissingPacks,
@@ -47,8 +47,8 @@ pub(crate) struct Repository {
     /// The statuses that `mirrors` describes.
     pub(super) reported_statuses: Vec<MirrorStatus>,
     pub(crate) standing: Standing,
-    // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the lock is
-    // released only after `replica` and `member` are closed.
+    // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the
+    // lock is released only after `replica` and `member` are closed.
     pub(crate) replica: Replica,
     pub(crate) client: Client,
     _lock: Lock,
@@ -69,7 +69,8 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Waits for the lock and runs `call`, without opening the space and thus without syncing its mirrors.
+    /// Waits for the lock and runs `call`, without opening the space and thus without syncing its
+    /// mirrors.
     pub(crate) async fn with_client_only(
         login: &Login,
         call: impl AsyncFnOnce(&Client) -> Result<()>,
@@ -114,8 +115,9 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Loads the index, which lists the tracked files. An interrupted recording may have left a prepared
-    /// index. That index replaces the old one if the history has its version, and is otherwise discarded.
+    /// Loads the index, which lists the tracked files. An interrupted recording may have left a
+    /// prepared index. That index replaces the old one if the history has its version, and is
+    /// otherwise discarded.
     pub(crate) fn load_index(&mut self) -> Result<(), worktree::Error> {
         let worktree = self.login.location.worktree();
         worktree.recover_index(|base| self.store.history().has_version(base))?;
@@ -150,7 +152,8 @@ impl Repository {
         &self.index
     }
 
-    /// Returns the folder version that is checked out, and whether the working directory is pinned to it.
+    /// Returns the folder version that is checked out, and whether the working directory is pinned
+    /// to it.
     pub(crate) fn target(&self) -> Target {
         Target {
             version: self.index.base().clone(),
@@ -184,8 +187,8 @@ impl Repository {
         self.tree(&self.store.head().clone())
     }
 
-    /// Fails if the local history lacks the checked-out folder version. In that state, a checkout of any
-    /// known version could remove files from the disk that the history cannot bring back.
+    /// Fails if the local history lacks the checked-out folder version. In that state, a checkout
+    /// of any known version could remove files from the disk that the history cannot bring back.
     pub(super) fn check_base(&self) -> Result<()> {
         anyhow::ensure!(
             self.store.history().has_version(self.index.base()),
@@ -221,7 +224,8 @@ impl Repository {
         Ok(missing.into_iter().collect())
     }
 
-    /// Returns the contents of the latest version's ignore files that are neither downloaded nor on disk.
+    /// Returns the contents of the latest version's ignore files that are neither downloaded nor on
+    /// disk.
     pub(crate) fn missing_rules(&mut self) -> Result<HashSet<BlobId>> {
         let projection = self.head_tree()?.projection();
         let root = self.location().root();
@@ -249,8 +253,9 @@ impl Repository {
         Ok((batch, draft))
     }
 
-    /// Commits the file operations that a command or a merge has drafted. Returns the resulting folder
-    /// version and the Minca versions that store the operations, or `None` if `ops` is empty.
+    /// Commits the file operations that a command or a merge has drafted. Returns the resulting
+    /// folder version and the Minca versions that store the operations, or `None` if `ops` is
+    /// empty.
     pub(crate) fn commit(
         &mut self,
         batch: BatchWriter,
@@ -267,14 +272,14 @@ impl Repository {
         Ok(Some((version, records)))
     }
 
-    /// Returns the display name of each member, by account DID. Members choose their own names, so the
-    /// names are untrusted and not unique.
+    /// Returns the display name of each member, by account DID. Members choose their own names, so
+    /// the names are untrusted and not unique.
     pub(crate) fn member_names(&self) -> MemberNames<'_> {
         MemberNames::new(&self.replica)
     }
 
-    /// Runs `call` on the [`Client`], and then refreshes the store. The replica is closed during the call,
-    /// because the member opens the replica itself.
+    /// Runs `call` on the [`Client`], and then refreshes the store. The replica is closed during
+    /// the call, because the member opens the replica itself.
     pub(crate) async fn with_client<T>(
         mut self,
         call: impl AsyncFnOnce(&Client) -> T,
@@ -293,8 +298,8 @@ impl Repository {
         Ok(nodes_to_dial(&entry, &self.replica))
     }
 
-    /// Returns the URLs of the account's hosts. These can differ from the space's hosts, because a new
-    /// space has no hosts until its first sync adds those of the account.
+    /// Returns the URLs of the account's hosts. These can differ from the space's hosts, because a
+    /// new space has no hosts until its first sync adds those of the account.
     pub(crate) fn account_hosts(&mut self) -> Result<Vec<String>> {
         let hosts = self.client.hosts().list()?.into_iter();
         Ok(hosts.map(|host| host.url).collect())
@@ -319,8 +324,8 @@ impl Repository {
     }
 }
 
-/// Returns the ids of the file operations that the state files in `.hub` refer to, such as those of the
-/// checked-out version. The `Store` must keep these operations even if they are withdrawn.
+/// Returns the ids of the file operations that the state files in `.hub` refer to, such as those of
+/// the checked-out version. The `Store` must keep these operations even if they are withdrawn.
 fn retained_ops(location: &Location, summary: Option<&Summary>) -> Vec<OpId> {
     let worktree = location.worktree();
     let interrupted = worktree.interrupted_checkout().ok().flatten();

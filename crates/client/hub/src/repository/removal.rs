@@ -1,5 +1,5 @@
-//! `rm` and `rm --cached`. Both record other changes first, but never a new path at or below an argument, because
-//! every member could then restore it.
+//! `rm` and `rm --cached`. Both record other changes first, but never a new path at or below an
+//! argument, because every member could then restore it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -48,7 +48,8 @@ pub(super) fn remove(repository: &mut Repository, arguments: &[String]) -> Resul
     Ok(changes)
 }
 
-/// Stops syncing what `arguments` [select], and leaves its files on every device. A new path only gets a rule.
+/// Stops syncing what `arguments` [select], and leaves its files on every device. A new path only
+/// gets a rule.
 pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Result<Vec<Change>> {
     let select_in = selector(repository, arguments)?;
     let mut selection = Selection::new();
@@ -126,7 +127,8 @@ fn selector<'a>(
     })
 }
 
-/// Returns the selected paths after a recording, which may have deleted some, or changed their collision suffixes.
+/// Returns the selected paths after a recording, which may have deleted some, or changed their
+/// collision suffixes.
 fn current_paths(selection: &Selection, tree: &Tree) -> BTreeSet<String> {
     let paths = selection
         .iter()
@@ -171,8 +173,8 @@ fn excluded_files(
     Ok(files.map(|(path, _)| path.to_owned()).collect())
 }
 
-/// Adds a rule to `.hubignore` for each of `roots` that no rule matches yet. Without a rule, the next recording would
-/// track the path again.
+/// Adds a rule to `.hubignore` for each of `roots` that no rule matches yet. Without a rule, the
+/// next recording would track the path again.
 fn add_rules(repository: &Repository, tree: &Tree, roots: &BTreeSet<String>) -> Result<()> {
     let worktree = repository.worktree();
     let ignores = worktree.ignore_matcher(&repository.index)?;

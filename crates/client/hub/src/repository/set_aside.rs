@@ -1,5 +1,5 @@
-//! Decides which files go to `.hub/set-aside`: those that a prune would destroy, and the leftovers in a directory that
-//! joins a folder.
+//! Decides which files go to `.hub/set-aside`: those that a prune would destroy, and the leftovers
+//! in a directory that joins a folder.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -22,8 +22,8 @@ pub(crate) fn contents_by_node(projection: &Projection) -> HashMap<NodeId, BlobI
     entries.map(|(_, entry)| (entry.node, entry.blob)).collect()
 }
 
-/// Keeps a copy of each file that a checkout of `projection` deletes or replaces. During a prune, the history that
-/// has those contents is about to be deleted.
+/// Keeps a copy of each file that a checkout of `projection` deletes or replaces. During a prune,
+/// the history that has those contents is about to be deleted.
 pub(super) fn keep_displaced_files(
     login: &Login,
     index: &Index,
@@ -51,8 +51,8 @@ pub(super) fn keep_displaced_files(
     Ok(())
 }
 
-/// Keeps a copy of each of `files` whose content is not intact in a local pack. A checkout is about to omit them, and
-/// they may be the last copies.
+/// Keeps a copy of each of `files` whose content is not intact in a local pack. A checkout is about
+/// to omit them, and they may be the last copies.
 pub(super) fn keep_omitted_files(
     repository: &mut Repository,
     files: &[(String, BlobId)],
@@ -92,9 +92,11 @@ pub(crate) fn keep_contents(repository: &mut Repository, files: &[(String, BlobI
 /// The untracked files that come from an old copy of the folder, with their contents.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct OldFiles {
-    /// The files that the folder has deleted or moved. Recording them would undo those changes for every member.
+    /// The files that the folder has deleted or moved. Recording them would undo those changes for
+    /// every member.
     leftovers: BTreeMap<String, BlobId>,
-    /// The files that equal an earlier version of their path. A sync replaces them, but each may be a deliberate revert.
+    /// The files that equal an earlier version of their path. A sync replaces them, but each may be
+    /// a deliberate revert.
     outdated: BTreeMap<String, BlobId>,
 }
 

@@ -11,8 +11,9 @@ use super::open::Repository;
 use crate::worktree::{self, Index};
 
 impl Repository {
-    /// Creates `.hub` for the space that `add_space` adds to the account, or completes an interrupted
-    /// attempt. The configuration is written last, so its presence marks a usable working directory.
+    /// Creates `.hub` for the space that `add_space` adds to the account, or completes an
+    /// interrupted attempt. The configuration is written last, so its presence marks a usable
+    /// working directory.
     pub(crate) async fn create(
         login: &mut Login,
         add_space: impl FnOnce(&Client) -> Result<ContentId>,
@@ -34,8 +35,9 @@ impl Repository {
         login.save_config()
     }
 
-    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. If the version that the
-    /// files show is unknown too, [adopts](Repository::adopt_files) them, and fails with the advice to sync.
+    /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. If the version
+    /// that the files show is unknown too, [adopts](Repository::adopt_files) them, and fails with
+    /// the advice to sync.
     pub(crate) async fn open_and_repair(login: &Login) -> Result<Repository> {
         let mut repository = Repository::open_without_index(login).await?;
         match repository.load_index() {

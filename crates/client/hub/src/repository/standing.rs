@@ -25,8 +25,8 @@ impl Standing {
         }
     }
 
-    /// Returns whether the host denied this account access to the space during a sync, and no sync has
-    /// succeeded since.
+    /// Returns whether the host denied this account access to the space during a sync, and no sync
+    /// has succeeded since.
     pub(super) fn is_denied(&self) -> bool {
         self.is_denied
     }

@@ -1,5 +1,5 @@
-//! The summary is a cache of the space's state. It lets `hub status` run without locking the working
-//! directory and without unlocking the account.
+//! The summary is a cache of the space's state. It lets `hub status` run without locking the
+//! working directory and without unlocking the account.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,8 +19,9 @@ use crate::worktree::Target;
 const FILE: &str = "summary";
 const FORMAT: &str = "hub/summary/1";
 
-/// The version of hub, which is stored after the summary in the same file, together with the fields that
-/// later versions added. Earlier versions ignore these values, and a file that lacks one of them is outdated.
+/// The version of hub, which is stored after the summary in the same file, together with the fields
+/// that later versions added. Earlier versions ignore these values, and a file that lacks one of
+/// them is outdated.
 const WRITER: &str = env!("CARGO_PKG_VERSION");
 
 /// The state of the space when a command last opened it.
@@ -40,12 +41,13 @@ pub(crate) struct Summary {
     /// A sentence for each change that cannot be applied yet.
     pub(crate) waiting: Vec<String>,
     pub(crate) warnings: Vec<String>,
-    /// The unresolved conflicts of files and directories in the checked-out folder version, `target`.
+    /// The unresolved conflicts of files and directories in the checked-out folder version,
+    /// `target`.
     pub(super) tree_conflicts: Vec<ConflictReport>,
     pub(super) ref_conflicts: Vec<ConflictReport>,
-    /// Recent versions of the folder, oldest first, that are remembered so that commands can still find
-    /// them by id. The list has two kinds that the history cannot identify: merges, which have no operation
-    /// of their own, and versions with withdrawn changes.
+    /// Recent versions of the folder, oldest first, that are remembered so that commands can still
+    /// find them by id. The list has two kinds that the history cannot identify: merges, which have
+    /// no operation of their own, and versions with withdrawn changes.
     pub(super) past_versions: Vec<Frontier>,
     /// The sizes of `head` and of the history.
     #[serde(skip)]
@@ -53,14 +55,15 @@ pub(crate) struct Summary {
     /// A warning if files in `target` have many siblings.
     #[serde(skip)]
     pub(crate) sibling_warning: Option<String>,
-    /// Whether a different version of hub wrote the summary. That version may have derived a different
-    /// state from the same records.
+    /// Whether a different version of hub wrote the summary. That version may have derived a
+    /// different state from the same records.
     #[serde(skip)]
     pub(crate) is_outdated: bool,
 }
 
 impl Summary {
-    /// Reads the cached summary from `directory`, which is `.hub`. Returns `None` if the file is missing or damaged.
+    /// Reads the cached summary from `directory`, which is `.hub`. Returns `None` if the file is
+    /// missing or damaged.
     pub(crate) fn load(directory: &Path) -> Option<Summary> {
         let path = directory.join(FILE);
         match read_state::<(Summary, String, Sizes, Option<String>)>(&path, FORMAT) {

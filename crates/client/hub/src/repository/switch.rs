@@ -1,4 +1,5 @@
-//! Switches a working directory to another space, and remembers the spaces whose history it has yet to delete.
+//! Switches a working directory to another space, and remembers the spaces whose history it has yet
+//! to delete.
 
 use anyhow::Result;
 use minca_record::content_id::ContentId;
@@ -23,8 +24,8 @@ const FILES_OF_SPACE: [&str; 5] = [
     "labels",
 ];
 
-/// Makes `space` the working directory's space, from the next time that it is opened. `index` describes the files
-/// in terms of that space. The caller must hold the lock.
+/// Makes `space` the working directory's space, from the next time that it is opened. `index`
+/// describes the files in terms of that space. The caller must hold the lock.
 pub(crate) fn begin_switch(login: &Login, space: ContentId, index: &Index) -> Result<()> {
     let mut earlier = earlier_spaces(login)?;
     earlier.push(login.space()?);
@@ -39,8 +40,9 @@ pub(crate) fn begin_switch(login: &Login, space: ContentId, index: &Index) -> Re
     )?)
 }
 
-/// Completes a switch if one has begun, and returns the login for the working directory's current space. Another
-/// process may have switched spaces since `login` was created. The caller must hold the lock.
+/// Completes a switch if one has begun, and returns the login for the working directory's current
+/// space. Another process may have switched spaces since `login` was created. The caller must hold
+/// the lock.
 pub(super) fn complete_switch(login: &Login) -> Result<Login> {
     let location = login.location();
     let mut login = login.clone();
@@ -60,7 +62,8 @@ pub(super) fn complete_switch(login: &Login) -> Result<Login> {
     Ok(login)
 }
 
-/// Returns the spaces that the working directory has left, but whose history is still on this device.
+/// Returns the spaces that the working directory has left, but whose history is still on this
+/// device.
 pub(crate) fn earlier_spaces(login: &Login) -> Result<Vec<ContentId>> {
     let path = login.location().state_path(EARLIER_FILE);
     let listed: Vec<String> = match read_state(&path, EARLIER_FORMAT) {
@@ -78,7 +81,8 @@ pub(crate) fn forget_earlier_spaces(location: &Location) -> Result<()> {
     Ok(remove(&location.state_path(EARLIER_FILE))?)
 }
 
-/// Returns whether this device still has the history of a space that the working directory has left.
+/// Returns whether this device still has the history of a space that the working directory has
+/// left.
 pub(crate) fn has_unfinished_prune(login: &Login) -> bool {
     earlier_spaces(login).is_ok_and(|spaces| !spaces.is_empty())
 }

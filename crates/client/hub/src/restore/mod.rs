@@ -1,4 +1,5 @@
-//! `restore`: brings back deleted files and earlier contents, as a new change. It never deletes anything.
+//! `restore`: brings back deleted files and earlier contents, as a new change. It never deletes
+//! anything.
 
 mod placement;
 mod scope;
@@ -42,8 +43,8 @@ pub(crate) struct Restoration {
     pub(crate) problems: ProblemReport,
 }
 
-/// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means the whole
-/// folder. Unrecorded deletions there are undone first.
+/// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means
+/// the whole folder. Unrecorded deletions there are undone first.
 pub(crate) async fn restore(
     repository: &mut Repository,
     paths: &[String],
@@ -204,8 +205,8 @@ async fn undo_unrecorded_deletions(
     for path in scope.roots() {
         let parent = split(path).0;
         if repository.index().node_at(parent).is_some() && !worktree.root().join(parent).is_dir() {
-            // Recreate the parent directory in case it was deleted too, without the other files that it
-            // had. If it is obstructed, the checkout below reports the path.
+            // Recreate the parent directory in case it was deleted too, without the other files
+            // that it had. If it is obstructed, the checkout below reports the path.
             worktree.make_directories(repository.index(), parent)?;
         }
     }
@@ -336,12 +337,13 @@ fn describe_paths(paths: &[&str]) -> Option<String> {
     })
 }
 
-/// Adds operations to `draft` that restore `entries`, which are the files and directories of an earlier
-/// version within `scope`, sorted by path. Each entry gets back its path, content and executable bit.
+/// Adds operations to `draft` that restore `entries`, which are the files and directories of an
+/// earlier version within `scope`, sorted by path. Each entry gets back its path, content and
+/// executable bit.
 ///
-/// An entry that has moved within `scope` is moved back, and an entry that has moved out of `scope` is
-/// copied. A deleted directory is created anew, because undeleting the original would also bring back files
-/// that the earlier version does not have.
+/// An entry that has moved within `scope` is moved back, and an entry that has moved out of `scope`
+/// is copied. A deleted directory is created anew, because undeleting the original would also bring
+/// back files that the earlier version does not have.
 fn restore_entries(
     draft: &mut Draft<'_>,
     current: &Projection,

@@ -17,8 +17,8 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Interprets `arguments`. A shell passes a wildcard on if no existing file matches it, so an argument with
-    /// a wildcard is matched against `known_paths`, unless it is one of them.
+    /// Interprets `arguments`. A shell passes a wildcard on if no existing file matches it, so an
+    /// argument with a wildcard is matched against `known_paths`, unless it is one of them.
     pub(super) fn new(
         arguments: &[String],
         known_paths: impl Fn() -> Vec<String>,

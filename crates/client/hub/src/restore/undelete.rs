@@ -1,5 +1,5 @@
-//! Undoes recorded deletions. `watch` records one `rm -r` in several steps, so deletions that follow each other
-//! closely count as one *series*, whichever devices recorded them.
+//! Undoes recorded deletions. `watch` records one `rm -r` in several steps, so deletions that
+//! follow each other closely count as one *series*, whichever devices recorded them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -28,18 +28,21 @@ pub(super) enum Selection {
     All,
 }
 
-/// What [`undelete`] has restored and left. Each version is the one before the path was deleted or moved.
+/// What [`undelete`] has restored and left. Each version is the one before the path was deleted or
+/// moved.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) restored: Vec<String>,
     /// The number of files that stay deleted because they belong to an earlier series.
     pub(super) earlier: usize,
-    /// The files that stay deleted because something else has their path or that of their directory.
+    /// The files that stay deleted because something else has their path or that of their
+    /// directory.
     pub(super) taken: BTreeMap<String, Frontier>,
-    /// The files that stay deleted because a later file or directory had the same path, apart from those in
-    /// `taken`. Each content of a path is listed once, the latest first.
+    /// The files that stay deleted because a later file or directory had the same path, apart from
+    /// those in `taken`. Each content of a path is listed once, the latest first.
     pub(super) superseded: Vec<(String, Frontier)>,
-    /// The old paths of the files and directories that were moved out of the scope during the series, oldest first.
+    /// The old paths of the files and directories that were moved out of the scope during the
+    /// series, oldest first.
     pub(super) moved_out: Vec<(String, Frontier)>,
 }
 
@@ -51,8 +54,9 @@ struct Deletion<'a> {
     batch: &'a Batch,
 }
 
-/// The times of the first and the last deletion of a series, in Unix seconds. They come from the authors' clocks.
-/// A wrong clock can only split a series, which `restore` reports, or bring back additional files.
+/// The times of the first and the last deletion of a series, in Unix seconds. They come from the
+/// authors' clocks. A wrong clock can only split a series, which `restore` reports, or bring back
+/// additional files.
 #[derive(Clone, Copy)]
 struct Series {
     first: u64,
@@ -84,8 +88,9 @@ impl Series {
     }
 }
 
-/// Adds operations to `draft` that bring back the named paths of `scope`, and the deletions of `selection` within
-/// `scope`. `current` is the projection of the draft's base. Existing files are never replaced.
+/// Adds operations to `draft` that bring back the named paths of `scope`, and the deletions of
+/// `selection` within `scope`. `current` is the projection of the draft's base. Existing files are
+/// never replaced.
 pub(super) fn undelete(
     draft: &mut Draft<'_>,
     current: &Projection,
@@ -97,7 +102,8 @@ pub(super) fn undelete(
     let mut outcome = Outcome::default();
     let mut placement = Placement::new(current);
     let mut revived = HashSet::new();
-    // The paths at which a conflict's side returns beside the current entry, so that one of them gets a suffix.
+    // The paths at which a conflict's side returns beside the current entry, so that one of them
+    // gets a suffix.
     let mut shared_paths = HashSet::new();
     for path in scope.named().filter(|path| !path.is_empty()) {
         let Some(node) = deleted_node(tree, store.history(), current, path) else {
@@ -118,7 +124,8 @@ pub(super) fn undelete(
     let ops = store.history().closure(tree.version())?;
     let mut deletions = find_deletions(tree, store, &ops, scope);
     let time = |deletion: &Deletion<'_>| deletion.batch.time().seconds();
-    // Deletions that were already undone count too, so that repeating the command brings back nothing more.
+    // Deletions that were already undone count too, so that repeating the command brings back
+    // nothing more.
     let start = match deletions.iter().max_by_key(|deletion| deletion.op) {
         Some(latest) if selection != Selection::Ongoing => time(latest),
         _ => UnixTime::now().seconds(),
@@ -128,7 +135,8 @@ pub(super) fn undelete(
     deletions.retain(|deletion| {
         !deletion.node.live && !ancestors(&deletion.path).any(|path| shared_paths.contains(path))
     });
-    // A directory precedes its contents, and the last node that had a path precedes the earlier ones.
+    // A directory precedes its contents, and the last node that had a path precedes the earlier
+    // ones.
     deletions.sort_by(|a, b| (&a.path, Reverse(a.op)).cmp(&(&b.path, Reverse(b.op))));
     for same_path in deletions.chunk_by(|a, b| a.path == b.path) {
         let Deletion {
@@ -193,8 +201,8 @@ pub(super) fn undelete(
     Ok(outcome)
 }
 
-/// Returns the deleted nodes in `scope`, and the nodes whose deletion was undone. Nodes that `hub rm --cached`
-/// removed are left out. `ops` are the sorted operations of `tree`.
+/// Returns the deleted nodes in `scope`, and the nodes whose deletion was undone. Nodes that
+/// `hub rm --cached` removed are left out. `ops` are the sorted operations of `tree`.
 fn find_deletions<'a>(
     tree: &'a Tree,
     store: &'a Store,
@@ -233,7 +241,8 @@ fn find_deletions<'a>(
     tree.nodes().filter_map(deletion).collect()
 }
 
-/// Returns the old path of each node that left `scope` during `series`, with the version before that move.
+/// Returns the old path of each node that left `scope` during `series`, with the version before
+/// that move.
 fn moved_out(
     tree: &Tree,
     store: &Store,
@@ -270,8 +279,9 @@ fn moved_out(
     moved
 }
 
-/// Returns a deleted file or directory whose last path was `path`. An entry with an open conflict is
-/// preferred. If there is none and `current` lacks the path, returns the entry that was changed last.
+/// Returns a deleted file or directory whose last path was `path`. An entry with an open conflict
+/// is preferred. If there is none and `current` lacks the path, returns the entry that was changed
+/// last.
 fn deleted_node<'a>(
     tree: &'a Tree,
     history: &History,

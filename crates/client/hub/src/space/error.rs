@@ -1,5 +1,5 @@
-//! Errors of hub's `Store`, which decodes a folder's history, and warnings about the records of other
-//! members.
+//! Errors of hub's `Store`, which decodes a folder's history, and warnings about the records of
+//! other members.
 
 use std::{fmt, io};
 
@@ -29,11 +29,12 @@ pub enum SpaceError {
     /// A stored file content cannot be decoded or does not match its hash.
     #[error("stored content does not match its hash")]
     InvalidBlob,
-    /// The local copy of a pack (a bundle of file contents) is unreadable. The copy has been removed,
-    /// unless this device wrote the pack and no host has confirmed it yet.
+    /// The local copy of a pack (a bundle of file contents) is unreadable. The copy has been
+    /// removed, unless this device wrote the pack and no host has confirmed it yet.
     #[error("the local copy of the pack {0} is damaged; repeat the command to download it again")]
     DamagedPack(FileId),
-    /// The folder version on which a new change builds includes an operation that the local history lacks.
+    /// The folder version on which a new change builds includes an operation that the local history
+    /// lacks.
     #[error(transparent)]
     UnknownBase(#[from] MissingOp),
     /// A checkpoint or a ref cannot be published.
@@ -80,42 +81,43 @@ impl From<WriteError> for SpaceError {
     }
 }
 
-/// The reason why a batch (a set of changes that were recorded together) is invalid. Every member finds the
-/// same defect, and excludes the batch from the folder's history.
+/// The reason why a batch (a set of changes that were recorded together) is invalid. Every member
+/// finds the same defect, and excludes the batch from the folder's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Defect {
     /// The record cannot be decoded.
     #[error("it is malformed")]
     Malformed,
-    /// The record has an unknown format version, operation or field. Unlike the other defects, this one
-    /// does not exclude the record's changes for good: they wait for an upgrade of hub.
+    /// The record has an unknown format version, operation or field. Unlike the other defects, this
+    /// one does not exclude the record's changes for good: they wait for an upgrade of hub.
     #[error("it has an unknown format, which may need a newer version of hub")]
     UnknownFormat,
-    /// The record's first version lacks the `retain` flag. A later version of the record would therefore
-    /// turn the first version into a stub, and erase the changes that it stores.
+    /// The record's first version lacks the `retain` flag. A later version of the record would
+    /// therefore turn the first version into a stub, and erase the changes that it stores.
     #[error("its record is not retained")]
     NotRetained,
-    /// The batch moves a published ref, but the id of that move (its *stamp*) has a replica id other than
-    /// the batch's own.
+    /// The batch moves a published ref, but the id of that move (its *stamp*) has a replica id
+    /// other than the batch's own.
     #[error("it uses a replica id that belongs to another change")]
     ForeignReplicaId,
-    /// An operation's Lamport counter is not above the counters of the operations that it depends on
-    /// (hub §4.5).
+    /// An operation's Lamport counter is not above the counters of the operations that it depends
+    /// on (hub §4.5).
     #[error("its counter is not above those of its dependencies")]
     LamportViolation,
-    /// An operation's Lamport counter is too far above the counters of the operations that it depends on.
+    /// An operation's Lamport counter is too far above the counters of the operations that it
+    /// depends on.
     #[error("its counter is implausibly high")]
     CounterTooHigh,
-    /// An operation, checkpoint or ref in the batch refers to an operation that is not in the batches which
-    /// it declares as dependencies.
+    /// An operation, checkpoint or ref in the batch refers to an operation that is not in the
+    /// batches which it declares as dependencies.
     #[error("it builds on an operation that it does not declare")]
     UndeclaredDependency,
     /// The batch depends on another batch that is invalid.
     #[error("it builds on a change that is ignored")]
     ExcludedDependency,
-    /// The batch uses a pack (a bundle of file contents) that its records do not list in `files`, so no
-    /// host would store the pack.
+    /// The batch uses a pack (a bundle of file contents) that its records do not list in `files`,
+    /// so no host would store the pack.
     #[error("its content is not attached")]
     UnattachedPack,
     /// The batch states an invalid location or size for a file content.
@@ -128,8 +130,8 @@ pub enum Defect {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Warning {
-    /// The cache of the decoded history (`.hub/snapshot`) was ignored, because it was damaged or did not
-    /// match this device's records.
+    /// The cache of the decoded history (`.hub/snapshot`) was ignored, because it was damaged or
+    /// did not match this device's records.
     SnapshotIgnored,
     /// A batch of changes is invalid, and is left out of the folder's history.
     Excluded {
@@ -140,12 +142,12 @@ pub enum Warning {
         /// The reason.
         defect: Defect,
     },
-    /// A batch of changes cannot be applied because it lacks an input, such as a key or an earlier batch.
-    /// Its author has lost access and so may never supply that input. A sync therefore does not wait for
-    /// the batch.
+    /// A batch of changes cannot be applied because it lacks an input, such as a key or an earlier
+    /// batch. Its author has lost access and so may never supply that input. A sync therefore does
+    /// not wait for the batch.
     Abandoned(WaitingBatch),
-    /// Batches of changes by an account are withdrawn, so the folder's latest version no longer includes
-    /// them.
+    /// Batches of changes by an account are withdrawn, so the folder's latest version no longer
+    /// includes them.
     Withdrawn {
         /// The account.
         author: String,
@@ -180,8 +182,8 @@ impl fmt::Display for Warning {
     }
 }
 
-/// A batch of changes that belongs in the folder's history but cannot be applied yet. Either the batch
-/// itself stands, or a standing batch depends on it.
+/// A batch of changes that belongs in the folder's history but cannot be applied yet. Either the
+/// batch itself stands, or a standing batch depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingBatch {
     /// The batch's last record.

@@ -1,5 +1,5 @@
-//! Downloads file contents (*blobs*). Blobs are stored in bundles (*packs*), and a download fetches the
-//! chunks of a pack that hold the wanted blobs.
+//! Downloads file contents (*blobs*). Blobs are stored in bundles (*packs*), and a download fetches
+//! the chunks of a pack that hold the wanted blobs.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -29,12 +29,13 @@ pub struct MissingBlob {
     pub missing_bytes: u64,
 }
 
-/// [`BorrowedPack::release`] deletes a downloaded pack, and writes back the chunks that this device had
-/// before the download. This is the maximum number of such chunks, which are held in memory meanwhile. If
-/// there are more, the whole pack is kept.
+/// [`BorrowedPack::release`] deletes a downloaded pack, and writes back the chunks that this device
+/// had before the download. This is the maximum number of such chunks, which are held in memory
+/// meanwhile. If there are more, the whole pack is kept.
 const MAX_RESTORED_CHUNKS: usize = 64;
 
-/// A content of up to this many bytes is downloaded before the larger ones, even if they share a pack.
+/// A content of up to this many bytes is downloaded before the larger ones, even if they share a
+/// pack.
 const SMALL_BLOB_BYTES: u64 = 1 << 20;
 
 /// The number of ranges of several chunks that are fetched at once. The other fetches stay free for
@@ -63,9 +64,9 @@ impl BorrowedPack {
         Ok(BorrowedPack { pack, own_chunks })
     }
 
-    /// Frees the disk space of the downloaded chunks. Call this only once a host has confirmed the pack,
-    /// because this method deletes the whole pack and then writes back the chunks that this device had
-    /// before the download. A crash between the two steps loses those chunks too.
+    /// Frees the disk space of the downloaded chunks. Call this only once a host has confirmed the
+    /// pack, because this method deletes the whole pack and then writes back the chunks that this
+    /// device had before the download. A crash between the two steps loses those chunks too.
     ///
     /// # Errors
     /// An error of the disk.
@@ -124,9 +125,9 @@ impl Store {
                 missing_bytes += u64::from(!is_local) * u64::from(block.stored_length);
             }
 
-            // If a file content is stored more than once, this device may have one complete copy although
-            // it lacks blocks of another. That copy may be invalid, so read and hash it before skipping the
-            // download.
+            // If a file content is stored more than once, this device may have one complete copy
+            // although it lacks blocks of another. That copy may be invalid, so read and hash it
+            // before skipping the download.
             let has_several = index.locations(&id).nth(1).is_some();
             if missing_bytes > 0 && !(has_several && reader.intact_location(&id).is_ok()) {
                 let size = self.blob_size(&id).unwrap_or_default();
@@ -156,8 +157,8 @@ impl Store {
         Ok(missing.iter().map(|blob| blob.id).collect())
     }
 
-    /// Returns the ranges of chunks to download in order to read `blocks`, each with the pack that holds
-    /// it. The ranges of the smallest pack come first.
+    /// Returns the ranges of chunks to download in order to read `blocks`, each with the pack that
+    /// holds it. The ranges of the smallest pack come first.
     fn missing_ranges<'a>(
         &self,
         replica: &mut Replica,
@@ -226,11 +227,12 @@ impl Download {
         }
     }
 
-    /// Runs the download to its end. If this call is cancelled, the next one continues it. `on_progress` receives
-    /// the completed and the total number of bytes.
+    /// Runs the download to its end. If this call is cancelled, the next one continues it.
+    /// `on_progress` receives the completed and the total number of bytes.
     ///
     /// # Errors
-    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no chunk arrives for `timeout`.
+    /// [`SpaceError::Fetch`] if the connection or the disk fails, or no chunk arrives for
+    /// `timeout`.
     pub async fn run(
         &mut self,
         store: &Store,

@@ -1,8 +1,9 @@
-//! The format of hub's records. A *batch* is a set of changes that is stored in one or more records. This
-//! module also has the checks that validate a batch without looking at other batches.
+//! The format of hub's records. A *batch* is a set of changes that is stored in one or more
+//! records. This module also has the checks that validate a batch without looking at other batches.
 //!
-//! A record's body is a base64url string: a format version, then a value in postcard. For a batch, that value is
-//! a [`Record`]. The `data` of a batch's records, concatenated, is a [`Manifest`] in postcard.
+//! A record's body is a base64url string: a format version, then a value in postcard. For a batch,
+//! that value is a [`Record`]. The `data` of a batch's records, concatenated, is a [`Manifest`] in
+//! postcard.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -25,8 +26,8 @@ use super::pack::{Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, PackFile};
 /// The collection of the records that store batches.
 pub(super) const COLLECTION: &str = "hub.batch";
 
-/// The size limit, in bytes and exclusive, of a pack that is stored inside a record. The limit is small
-/// because the replica keeps every record in memory.
+/// The size limit, in bytes and exclusive, of a pack that is stored inside a record. The limit is
+/// small because the replica keeps every record in memory.
 pub(super) const INLINE_LIMIT: usize = 2 << 10;
 
 const FORMAT_VERSION: u8 = 1;
@@ -54,15 +55,15 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// Returns the placeholder that a batch uses for its own replica id in its manifest. The real id cannot
-/// appear there, because it is derived from a hash of the manifest.
+/// Returns the placeholder that a batch uses for its own replica id in its manifest. The real id
+/// cannot appear there, because it is derived from a hash of the manifest.
 pub(super) fn provisional_id(signer: &str, salt: &[u8; 16]) -> ReplicaId {
     let hasher = Sha256::new_with_prefix("hub/provisional-id/1\n");
     truncate(hasher.chain_update(signer).chain_update(salt))
 }
 
-/// Derives a batch's replica id, which is part of the id of each of its operations. The id is a hash of the
-/// batch's signer and contents, so a different batch cannot have the same id.
+/// Derives a batch's replica id, which is part of the id of each of its operations. The id is a
+/// hash of the batch's signer and contents, so a different batch cannot have the same id.
 pub(super) fn derive_replica_id(
     provisional: ReplicaId,
     manifest: &[u8],
@@ -76,8 +77,8 @@ pub(super) fn derive_replica_id(
     )
 }
 
-/// Returns the stable id that identifies an account as the author of checkpoints. An ordinary replica id
-/// would not do, because it changes with every batch.
+/// Returns the stable id that identifies an account as the author of checkpoints. An ordinary
+/// replica id would not do, because it changes with every batch.
 pub fn checkpoint_author(account: &str) -> ReplicaId {
     truncate(Sha256::new_with_prefix(account))
 }
@@ -91,11 +92,12 @@ fn truncate(hasher: Sha256) -> ReplicaId {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) salt: [u8; 16],
-    /// In a batch's last record, the ids of its earlier records in order. `None` in the earlier records.
+    /// In a batch's last record, the ids of its earlier records in order. `None` in the earlier
+    /// records.
     pub(super) parts: Option<Vec<RecordId>>,
     pub(super) data: Vec<u8>,
-    /// The batch's new file contents, if they are small enough to be stored in a record instead of a
-    /// separate file. Empty except in the batch's last record.
+    /// The batch's new file contents, if they are small enough to be stored in a record instead of
+    /// a separate file. Empty except in the batch's last record.
     pub(super) inline: Vec<u8>,
 }
 
@@ -149,8 +151,8 @@ pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, Defect> {
     postcard::to_stdvec(value).map_err(|_| Defect::Malformed)
 }
 
-/// Decodes a value. An unknown enum variant or an appended field may come from a newer version of hub,
-/// so both count as an unknown format.
+/// Decodes a value. An unknown enum variant or an appended field may come from a newer version of
+/// hub, so both count as an unknown format.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
@@ -161,11 +163,12 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Defect> {
     }
 }
 
-/// The contents of a batch: file operations that were recorded together, and the locations of the file
-/// contents that they write.
+/// The contents of a batch: file operations that were recorded together, and the locations of the
+/// file contents that they write.
 ///
-/// The id of each operation consists of a counter and the batch's replica id. The counters are consecutive.
-/// The first operation depends on `base`, and each of the others depends on its predecessor.
+/// The id of each operation consists of a counter and the batch's replica id. The counters are
+/// consecutive. The first operation depends on `base`, and each of the others depends on its
+/// predecessor.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Manifest {
     /// The batches that this batch depends on, each identified by its last record.
@@ -176,15 +179,15 @@ pub(super) struct Manifest {
     pub(super) replicas: Vec<ReplicaId>,
     pub(super) ops: Vec<CompactOp>,
     pub(super) packs: Vec<PackFile>,
-    /// The hash and the blocks of every file content that `ops` write, or of which the batch stores a new
-    /// copy. A block names its pack by an index into `packs`. The index `packs.len()` means the pack inside
-    /// the batch's last record.
+    /// The hash and the blocks of every file content that `ops` write, or of which the batch stores
+    /// a new copy. A block names its pack by an index into `packs`. The index `packs.len()` means
+    /// the pack inside the batch's last record.
     pub(super) blobs: Vec<(BlobId, Vec<Block>)>,
     pub(super) label: Option<Label>,
 }
 
-/// A checkpoint or a move of a ref that is shared with the other members. A batch with a label has no file
-/// operations.
+/// A checkpoint or a move of a ref that is shared with the other members. A batch with a label has
+/// no file operations.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Label {
     Checkpoint(Checkpoint),
@@ -192,11 +195,11 @@ pub(super) enum Label {
 }
 
 impl Label {
-    /// Returns the ids of the last operations in the folder state that this label names. The list is empty
-    /// if the label deletes a name.
+    /// Returns the ids of the last operations in the folder state that this label names. The list
+    /// is empty if the label deletes a name.
     ///
-    /// The batch that stores the label must depend on these operations. The named state then stays in the
-    /// history even if the operations are withdrawn later.
+    /// The batch that stores the label must depend on these operations. The named state then stays
+    /// in the history even if the operations are withdrawn later.
     pub(super) fn target(&self) -> &[OpId] {
         match self {
             Label::Checkpoint(checkpoint) => &checkpoint.frontier,
@@ -205,32 +208,33 @@ impl Label {
     }
 }
 
-/// The compact id of a file, directory or operation: a counter, and an index into [`Manifest::replicas`].
+/// The compact id of a file, directory or operation: a counter, and an index into
+/// [`Manifest::replicas`].
 type CompactId = (u64, u32);
 
-/// The stored form of a file operation. It replaces replica ids and the hash of a new content by indexes
-/// into the lists of the `Manifest`.
+/// The stored form of a file operation. It replaces replica ids and the hash of a new content by
+/// indexes into the lists of the `Manifest`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum CompactOp {
     /// Creates a file or directory. The fields are its kind, its parent directory and its name.
     Create(Kind, CompactId, String),
-    /// Moves or renames a file or directory. The fields are its id, its new parent directory and its new
-    /// name.
+    /// Moves or renames a file or directory. The fields are its id, its new parent directory and
+    /// its new name.
     Move(CompactId, CompactId, String),
     Delete(CompactId),
-    /// Sets a file's content. The fields are the file's id, the new content's index in [`Manifest::blobs`],
-    /// and the hashes of the replaced contents.
+    /// Sets a file's content. The fields are the file's id, the new content's index in
+    /// [`Manifest::blobs`], and the hashes of the replaced contents.
     SetContent(CompactId, u32, Vec<BlobId>),
     Untrack(CompactId),
     SetExecutable(CompactId, bool),
-    /// Resolves a conflict. The fields are the id of the affected file or directory, and the id of the
-    /// operation that lost the conflict.
+    /// Resolves a conflict. The fields are the id of the affected file or directory, and the id of
+    /// the operation that lost the conflict.
     Resolve(CompactId, CompactId),
 }
 
 impl Manifest {
-    /// Stores `ops` in the manifest in compact form. Returns the hashes of the file contents that they
-    /// write. The caller must list these contents in `blobs` in the same order.
+    /// Stores `ops` in the manifest in compact form. Returns the hashes of the file contents that
+    /// they write. The caller must list these contents in `blobs` in the same order.
     pub(super) fn set_ops(&mut self, ops: &[Op]) -> Vec<BlobId> {
         let mut replicas = Interner::default();
         let mut blobs = Interner::default();
@@ -260,7 +264,8 @@ impl Manifest {
         blobs.values
     }
 
-    /// Replaces the placeholder `provisional` with the batch's real id `replica` throughout the manifest.
+    /// Replaces the placeholder `provisional` with the batch's real id `replica` throughout the
+    /// manifest.
     pub(super) fn resolve(&mut self, provisional: ReplicaId, replica: ReplicaId) {
         let stamp = match &mut self.label {
             Some(Label::Move(record)) => Some(&mut record.stamp.replica),
@@ -271,8 +276,8 @@ impl Manifest {
             .for_each(|id| *id = replica);
     }
 
-    /// Decodes the batch's file operations, and checks that their Lamport counters are valid. `replica` is
-    /// the batch's replica id.
+    /// Decodes the batch's file operations, and checks that their Lamport counters are valid.
+    /// `replica` is the batch's replica id.
     pub(super) fn decode_ops(&self, replica: ReplicaId) -> Result<Vec<Op>, Defect> {
         if self.ops.is_empty() {
             let is_valid = self.base.is_empty();
@@ -334,12 +339,13 @@ impl Manifest {
         Ok(ops)
     }
 
-    /// Checks that each block (piece of a file content) has a valid size, and lies within its pack (bundle
-    /// of blocks). `inline_length` is the size in bytes of the pack inside the batch's last record.
+    /// Checks that each block (piece of a file content) has a valid size, and lies within its pack
+    /// (bundle of blocks). `inline_length` is the size in bytes of the pack inside the batch's last
+    /// record.
     pub(super) fn check_blocks(&self, inline_length: usize) -> Result<(), Defect> {
-        // Require a minimum size for all but a blob's last block. Otherwise a hostile member could list
-        // many tiny blocks that lie in different chunks. A reader would have to decrypt a whole 256 KiB
-        // chunk for each tiny block.
+        // Require a minimum size for all but a blob's last block. Otherwise a hostile member could
+        // list many tiny blocks that lie in different chunks. A reader would have to decrypt a
+        // whole 256 KiB chunk for each tiny block.
         let mut leading = self
             .blobs
             .iter()

@@ -1,9 +1,11 @@
-//! The *ledger* of a pruned folder. It lists which changes of the earlier spaces this space includes, and which
-//! of its files continue which earlier files. Each member's move compares its own history with the ledger.
+//! The *ledger* of a pruned folder. It lists which changes of the earlier spaces this space
+//! includes, and which of its files continue which earlier files. Each member's move compares its
+//! own history with the ledger.
 //!
 //! Every transfer of changes adds entries, in records of their own. A record's body is a base64url
-//! string: a format version, then a [`LedgerRecord`] in postcard. The records precede the transfer's batch and
-//! count only together with it, so an interrupted transfer leaves no trace in the ledger.
+//! string: a format version, then a [`LedgerRecord`] in postcard. The records precede the
+//! transfer's batch and count only together with it, so an interrupted transfer leaves no trace in
+//! the ledger.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -23,7 +25,8 @@ const COLLECTION: &str = "hub.ledger";
 /// An entry takes at most 76 bytes, so this many fit into a record.
 const ENTRIES_PER_RECORD: usize = 5000;
 
-/// The first 8 bytes of an id's hash. A ledger lists every earlier batch and file, so full ids would make it large.
+/// The first 8 bytes of an id's hash. A ledger lists every earlier batch and file, so full ids
+/// would make it large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShortId([u8; 8]);
 
@@ -44,8 +47,8 @@ impl ShortId {
     }
 }
 
-/// One statement of a ledger. A file's *origin* is its id in the space where it was created, so the origin stays
-/// the same through any number of prunes.
+/// One statement of a ledger. A file's *origin* is its id in the space where it was created, so the
+/// origin stays the same through any number of prunes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LedgerEntry {
     /// This space includes the changes of an earlier space's batch.
@@ -54,8 +57,9 @@ pub enum LedgerEntry {
     Node { origin: ShortId, node: NodeId },
     /// The path with this origin is no longer synced, but devices keep their copies.
     Untracked { origin: ShortId },
-    /// The transfer left out the content `blob`, because its device could not obtain it. A device that has the
-    /// content applies it as an edit of `base`, or creates the file if `base` is `None`.
+    /// The transfer left out the content `blob`, because its device could not obtain it. A device
+    /// that has the content applies it as an edit of `base`, or creates the file if `base` is
+    /// `None`.
     Omitted {
         origin: ShortId,
         blob: BlobId,
@@ -76,8 +80,8 @@ struct LedgerRecord {
     entries: Vec<LedgerEntry>,
 }
 
-/// The entries of all complete transfers into one space. An editor can write false entries, but gains nothing
-/// that an edit would not allow: it cannot name a batch that it has not received.
+/// The entries of all complete transfers into one space. An editor can write false entries, but
+/// gains nothing that an edit would not allow: it cannot name a batch that it has not received.
 #[derive(Default)]
 pub struct Ledger {
     entries: HashSet<LedgerEntry>,
@@ -133,7 +137,8 @@ impl Store {
         ledger
     }
 
-    /// Adds `entries` to the ledger and commits `batch`. After a crash, either both have an effect or neither has.
+    /// Adds `entries` to the ledger and commits `batch`. After a crash, either both have an effect
+    /// or neither has.
     ///
     /// # Errors
     /// The errors of [`commit`](Store::commit).

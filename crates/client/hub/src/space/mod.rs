@@ -1,10 +1,12 @@
-//! A folder's history, stored in a Minca space. The history consists of *batches* of file operations
-//! (*ops*), *packs* that bundle file contents (*blobs*), and published checkpoints and refs (*labels*).
+//! A folder's history, stored in a Minca space. The history consists of *batches* of file
+//! operations (*ops*), *packs* that bundle file contents (*blobs*), and published checkpoints and
+//! refs (*labels*).
 //!
-//! A batch is stored in one or more records with the `retain` flag. Only the first version of each record
-//! is read. A batch lists the batches that it depends on, and attaches every pack that holds its blobs.
-//! [`Store`] decodes the batches into a state that does not depend on their order of arrival. A batch can
-//! be applied without its packs, which are downloaded only when a content is needed.
+//! A batch is stored in one or more records with the `retain` flag. Only the first version of each
+//! record is read. A batch lists the batches that it depends on, and attaches every pack that holds
+//! its blobs. [`Store`] decodes the batches into a state that does not depend on their order of
+//! arrival. A batch can be applied without its packs, which are downloaded only when a content is
+//! needed.
 
 mod error;
 mod fetch;
@@ -51,27 +53,28 @@ pub use write::{BatchWriter, SealedBatch};
 use format::Label;
 use pack::{BlobIndex, ChunkCache, PackFile};
 
-/// The decoded contents of a space. Every method call on one store must be given the same [`Replica`].
+/// The decoded contents of a space. Every method call on one store must be given the same
+/// [`Replica`].
 #[derive(Default)]
 pub struct Store {
     snapshot_path: PathBuf,
     is_snapshot_ignored: bool,
-    /// An estimate of the decoding work that saving the cache file at `snapshot_path` now would spare the
-    /// next process. One unit is the cost of replaying one file operation.
+    /// An estimate of the decoding work that saving the cache file at `snapshot_path` now would
+    /// spare the next process. One unit is the cost of replaying one file operation.
     unsaved_work: u64,
     limits: write::Limits,
-    /// The ids of the batches that the working directory still refers to, for example as its checked-out
-    /// version. These batches are applied even if they are withdrawn.
+    /// The ids of the batches that the working directory still refers to, for example as its
+    /// checked-out version. These batches are applied even if they are withdrawn.
     retained: Vec<ReplicaId>,
     state: State,
     /// The gatekeeper's digest of its inputs at the last refresh.
     verdict_inputs: Option<ContentId>,
     history: History,
-    /// The batches of changes that are decoded but not applied, because they depend on a batch that is not
-    /// applied yet.
+    /// The batches of changes that are decoded but not applied, because they depend on a batch that
+    /// is not applied yet.
     pending: BTreeMap<RecordId, receive::PendingBatch>,
-    /// The records whose format this version of hub does not know. The set is not saved in the cache file,
-    /// so that a newer version of hub tries to decode them again.
+    /// The records whose format this version of hub does not know. The set is not saved in the
+    /// cache file, so that a newer version of hub tries to decode them again.
     unknown: HashSet<RecordId>,
     head: Frontier,
     labels: Labels,
@@ -79,33 +82,34 @@ pub struct Store {
     waiting: Vec<WaitingBatch>,
 }
 
-/// The part of a [`Store`] that is saved in its cache file (the *snapshot*), together with the history's
-/// operations.
+/// The part of a [`Store`] that is saved in its cache file (the *snapshot*), together with the
+/// history's operations.
 #[derive(Default, Serialize, Deserialize)]
 struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
-    /// The invalid batches. They are validated again after this state is loaded from the cache file,
-    /// because another version of hub may have written that file.
+    /// The invalid batches. They are validated again after this state is loaded from the cache
+    /// file, because another version of hub may have written that file.
     excluded: BTreeMap<RecordId, Defect>,
-    /// The withdrawn batches that were not applied because nothing depends on them. The value is `true` if
-    /// the batch has file operations, a checkpoint or a move of a ref.
+    /// The withdrawn batches that were not applied because nothing depends on them. The value is
+    /// `true` if the batch has file operations, a checkpoint or a move of a ref.
     skipped: BTreeMap<RecordId, bool>,
-    /// A large batch of changes is split into several records. This set has the ids of all such records
-    /// except each batch's last one.
+    /// A large batch of changes is split into several records. This set has the ids of all such
+    /// records except each batch's last one.
     parts: HashSet<RecordId>,
-    /// Maps the replica id in a batch's operations to the batch's last record. If several batches have the
-    /// same replica id, their contents are identical, and an applied batch is preferred to a skipped one.
+    /// Maps the replica id in a batch's operations to the batch's last record. If several batches
+    /// have the same replica id, their contents are identical, and an applied batch is preferred to
+    /// a skipped one.
     by_replica: HashMap<ReplicaId, RecordId>,
     index: BlobIndex,
-    /// The ids of the access changes and the number of space keys when the batches' verdicts were last
-    /// checked. If either changes, the verdicts are checked again.
+    /// The ids of the access changes and the number of space keys when the batches' verdicts were
+    /// last checked. If either changes, the verdicts are checked again.
     access: (Vec<RecordId>, usize),
 }
 
-/// A set of changes that has been applied to the folder's history. It holds the file operations of one
-/// recording, or a published checkpoint or ref, or only references that keep other batches or their
-/// contents available.
+/// A set of changes that has been applied to the folder's history. It holds the file operations of
+/// one recording, or a published checkpoint or ref, or only references that keep other batches or
+/// their contents available.
 #[derive(Serialize, Deserialize)]
 pub struct Batch {
     id: RecordId,
@@ -129,7 +133,8 @@ impl Batch {
         self.id
     }
 
-    /// Returns the ids of all records that store this batch, in the order in which they were written.
+    /// Returns the ids of all records that store this batch, in the order in which they were
+    /// written.
     pub fn records(&self) -> impl Iterator<Item = RecordId> {
         self.parts.iter().copied().chain([self.id])
     }
@@ -164,8 +169,8 @@ impl Batch {
         &self.base
     }
 
-    /// Returns the folder version that results from this batch's last operation. It is empty if the batch
-    /// has no operations.
+    /// Returns the folder version that results from this batch's last operation. It is empty if the
+    /// batch has no operations.
     pub fn frontier(&self) -> Frontier {
         self.last_op.into_iter().collect()
     }
@@ -180,14 +185,14 @@ impl Batch {
         self.is_standing
     }
 
-    /// Returns whether the folder's latest version (*head*) includes the batch. It does if the batch
-    /// stands, or if a standing batch depends on it.
+    /// Returns whether the folder's latest version (*head*) includes the batch. It does if the
+    /// batch stands, or if a standing batch depends on it.
     pub fn is_in_head(&self) -> bool {
         self.is_in_head
     }
 
-    /// Returns whether the batch has file operations, a checkpoint or a move of a ref. Other batches exist
-    /// only to keep earlier batches or file contents available.
+    /// Returns whether the batch has file operations, a checkpoint or a move of a ref. Other
+    /// batches exist only to keep earlier batches or file contents available.
     fn has_content(&self) -> bool {
         self.op_count > 0 || self.label.is_some()
     }
@@ -206,24 +211,26 @@ pub fn check_writable(replica: &mut Replica) -> Result<(), SpaceError> {
 }
 
 impl Store {
-    /// Returns the file operations of all applied batches, which may include [withdrawn ones](Store::open).
+    /// Returns the file operations of all applied batches, which may include
+    /// [withdrawn ones](Store::open).
     pub fn history(&self) -> &History {
         &self.history
     }
 
-    /// Returns the folder's latest version, which consists of the standing batches and their dependencies.
+    /// Returns the folder's latest version, which consists of the standing batches and their
+    /// dependencies.
     pub fn head(&self) -> &Frontier {
         &self.head
     }
 
-    /// Returns the checkpoints and refs that members have published. The result has no private checkpoints
-    /// or refs.
+    /// Returns the checkpoints and refs that members have published. The result has no private
+    /// checkpoints or refs.
     pub fn labels(&self) -> &Labels {
         &self.labels
     }
 
-    /// Returns the applied batches of changes that have file operations, newest first: each batch precedes
-    /// the batches that it depends on.
+    /// Returns the applied batches of changes that have file operations, newest first: each batch
+    /// precedes the batches that it depends on.
     pub fn batches(&self) -> impl Iterator<Item = &Batch> {
         let batches = self.state.batches.values();
         let mut batches: Vec<_> = batches.filter(|batch| batch.op_count > 0).collect();
@@ -237,21 +244,22 @@ impl Store {
         self.state.batches.get(self.state.by_replica.get(&replica)?)
     }
 
-    /// Returns the current warnings. Warnings about ref moves are in the [labels](Store::labels) instead.
+    /// Returns the current warnings. Warnings about ref moves are in the [labels](Store::labels)
+    /// instead.
     pub fn warnings(&self) -> Vec<Warning> {
         let snapshot = self.is_snapshot_ignored.then_some(Warning::SnapshotIgnored);
         snapshot.into_iter().chain(self.warnings.clone()).collect()
     }
 
-    /// Returns the batches of changes that belong in the folder's latest version but cannot be applied yet.
-    /// If only authors who have lost access wrote or depend on a batch, it is reported in the
-    /// [warnings](Store::warnings) instead.
+    /// Returns the batches of changes that belong in the folder's latest version but cannot be
+    /// applied yet. If only authors who have lost access wrote or depend on a batch, it is reported
+    /// in the [warnings](Store::warnings) instead.
     pub fn waiting(&self) -> Vec<WaitingBatch> {
         self.waiting.clone()
     }
 
-    /// Returns the size in bytes of the file content with the hash `id`, as its author stated it. Returns
-    /// `None` if no applied batch has the content.
+    /// Returns the size in bytes of the file content with the hash `id`, as its author stated it.
+    /// Returns `None` if no applied batch has the content.
     pub fn blob_size(&self, id: &BlobId) -> Option<u64> {
         let blocks = self.state.index.locations(id).next();
         let size = blocks.map(|blocks| blocks.iter().map(|block| u64::from(block.length)).sum());

@@ -1,5 +1,5 @@
-//! The folder's name. It is stored in an encrypted record, because the host can read the name of the space
-//! itself.
+//! The folder's name. It is stored in an encrypted record, because the host can read the name of
+//! the space itself.
 
 use clock::UnixTime;
 use minca_client::advanced::replica::Replica;

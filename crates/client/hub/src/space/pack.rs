@@ -1,9 +1,9 @@
-//! Stores and reads file contents (*blobs*). A blob is a list of individually compressed blocks. A *pack*
-//! is a concatenation of blocks, stored as a Minca file or inline in a record.
+//! Stores and reads file contents (*blobs*). A blob is a list of individually compressed blocks. A
+//! *pack* is a concatenation of blocks, stored as a Minca file or inline in a record.
 //!
-//! Each batch of changes states where its blobs are stored, and that statement may be false. Every read
-//! therefore verifies the blob's hash. The index also keeps all stated locations of a blob, so that a false
-//! location cannot hide a true one.
+//! Each batch of changes states where its blobs are stored, and that statement may be false. Every
+//! read therefore verifies the blob's hash. The index also keeps all stated locations of a blob, so
+//! that a false location cannot hide a true one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -23,8 +23,8 @@ use sha2::{Digest, Sha256};
 use super::SpaceError;
 use super::format::{Record, RecordId};
 
-/// The minimum uncompressed size, in bytes, of the blocks into which a file content is split. A content's
-/// last block may be smaller.
+/// The minimum uncompressed size, in bytes, of the blocks into which a file content is split. A
+/// content's last block may be smaller.
 pub(super) const MIN_BLOCK_SIZE: usize = 32 << 10;
 pub(super) const MAX_BLOCK_SIZE: usize = 256 << 10;
 
@@ -69,8 +69,8 @@ impl PackFile {
         chunks_for_range(self.size, &(start..start + u64::from(block.stored_length)))
     }
 
-    /// Returns whether this device has the chunk `index` of this pack. A stored file counts only if its
-    /// size equals `self.size`, which the pack's author stated.
+    /// Returns whether this device has the chunk `index` of this pack. A stored file counts only if
+    /// its size equals `self.size`, which the pack's author stated.
     pub(super) fn has_chunk(&self, replica: &mut Replica, index: u32) -> io::Result<bool> {
         let files = replica.sync_mut().files_mut();
         let id = self.reference().id;
@@ -107,8 +107,8 @@ impl PackFile {
             Ok(()) => Ok(plaintext),
             Err(OpenError::Io(error)) => Err(error.into()),
             Err(OpenError::Missing(_)) => Err(self.discard_damaged(replica)?),
-            // Decryption failed. If the chunk matches its hash, the pack's author has stated a wrong key.
-            // Otherwise the local copy is damaged.
+            // Decryption failed. If the chunk matches its hash, the pack's author has stated a
+            // wrong key. Otherwise the local copy is damaged.
             Err(OpenError::Decrypt(index)) => {
                 let files = replica.sync_mut().files_mut();
                 match files.chunk_list(&id)?.zip(files.chunk(&id, index)?) {
@@ -147,29 +147,29 @@ pub(super) enum Pack {
     Inline(RecordId),
 }
 
-/// A part of a blob. The block is stored uncompressed if `stored_length` equals `length`, and deflated
-/// otherwise.
+/// A part of a blob. The block is stored uncompressed if `stored_length` equals `length`, and
+/// deflated otherwise.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Block {
-    /// The pack that holds this block, as an index into the `packs` list of the `Manifest`, `BlobIndex` or
-    /// `Packer` that owns this value.
+    /// The pack that holds this block, as an index into the `packs` list of the `Manifest`,
+    /// `BlobIndex` or `Packer` that owns this value.
     pub(super) pack: u32,
     pub(super) offset: u32,
     pub(super) stored_length: u32,
     pub(super) length: u32,
-    /// A short hash of the block's content, used to find candidates for deduplication. It is 0 if the file
-    /// consists of only this block.
+    /// A short hash of the block's content, used to find candidates for deduplication. It is 0 if
+    /// the file consists of only this block.
     pub(super) fingerprint: u64,
 }
 
-/// Maps the hash of each file content to the blocks and packs that store it, as stated by the applied
-/// batches.
+/// Maps the hash of each file content to the blocks and packs that store it, as stated by the
+/// applied batches.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct BlobIndex {
     packs: Vec<Pack>,
     blobs: HashMap<BlobId, Vec<Block>>,
-    /// For each file content that is stored more than once, the locations other than the first, oldest
-    /// first. The first location is in `blobs`.
+    /// For each file content that is stored more than once, the locations other than the first,
+    /// oldest first. The first location is in `blobs`.
     alternatives: HashMap<BlobId, Vec<Vec<Block>>>,
 }
 
@@ -179,8 +179,8 @@ impl BlobIndex {
         self.packs[block.pack as usize]
     }
 
-    /// Returns the pack file that holds a block of this index, or `None` if the block is stored inline in a
-    /// record.
+    /// Returns the pack file that holds a block of this index, or `None` if the block is stored
+    /// inline in a record.
     pub(super) fn file(&self, block: &Block) -> Option<PackFile> {
         match self.pack(block) {
             Pack::File(file) => Some(file),
@@ -188,14 +188,15 @@ impl BlobIndex {
         }
     }
 
-    /// Returns the stored copies of the file content `id`, newest first. Each copy is a list of blocks.
+    /// Returns the stored copies of the file content `id`, newest first. Each copy is a list of
+    /// blocks.
     pub(super) fn locations(&self, id: &BlobId) -> impl Iterator<Item = &[Block]> + use<'_> {
         let alternatives = self.alternatives.get(id).into_iter().flatten().rev();
         alternatives.chain(self.blobs.get(id)).map(Vec::as_slice)
     }
 
-    /// Returns the blocks of every stored copy of every file content. A block that several copies share is
-    /// returned once for each of them.
+    /// Returns the blocks of every stored copy of every file content. A block that several copies
+    /// share is returned once for each of them.
     pub(super) fn blocks(&self) -> impl Iterator<Item = &Block> {
         let alternatives = self.alternatives.values().flatten();
         self.blobs.values().chain(alternatives).flatten()
@@ -263,15 +264,15 @@ impl<'a> BlobReader<'a> {
         self.read_blocks(id, blocks, out)
     }
 
-    /// Returns the blocks of the newest copy of the file content `id` that this device can read and that
-    /// matches the hash.
+    /// Returns the blocks of the newest copy of the file content `id` that this device can read and
+    /// that matches the hash.
     pub(super) fn intact_location(&mut self, id: &BlobId) -> Result<&'a [Block], SpaceError> {
         let mut failure = SpaceError::UnknownBlob(*id);
         for blocks in self.index.locations(id) {
             match self.read_blocks(id, blocks, &mut io::sink()) {
                 Ok(_) => return Ok(blocks),
-                // If an earlier copy failed with `NotDownloaded`, keep that error, because downloading that
-                // copy may still yield the content.
+                // If an earlier copy failed with `NotDownloaded`, keep that error, because
+                // downloading that copy may still yield the content.
                 Err(_) if matches!(failure, SpaceError::NotDownloaded) => {}
                 Err(error) => failure = error,
             }
@@ -334,8 +335,8 @@ impl<'a> BlobReader<'a> {
         if !cache.chunks.contains_key(&key) {
             let chunk = match pack {
                 Pack::File(file) => file.decrypt(self.replica, index)?,
-                // A pack that is inline in a record is smaller than a chunk, so return all of it as one
-                // chunk.
+                // A pack that is inline in a record is smaller than a chunk, so return all of it as
+                // one chunk.
                 Pack::Inline(id) => {
                     let record = Record::load(self.replica, id).ok().flatten();
                     record.ok_or(SpaceError::InvalidBlob)?.inline

@@ -1,9 +1,9 @@
-//! Splits file contents into blocks, and concatenates the blocks into *packs* for upload. Blocks that this
-//! device already has are not stored again.
+//! Splits file contents into blocks, and concatenates the blocks into *packs* for upload. Blocks
+//! that this device already has are not stored again.
 //!
-//! Block boundaries depend on the content, so an edit changes only the blocks around it. The boundaries
-//! also depend on a secret. Otherwise a host could compute the upload size for a known edit of a known
-//! file, and recognize that edit by its size.
+//! Block boundaries depend on the content, so an edit changes only the blocks around it. The
+//! boundaries also depend on a secret. Otherwise a host could compute the upload size for a known
+//! edit of a known file, and recognize that edit by its size.
 
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Read};
@@ -21,9 +21,9 @@ use super::pack::{BlobIndex, BlobReader, Block, MAX_BLOCK_SIZE, MIN_BLOCK_SIZE, 
 
 const AVERAGE_BLOCK_SIZE: usize = 128 << 10;
 
-/// The minimum size in bytes at which a file gets packs (upload bundles) of its own, unless the file is
-/// small relative to the rest of the batch. A host stores or refuses a pack as a whole, so a large file in
-/// a shared pack could hold back the other files.
+/// The minimum size in bytes at which a file gets packs (upload bundles) of its own, unless the
+/// file is small relative to the rest of the batch. A host stores or refuses a pack as a whole, so
+/// a large file in a shared pack could hold back the other files.
 const OWN_PACK_SIZE: u64 = 1 << 20;
 const OWN_PACK_BATCH_RATIO: u64 = 8;
 
@@ -48,30 +48,30 @@ struct OpenPack {
 pub(super) struct Packer {
     pack_size: usize,
     seed: u64,
-    /// The packs that the blocks in `blobs` refer to. An entry is `None` while its pack is still being
-    /// filled.
+    /// The packs that the blocks in `blobs` refer to. An entry is `None` while its pack is still
+    /// being filled.
     packs: Vec<Option<PackFile>>,
     shared: OpenPack,
     blobs: HashMap<BlobId, Vec<Block>>,
-    /// The blocks that this batch has stored for multi-block blobs, by their SHA-256. A repeated block is
-    /// stored once.
+    /// The blocks that this batch has stored for multi-block blobs, by their SHA-256. A repeated
+    /// block is stored once.
     new_blocks: HashMap<BlobId, Block>,
-    /// For each fingerprint (a short hash of a block), the newest block of earlier batches that has it.
-    /// `None` until the first lookup.
+    /// For each fingerprint (a short hash of a block), the newest block of earlier batches that has
+    /// it. `None` until the first lookup.
     known_blocks: Option<HashMap<u64, Block>>,
-    /// The existing packs that the new batch must not refer to, for example because a host lacks them.
-    /// Their blocks are copied into new packs.
+    /// The existing packs that the new batch must not refer to, for example because a host lacks
+    /// them. Their blocks are copied into new packs.
     pub(super) avoided: HashSet<FileId>,
     stored_bytes: u64,
-    /// The maximum value of `stored_bytes`. The limit keeps the new packs from filling the disk. A file of
-    /// at most `MAX_BLOCK_SIZE` bytes is stored even beyond this limit.
+    /// The maximum value of `stored_bytes`. The limit keeps the new packs from filling the disk. A
+    /// file of at most `MAX_BLOCK_SIZE` bytes is stored even beyond this limit.
     pub(super) max_stored_bytes: u64,
 }
 
 impl Packer {
     pub(super) fn new(replica: &Replica, pack_size: usize) -> Packer {
-        // Derive the seed for block boundaries from the space's first key. Every member has that key, so
-        // all members split a file at the same boundaries.
+        // Derive the seed for block boundaries from the space's first key. Every member has that
+        // key, so all members split a file at the same boundaries.
         let first_key = replica.space().space_keys().next();
         let hasher = Sha256::new_with_prefix("hub/chunking/1\n");
         let secret = hasher.chain_update(first_key.map_or(&[0; 32], |key| key.bytes()));
@@ -89,7 +89,8 @@ impl Packer {
         }
     }
 
-    /// Adds a content of about `size` bytes, and returns its id. After an error, the batch remains usable.
+    /// Adds a content of about `size` bytes, and returns its id. After an error, the batch remains
+    /// usable.
     pub(super) fn add(
         &mut self,
         reader: &mut BlobReader<'_>,
@@ -117,9 +118,9 @@ impl Packer {
         Ok(id)
     }
 
-    /// Adds a file content that this device has already stored or downloaded, unless the new batch has it.
-    /// The new batch also attaches the packs that hold the content, so that the content stays available
-    /// even if the batch that first stored it is withdrawn.
+    /// Adds a file content that this device has already stored or downloaded, unless the new batch
+    /// has it. The new batch also attaches the packs that hold the content, so that the content
+    /// stays available even if the batch that first stored it is withdrawn.
     pub(super) fn add_known(
         &mut self,
         reader: &mut BlobReader<'_>,
@@ -142,9 +143,9 @@ impl Packer {
         Ok(())
     }
 
-    /// Writes the locations of the file contents `blobs`, and the packs that hold them, to `manifest`.
-    /// Returns the remaining bytes, which are few enough to be stored inline in a record. Unless `blobs` is
-    /// empty, `manifest.packs` must be empty.
+    /// Writes the locations of the file contents `blobs`, and the packs that hold them, to
+    /// `manifest`. Returns the remaining bytes, which are few enough to be stored inline in a
+    /// record. Unless `blobs` is empty, `manifest.packs` must be empty.
     pub(super) fn finish(
         mut self,
         replica: &mut Replica,
@@ -165,8 +166,8 @@ impl Packer {
             manifest.blobs.push((*id, blocks));
         }
 
-        // Blocks of the inline pack have the placeholder index `u32::MAX` so far. Replace it with the real
-        // index, which is the number of pack files.
+        // Blocks of the inline pack have the placeholder index `u32::MAX` so far. Replace it with
+        // the real index, which is the number of pack files.
         for block in manifest.blobs.iter_mut().flat_map(|(_, blocks)| blocks) {
             block.pack = block.pack.min(files.values.len() as u32);
         }
@@ -218,7 +219,8 @@ impl Packer {
             Err(error) => error,
         };
 
-        // The disk may be full, so remove this content's own packs to make space for the other contents.
+        // The disk may be full, so remove this content's own packs to make space for the other
+        // contents.
         if own.is_some() {
             self.new_blocks.retain(|_, block| block.pack < first_pack);
             self.stored_bytes = stored_before;
@@ -257,9 +259,9 @@ impl Packer {
                 .collect::<HashMap<_, _>>()
         });
 
-        // Read the known block and compare its bytes before reusing it. A matching fingerprint is not
-        // enough, because this device may not have downloaded the block, or the block's author may have
-        // stated a false fingerprint.
+        // Read the known block and compare its bytes before reusing it. A matching fingerprint is
+        // not enough, because this device may not have downloaded the block, or the block's author
+        // may have stated a false fingerprint.
         let known = known.get(&fingerprint).copied();
         let known = known.filter(|block| {
             reader
@@ -278,8 +280,8 @@ impl Packer {
         Ok(block)
     }
 
-    /// Returns a reference to an already stored block for use in the new batch. Returns `None` if the block
-    /// must be stored again, because its pack is inline in a record or is in `avoided`.
+    /// Returns a reference to an already stored block for use in the new batch. Returns `None` if
+    /// the block must be stored again, because its pack is inline in a record or is in `avoided`.
     fn reuse(&mut self, index: &BlobIndex, block: &Block) -> Option<Block> {
         let file = index.file(block);
         let file = file.filter(|file| !self.avoided.contains(&file.reference().id))?;
@@ -288,8 +290,8 @@ impl Packer {
         Some(Block { pack, ..*block })
     }
 
-    /// Appends a block to a pack, and returns its location. The pack is `own` if the file has a pack of its
-    /// own, and otherwise the pack that the batch's files share.
+    /// Appends a block to a pack, and returns its location. The pack is `own` if the file has a
+    /// pack of its own, and otherwise the pack that the batch's files share.
     fn store(
         &mut self,
         replica: &mut Replica,

@@ -1,9 +1,9 @@
-//! Decodes, checks and applies new records. Derives the folder's latest version (*head*) from the verdicts
-//! of those records.
+//! Decodes, checks and applies new records. Derives the folder's latest version (*head*) from the
+//! verdicts of those records.
 //!
-//! Whether a batch is valid depends only on the set of records, so all members agree on it. A withdrawn
-//! batch is applied only if something depends on it, so that a removed member's batches stop costing memory
-//! and time.
+//! Whether a batch is valid depends only on the set of records, so all members agree on it. A
+//! withdrawn batch is applied only if something depends on it, so that a removed member's batches
+//! stop costing memory and time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -22,12 +22,12 @@ use super::format::{
 use super::pack::{BlobIndex, Pack};
 use super::{Batch, Defect, MissingInput, RecordId, SpaceError, Store, WaitingBatch, Warning};
 
-/// The rough cost of decoding one record, where replaying one file operation costs 1. The value only
-/// affects how soon the cache of the decoded history is saved.
+/// The rough cost of decoding one record, where replaying one file operation costs 1. The value
+/// only affects how soon the cache of the decoded history is saved.
 const WORK_PER_RECORD: u64 = 32;
 
-/// A batch of changes that is decoded but not applied yet. It has passed every check except those that
-/// involve its dependencies.
+/// A batch of changes that is decoded but not applied yet. It has passed every check except those
+/// that involve its dependencies.
 pub(super) struct PendingBatch {
     replica: ReplicaId,
     parts: Vec<RecordId>,
@@ -44,8 +44,9 @@ impl Store {
     /// checkpoints and refs, and the warnings. This needs no file contents to be downloaded.
     ///
     /// # Errors
-    /// [`SpaceError::InvalidBatch`] if the history rejects a file operation that has passed validation. An
-    /// invalid record causes a warning and not an error. After [`SpaceError::Database`], open the store again.
+    /// [`SpaceError::InvalidBatch`] if the history rejects a file operation that has passed
+    /// validation. An invalid record causes a warning and not an error. After
+    /// [`SpaceError::Database`], open the store again.
     pub fn refresh(&mut self, replica: &Replica) -> Result<(), SpaceError> {
         self.recheck_verdicts(replica);
         let mut blocked = BlockedBatches::new();
@@ -55,8 +56,8 @@ impl Store {
         // A record that could not be read must not count as withdrawn, now or in a snapshot.
         let applied = replica.store().checked(applied);
         let applied = applied.inspect_err(|_| self.unsaved_work = 0)?.into_inner();
-        // Update the folder's latest version even after an error, so that it matches the batches that were
-        // applied before the error.
+        // Update the folder's latest version even after an error, so that it matches the batches
+        // that were applied before the error.
         self.update_head();
         self.update_reports(replica, &blocked);
         applied
@@ -121,8 +122,8 @@ impl Store {
         }
     }
 
-    /// Returns the batches that must be applied even if they are withdrawn: those in `self.retained`, and
-    /// the direct dependencies of the batches in `self.pending`.
+    /// Returns the batches that must be applied even if they are withdrawn: those in
+    /// `self.retained`, and the direct dependencies of the batches in `self.pending`.
     fn required_batches(&self) -> Vec<RecordId> {
         let retained = self
             .retained
@@ -132,8 +133,8 @@ impl Store {
         retained.chain(deps).copied().collect()
     }
 
-    /// Decodes the withdrawn batches that were skipped earlier, but that the working directory or another
-    /// batch now needs. Adds them to `self.pending`.
+    /// Decodes the withdrawn batches that were skipped earlier, but that the working directory or
+    /// another batch now needs. Adds them to `self.pending`.
     fn load_needed(&mut self, replica: &Replica) {
         let mut queue = self.required_batches();
         // A snapshot of 0.4.0 has skipped the batches of this account's other devices.
@@ -151,8 +152,8 @@ impl Store {
         }
     }
 
-    /// Returns whether the history has a withdrawn batch from another account that neither the working
-    /// directory nor any needed batch refers to.
+    /// Returns whether the history has a withdrawn batch from another account that neither the
+    /// working directory nor any needed batch refers to.
     pub(super) fn has_unneeded_batches(&self, replica: &Replica) -> bool {
         let batches = &self.state.batches;
         let withdrawn = || (batches.values().filter(|batch| !batch.is_in_head)).map(Batch::id);
@@ -188,8 +189,8 @@ impl Store {
             return;
         }
 
-        // Compare the ids of all access changes with those at the last check. The heads of the access
-        // history are not enough, because they omit revocations and fork proofs.
+        // Compare the ids of all access changes with those at the last check. The heads of the
+        // access history are not enough, because they omit revocations and fork proofs.
         let changes = replica.gatekeeper().history().ids();
         let changes = changes.into_iter().map(RecordId::from).collect();
         let access = (changes, replica.space().space_keys().count());
@@ -207,15 +208,15 @@ impl Store {
         }
     }
 
-    /// Applies or excludes the pending batches in dependency order. Batches that still lack a dependency
-    /// are added to `blocked`.
+    /// Applies or excludes the pending batches in dependency order. Batches that still lack a
+    /// dependency are added to `blocked`.
     fn apply_pending(
         &mut self,
         replica: &Replica,
         blocked: &mut BlockedBatches,
     ) -> Result<(), SpaceError> {
-        // Each batch is queued with the number of its leading dependencies that are known to be applied or
-        // excluded, so that those are not checked again.
+        // Each batch is queued with the number of its leading dependencies that are known to be
+        // applied or excluded, so that those are not checked again.
         let mut queue: Vec<(RecordId, usize)> = self.pending.keys().map(|id| (*id, 0)).collect();
         let mut dependents: HashMap<RecordId, Vec<(RecordId, usize)>> = HashMap::new();
 
@@ -241,8 +242,8 @@ impl Store {
         Ok(())
     }
 
-    /// Checks that no dependency of a batch is excluded, and that the batch refers only to ops of its
-    /// declared dependencies. Every dependency must already be applied or excluded.
+    /// Checks that no dependency of a batch is excluded, and that the batch refers only to ops of
+    /// its declared dependencies. Every dependency must already be applied or excluded.
     fn check_deps(&self, manifest: &Manifest) -> Result<(), Defect> {
         let deps = &manifest.deps;
         if deps.iter().any(|dep| self.state.excluded.contains_key(dep)) {
@@ -291,8 +292,8 @@ impl Store {
 
         self.history.reserve(ops.len());
         for op in ops {
-            // This insertion should not fail, because `decode_ops` and `check_deps` have ruled out every
-            // reason for which the history rejects an operation.
+            // This insertion should not fail, because `decode_ops` and `check_deps` have ruled out
+            // every reason for which the history rejects an operation.
             self.history.insert(op).map_err(|_| Defect::Malformed)?;
         }
 
@@ -320,8 +321,8 @@ impl Store {
             bases.extend(batch.base.iter());
             match batch.label.clone() {
                 Some(Label::Checkpoint(mut checkpoint)) => {
-                    // Overwrite the stated author with the batch's author, because the publisher could name
-                    // anyone.
+                    // Overwrite the stated author with the batch's author, because the publisher
+                    // could name anyone.
                     checkpoint.author = checkpoint_author(&batch.author);
                     self.labels.receive_checkpoint(checkpoint);
                 }
@@ -330,9 +331,9 @@ impl Store {
             }
         }
 
-        // The folder's latest version consists of each batch's last operation, unless another batch builds
-        // on that operation. Checking the batches' bases is enough, because only a batch's first operation
-        // can depend on another batch.
+        // The folder's latest version consists of each batch's last operation, unless another batch
+        // builds on that operation. Checking the batches' bases is enough, because only a batch's
+        // first operation can depend on another batch.
         last_ops.retain(|op| !bases.contains(op));
         self.head = last_ops.into();
     }
@@ -360,9 +361,9 @@ impl Store {
         let withdrawn = withdrawn.map(|(author, batches)| Warning::Withdrawn { author, batches });
         self.warnings = excluded.chain(withdrawn).collect();
 
-        // Wait only for batches whose authors still have access. A hostile member could write a batch that
-        // never becomes complete. That batch still stands after the member's removal if the remover had
-        // seen it. Waiting for it would then make every later sync fail.
+        // Wait only for batches whose authors still have access. A hostile member could write a
+        // batch that never becomes complete. That batch still stands after the member's removal if
+        // the remover had seen it. Waiting for it would then make every later sync fail.
         let standing = blocked.keys().filter(|id| is_standing(replica, **id));
         let awaited = standing.filter(|id| has_access(replica, **id));
         let needed = closure(awaited.copied().collect(), |id| {
@@ -385,8 +386,9 @@ impl Store {
     }
 }
 
-/// Joins the records that store one batch, and validates the batch. `last` is the batch's last record, and
-/// `record` is its decoded body. Returns `None` if an earlier record is missing or cannot be decrypted yet.
+/// Joins the records that store one batch, and validates the batch. `last` is the batch's last
+/// record, and `record` is its decoded body. Returns `None` if an earlier record is missing or
+/// cannot be decrypted yet.
 fn assemble(
     replica: &Replica,
     last: &Version,
@@ -400,9 +402,9 @@ fn assemble(
         let Some((version, part)) = version.zip(Record::load(replica, *id)?) else {
             return Ok(None);
         };
-        // Require that the batch's earlier records directly precede its last record in the signer's line.
-        // Otherwise a small record could list the same large records many times, or share them with other
-        // batches, and use unbounded memory.
+        // Require that the batch's earlier records directly precede its last record in the signer's
+        // line. Otherwise a small record could list the same large records many times, or share
+        // them with other batches, and use unbounded memory.
         if version.author() != last.author()
             || part.parts.is_some()
             || last.log().n.checked_sub(distance) != Some(version.log().n)

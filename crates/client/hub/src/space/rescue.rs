@@ -1,6 +1,6 @@
-//! Keeps withdrawn batches of changes available. A *rescue* returns this device's withdrawn batches to the
-//! folder's latest version. An *adoption* attaches the file contents of withdrawn batches that this version
-//! depends on to a new record, so that hosts store them.
+//! Keeps withdrawn batches of changes available. A *rescue* returns this device's withdrawn batches
+//! to the folder's latest version. An *adoption* attaches the file contents of withdrawn batches
+//! that this version depends on to a new record, so that hosts store them.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -26,11 +26,12 @@ pub enum WithdrawalCause {
     Removal,
 }
 
-/// This device's withdrawn batches of changes that the folder's latest version no longer includes, and that
-/// `Store::rescue` can bring back.
+/// This device's withdrawn batches of changes that the folder's latest version no longer includes,
+/// and that `Store::rescue` can bring back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RescuePlan {
-    /// For each batch: its last record, its number of file operations, and the reason why it was withdrawn.
+    /// For each batch: its last record, its number of file operations, and the reason why it was
+    /// withdrawn.
     pub batches: Vec<(RecordId, usize, WithdrawalCause)>,
     /// The device key can no longer write, and must be replaced before the rescue.
     pub needs_new_key: bool,
@@ -47,8 +48,8 @@ impl Batch {
 }
 
 impl RescuePlan {
-    /// Reduces the plan to the batches that this device may restore without asking the user. The list is empty while
-    /// the device cannot write.
+    /// Reduces the plan to the batches that this device may restore without asking the user. The
+    /// list is empty while the device cannot write.
     pub fn unasked(mut self, replica: &mut Replica) -> RescuePlan {
         self.batches.retain(|(id, _, _)| {
             let version = replica.store().get(&id.version());
@@ -62,8 +63,8 @@ impl RescuePlan {
 }
 
 impl Store {
-    /// Returns the withdrawn batches of this account's other devices, by their signing key. No rescue includes them,
-    /// because such a device may be stolen.
+    /// Returns the withdrawn batches of this account's other devices, by their signing key. No
+    /// rescue includes them, because such a device may be stolen.
     pub fn withdrawn_elsewhere(&self, replica: &Replica) -> BTreeMap<String, Vec<&Batch>> {
         let mut by_key: BTreeMap<String, Vec<&Batch>> = BTreeMap::new();
         for batch in self.state.batches.values() {
@@ -86,7 +87,8 @@ impl Store {
         by_key.values().map(Vec::len).sum()
     }
 
-    /// Returns whether `version` includes a withdrawn batch of this account that only the user may restore.
+    /// Returns whether `version` includes a withdrawn batch of this account that only the user may
+    /// restore.
     pub fn includes_stopped_batch(&self, replica: &Replica, version: &Frontier) -> bool {
         if *version == self.head || self.history.includes(&self.head, version) != Ok(false) {
             return false;
@@ -122,10 +124,10 @@ impl Store {
             let version = replica.store().get(&batch.id.version())?;
             let key = Did::parse(version.author().as_str()?).ok()?;
             let cause = cause(&key, version.log().n).unwrap_or(WithdrawalCause::Removal);
-            // Another copy of this device may have signed the batch with the same key. After a fork,
-            // restore that copy's batches too, because the copy may be on a lost disk. After a revocation
-            // or a removal, restore only the batches that this device wrote, because a thief may have the
-            // other copy.
+            // Another copy of this device may have signed the batch with the same key. After a
+            // fork, restore that copy's batches too, because the copy may be on a lost disk. After
+            // a revocation or a removal, restore only the batches that this device wrote, because a
+            // thief may have the other copy.
             let is_wanted = cause == WithdrawalCause::Fork || replica.store().is_own(&version.id());
             is_wanted.then_some((batch.id, batch.op_count, cause))
         };
@@ -139,9 +141,9 @@ impl Store {
         }
     }
 
-    /// Brings the plan's withdrawn batches back into the folder's latest version, by writing an empty batch
-    /// that depends on them. Then [adopts](Store::adopt) their file contents, so that hosts store them.
-    /// Returns the new records.
+    /// Brings the plan's withdrawn batches back into the folder's latest version, by writing an
+    /// empty batch that depends on them. Then [adopts](Store::adopt) their file contents, so that
+    /// hosts store them. Returns the new records.
     ///
     /// # Errors
     /// [`SpaceError::ReadOnly`], or [`SpaceError::Write`] if the device key cannot write.
@@ -163,10 +165,10 @@ impl Store {
         Ok(versions)
     }
 
-    /// Writes a batch that attaches the packs (bundles of file contents) which the folder's history needs
-    /// but only withdrawn batches attach. Hosts do not fetch the files of withdrawn versions, so they would
-    /// otherwise lack these packs. Returns the new records: none if there are no such packs, or if this
-    /// device is not allowed to write.
+    /// Writes a batch that attaches the packs (bundles of file contents) which the folder's history
+    /// needs but only withdrawn batches attach. Hosts do not fetch the files of withdrawn versions,
+    /// so they would otherwise lack these packs. Returns the new records: none if there are no such
+    /// packs, or if this device is not allowed to write.
     ///
     /// # Errors
     /// [`SpaceError::Write`].

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Store;
 
-/// The sizes of a folder, in bytes. They follow from the records, so they include contents that this device has
-/// not downloaded or that a host has not stored.
+/// The sizes of a folder, in bytes. They follow from the records, so they include contents that
+/// this device has not downloaded or that a host has not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Sizes {

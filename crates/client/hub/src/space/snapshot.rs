@@ -1,5 +1,5 @@
-//! Opens a [`Store`] from its *snapshot*, a cache file with the decoded history. The snapshot avoids
-//! decoding every record again (hub A.2.3).
+//! Opens a [`Store`] from its *snapshot*, a cache file with the decoded history. The snapshot
+//! avoids decoding every record again (hub A.2.3).
 
 use std::path::PathBuf;
 
@@ -11,19 +11,19 @@ use crate::fs::{StateError, read_state, write_state};
 
 const FORMAT: &str = "hub/snapshot/1";
 
-/// The cache of the decoded history is saved once it lags behind by this much decoding work. One unit is
-/// the cost of replaying one file operation. If 1/16 of the number of operations in the history is larger,
-/// that value is the threshold instead.
+/// The cache of the decoded history is saved once it lags behind by this much decoding work. One
+/// unit is the cost of replaying one file operation. If 1/16 of the number of operations in the
+/// history is larger, that value is the threshold instead.
 const MIN_UNSAVED_WORK: u64 = 4096;
 
 impl Store {
-    /// Loads the snapshot (the cache file with the decoded history) and [refreshes](Store::refresh). A
-    /// snapshot that is damaged or does not match the replica is ignored with a warning. This function
-    /// writes no snapshot.
+    /// Loads the snapshot (the cache file with the decoded history) and
+    /// [refreshes](Store::refresh). A snapshot that is damaged or does not match the replica is
+    /// ignored with a warning. This function writes no snapshot.
     ///
-    /// The history omits the withdrawn batches of other devices, unless the folder's latest version or the
-    /// file operations in `retained` depend on them. In `retained`, pass the operations that the working
-    /// directory refers to, such as those of the checked-out version.
+    /// The history omits the withdrawn batches of other devices, unless the folder's latest version
+    /// or the file operations in `retained` depend on them. In `retained`, pass the operations that
+    /// the working directory refers to, such as those of the checked-out version.
     ///
     /// # Errors
     /// The errors of [`refresh`](Store::refresh).
@@ -67,8 +67,8 @@ impl Store {
         Store::open(PathBuf::new(), replica, &[])
     }
 
-    /// Writes the cache file with the decoded history if enough has changed since the last write. Returns
-    /// whether it wrote the file. The caller must hold the repository's lock.
+    /// Writes the cache file with the decoded history if enough has changed since the last write.
+    /// Returns whether it wrote the file. The caller must hold the repository's lock.
     ///
     /// # Errors
     /// [`StateError`]. No data is lost, but the next open is slower.
@@ -87,12 +87,12 @@ impl Store {
     }
 }
 
-/// Rebuilds the state and the history from the contents of the cache file. Returns `None` if the replica
-/// lacks a record that `state` refers to, or if an operation in `ops` is invalid.
+/// Rebuilds the state and the history from the contents of the cache file. Returns `None` if the
+/// replica lacks a record that `state` refers to, or if an operation in `ops` is invalid.
 fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    // Forget which batches were excluded as invalid, so that they are validated again. The cache file may
-    // come from hub 0.1.0, which also excluded batches of an unknown format and every batch that depends on
-    // them. This version of hub may be able to read those batches.
+    // Forget which batches were excluded as invalid, so that they are validated again. The cache
+    // file may come from hub 0.1.0, which also excluded batches of an unknown format and every
+    // batch that depends on them. This version of hub may be able to read those batches.
     state.excluded.clear();
     let mut records = state
         .batches

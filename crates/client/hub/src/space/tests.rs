@@ -68,7 +68,8 @@ impl Peer {
         }
     }
 
-    /// Returns devices of the accounts 1, 2, …. The first is the founder and the others are editors.
+    /// Returns devices of the accounts 1, 2, …. The first is the founder and the others are
+    /// editors.
     fn group<const N: usize>() -> [Peer; N] {
         let founder = account(1).did().to_string();
         let randomness = &mut SystemRandomness;

@@ -1,9 +1,9 @@
-//! The modification times of files. Batch format 1 has no field for them, so a batch's times are in separate
-//! records. A batch never depends on those records or waits for them.
+//! The modification times of files. Batch format 1 has no field for them, so a batch's times are in
+//! separate records. A batch never depends on those records or waits for them.
 //!
-//! A record's body is a base64url string: a format version, then a [`TimesRecord`] in postcard. The record
-//! has the same signing key and timestamp as its batch. A reader therefore decrypts only the records that it
-//! needs, and no member can set the times of another member's changes.
+//! A record's body is a base64url string: a format version, then a [`TimesRecord`] in postcard. The
+//! record has the same signing key and timestamp as its batch. A reader therefore decrypts only the
+//! records that it needs, and no member can set the times of another member's changes.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,8 +24,8 @@ pub(super) const COLLECTION: &str = "hub.times";
 /// The maximum size of an encoded [`OpTime`] in bytes: two variable-length integers.
 const MAX_ENTRY_SIZE: usize = 20;
 
-/// The counter of the operation that gave a file its content, and the modification time that the file had.
-/// For a new empty file, that operation is the file's creation.
+/// The counter of the operation that gave a file its content, and the modification time that the
+/// file had. For a new empty file, that operation is the file's creation.
 pub(super) type OpTime = (u64, FileTime);
 
 /// Some or all of the times of one batch.
@@ -36,8 +36,8 @@ pub(super) struct TimesRecord {
     pub(super) times: Vec<OpTime>,
 }
 
-/// Assigns each file's time to the last operation in `ops` that gives the file a content. Drops the times of
-/// files that have no such operation.
+/// Assigns each file's time to the last operation in `ops` that gives the file a content. Drops the
+/// times of files that have no such operation.
 pub(super) fn assign_to_ops(mut times: HashMap<NodeId, FileTime>, ops: &[Op]) -> Vec<OpTime> {
     ops.iter()
         .rev()
@@ -52,12 +52,12 @@ pub(super) fn assign_to_ops(mut times: HashMap<NodeId, FileTime>, ops: &[Op]) ->
 }
 
 impl Store {
-    /// Writes the times of the batch with the replica id `batch`, and returns the records. The batch must be
-    /// written next, with the same value of `now`.
+    /// Writes the times of the batch with the replica id `batch`, and returns the records. The
+    /// batch must be written next, with the same value of `now`.
     ///
     /// # Errors
-    /// [`SpaceError`] if the database cannot be written, which also prevents writing the batch. Any other
-    /// failure only loses the times.
+    /// [`SpaceError`] if the database cannot be written, which also prevents writing the batch. Any
+    /// other failure only loses the times.
     pub(super) fn write_times(
         &self,
         replica: &mut Replica,
@@ -80,12 +80,12 @@ impl Store {
         Ok(versions)
     }
 
-    /// Returns the modification time that each of `files` had when it was last recorded with the given
-    /// content. The times are untrusted, and may be in the future.
+    /// Returns the modification time that each of `files` had when it was last recorded with the
+    /// given content. The times are untrusted, and may be in the future.
     ///
-    /// If a time was not recorded or has not arrived, the result is an [estimate](FileTime::estimate): the
-    /// time of the batch that wrote the content. Files that are not in the history are left out. Each call
-    /// scans the history, so pass all files at once.
+    /// If a time was not recorded or has not arrived, the result is an
+    /// [estimate](FileTime::estimate): the time of the batch that wrote the content. Files that are
+    /// not in the history are left out. Each call scans the history, so pass all files at once.
     pub fn file_times(
         &self,
         replica: &Replica,
@@ -110,7 +110,8 @@ impl Store {
         times
     }
 
-    /// Finds the last operation that gave each of `files` its content. Returns the file of each such operation.
+    /// Finds the last operation that gave each of `files` its content. Returns the file of each
+    /// such operation.
     fn content_sources(
         &self,
         files: impl IntoIterator<Item = (NodeId, BlobId)>,

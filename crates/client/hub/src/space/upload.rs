@@ -1,5 +1,5 @@
-//! Finds the file contents that a host lacks, and stores them again in new packs (encrypted bundles of
-//! contents).
+//! Finds the file contents that a host lacks, and stores them again in new packs (encrypted bundles
+//! of contents).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
@@ -15,7 +15,8 @@ use super::{SpaceError, Store};
 use crate::worktree::open_if_equal;
 
 impl Store {
-    /// Returns the packs that this device has attached and must upload, because no host has confirmed them.
+    /// Returns the packs that this device has attached and must upload, because no host has
+    /// confirmed them.
     pub fn unsent_packs(&self, replica: &Replica) -> HashSet<FileId> {
         let batches = self.state.batches.values();
         let own = batches
@@ -28,21 +29,21 @@ impl Store {
             .collect()
     }
 
-    /// Returns those of `packs` that are needed to read the file content `blob`. If the content is stored
-    /// more than once, the result is for the copy with the fewest blocks in `packs`.
+    /// Returns those of `packs` that are needed to read the file content `blob`. If the content is
+    /// stored more than once, the result is for the copy with the fewest blocks in `packs`.
     pub fn packs_needed(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<FileId> {
         let blocks = self.blocks_in(blob, packs).into_iter();
         blocks.map(|(file, _)| file.reference().id).collect()
     }
 
-    /// Returns whether the file content `blob` cannot be read without `packs`. That is the case if every
-    /// stored copy of the content has a block in one of them.
+    /// Returns whether the file content `blob` cannot be read without `packs`. That is the case if
+    /// every stored copy of the content has a block in one of them.
     pub fn depends_on(&self, blob: &BlobId, packs: &HashSet<FileId>) -> bool {
         !packs.is_empty() && !self.blocks_in(blob, packs).is_empty()
     }
 
-    /// Returns every pack file that holds a part of any stored copy of the file contents `blobs`, without
-    /// duplicates.
+    /// Returns every pack file that holds a part of any stored copy of the file contents `blobs`,
+    /// without duplicates.
     pub fn packs_of<'a>(&self, blobs: impl IntoIterator<Item = &'a BlobId>) -> Vec<FileRef> {
         let index = &self.state.index;
         let mut packs = BTreeMap::new();
@@ -56,8 +57,8 @@ impl Store {
         packs.into_values().collect()
     }
 
-    /// Returns the packs in `missing` that a host needs in order to serve the file contents `blobs`. A
-    /// content needs none of them if it also has a complete copy in other packs.
+    /// Returns the packs in `missing` that a host needs in order to serve the file contents
+    /// `blobs`. A content needs none of them if it also has a complete copy in other packs.
     pub fn packs_to_supply(
         &self,
         blobs: &HashSet<BlobId>,
@@ -68,9 +69,9 @@ impl Store {
         packs
     }
 
-    /// Returns each `refused` pack in which the file contents `blobs` take up some space, but less than
-    /// three quarters. A new pack with only these contents may fit into the quota although the old pack did
-    /// not.
+    /// Returns each `refused` pack in which the file contents `blobs` take up some space, but less
+    /// than three quarters. A new pack with only these contents may fit into the quota although the
+    /// old pack did not.
     pub fn sparse_packs(
         &self,
         blobs: &HashSet<BlobId>,
@@ -86,9 +87,9 @@ impl Store {
         used_bytes.keys().map(|file| file.reference().id).collect()
     }
 
-    /// Writes a batch with new copies of the `blobs` that [depend on](Store::depends_on) the `avoided`
-    /// packs. A blob that this device has not downloaded is read from its path in `working_files`, or else
-    /// left out. Returns the new records: none if no blob could be stored.
+    /// Writes a batch with new copies of the `blobs` that [depend on](Store::depends_on) the
+    /// `avoided` packs. A blob that this device has not downloaded is read from its path in
+    /// `working_files`, or else left out. Returns the new records: none if no blob could be stored.
     ///
     /// # Errors
     /// [`SpaceError`], if a pack or the batch cannot be written.

@@ -27,8 +27,8 @@ use crate::file_time::FileTime;
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) pack_size: usize,
-    /// The maximum number of bytes of a batch's encoded manifest that one record holds. The value must
-    /// leave room for two rounds of base64 encoding within the 1 MiB limit of a Minca version.
+    /// The maximum number of bytes of a batch's encoded manifest that one record holds. The value
+    /// must leave room for two rounds of base64 encoding within the 1 MiB limit of a Minca version.
     pub(super) record_size: usize,
 }
 
@@ -43,8 +43,8 @@ impl Default for Limits {
 
 /// A batch that is being written. It has no effect until it is [committed](Store::commit).
 ///
-/// The replica must stay open until the commit, because reopening the replica removes the packs that no
-/// record refers to.
+/// The replica must stay open until the commit, because reopening the replica removes the packs
+/// that no record refers to.
 pub struct BatchWriter {
     signer: Did,
     salt: [u8; 16],
@@ -74,8 +74,8 @@ impl BatchWriter {
         self.packer.max_stored_bytes = bytes;
     }
 
-    /// Adds the modification times of files that the batch creates or edits. The times of other files are
-    /// ignored.
+    /// Adds the modification times of files that the batch creates or edits. The times of other
+    /// files are ignored.
     pub fn set_times(&mut self, times: impl IntoIterator<Item = (NodeId, FileTime)>) {
         self.times.extend(times);
     }
@@ -94,8 +94,8 @@ pub struct SealedBatch {
 }
 
 impl SealedBatch {
-    /// Returns the id that identifies this batch within the ids of its operations and of the files that they
-    /// create. Until the batch was sealed, those ids contained a placeholder instead.
+    /// Returns the id that identifies this batch within the ids of its operations and of the files
+    /// that they create. Until the batch was sealed, those ids contained a placeholder instead.
     pub fn replica_id(&self) -> ReplicaId {
         self.replica
     }
@@ -118,8 +118,8 @@ impl Store {
         })
     }
 
-    /// Adds a content of any size, and returns its id. `size` is its expected size in bytes. Blocks that
-    /// this device already has are not stored again.
+    /// Adds a content of any size, and returns its id. `size` is its expected size in bytes. Blocks
+    /// that this device already has are not stored again.
     ///
     /// # Errors
     /// [`SpaceError::Io`] or [`SpaceError::File`]. The batch remains usable.
@@ -139,13 +139,13 @@ impl Store {
 
     /// Completes a batch, which determines its replica id.
     ///
-    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional id. Each
-    /// file content that the operations write must have been added with `add_blob`, or must already be on
-    /// this device.
+    /// `ops` must come from one [`Draft`](hub_core::Draft) with the batch's base and provisional
+    /// id. Each file content that the operations write must have been added with `add_blob`, or
+    /// must already be on this device.
     ///
     /// # Errors
-    /// [`SpaceError::InvalidBatch`] if `ops` is empty or does not come from such a draft, or an error of
-    /// reading or storing file contents.
+    /// [`SpaceError::InvalidBatch`] if `ops` is empty or does not come from such a draft, or an
+    /// error of reading or storing file contents.
     pub fn seal(
         &self,
         replica: &mut Replica,
@@ -160,8 +160,8 @@ impl Store {
             ..Manifest::default()
         };
         let blobs = manifest.set_ops(&ops);
-        // Check that decoding yields the same operations again. The format can express only operations that
-        // have consecutive counters and the batch's own replica id.
+        // Check that decoding yields the same operations again. The format can express only
+        // operations that have consecutive counters and the batch's own replica id.
         manifest.blobs = blobs.iter().map(|id| (*id, Vec::new())).collect::<Vec<_>>();
         if manifest.decode_ops(batch.provisional_id())? != ops {
             return Err(Defect::Malformed.into());
@@ -172,8 +172,8 @@ impl Store {
         Ok(SealedBatch { times, ..sealed })
     }
 
-    /// Completes a batch. Stores the file contents that `manifest.blobs` lists, fills in their locations,
-    /// and encodes the manifest.
+    /// Completes a batch. Stores the file contents that `manifest.blobs` lists, fills in their
+    /// locations, and encodes the manifest.
     fn seal_manifest(
         &self,
         replica: &mut Replica,
@@ -236,8 +236,8 @@ impl Store {
         let record =
             labels.move_published_ref(&self.history, name, target, batch.provisional_id())?;
         // Make the batch depend on the ref's new target and on the earlier moves of the ref that it
-        // supersedes. A dependency stays in the history even if it is withdrawn, so this move stays valid
-        // after a withdrawal of the target or of an earlier move.
+        // supersedes. A dependency stays in the history even if it is withdrawn, so this move stays
+        // valid after a withdrawal of the target or of an earlier move.
         let mut deps = self.batches_of(&record.supersedes)?;
         deps.extend(self.batches_of(record.target.as_deref().unwrap_or_default())?);
         let manifest = Manifest {
@@ -266,8 +266,8 @@ impl Store {
         self.commit(replica, batch, UnixTime::now())
     }
 
-    /// Writes a batch durably as the fewest records that fit, applies it and returns the records. They
-    /// start with the records of the batch's modification times, if it has any.
+    /// Writes a batch durably as the fewest records that fit, applies it and returns the records.
+    /// They start with the records of the batch's modification times, if it has any.
     ///
     /// # Errors
     /// [`SpaceError`]. The batch has no effect unless its last record was written.
@@ -280,15 +280,15 @@ impl Store {
         if replica.device().did() != batch.signer {
             return Err(WriteError::DeviceKeyReused.into());
         }
-        // Write the times first. A crash then leaves at most an unused record, and never a batch without
-        // its times.
+        // Write the times first. A crash then leaves at most an unused record, and never a batch
+        // without its times.
         let mut records = self.write_times(replica, batch.replica, &batch.times, now)?;
         let data = batch.data;
         let inline = batch.inline;
         let mut chunks = data.chunks(self.limits.record_size);
         let mut packs = batch.packs.chunks(MAX_FILES);
-        // Compute how many records precede the batch's last record. The last record also holds the small
-        // file contents in `inline`, so their size is counted too.
+        // Compute how many records precede the batch's last record. The last record also holds the
+        // small file contents in `inline`, so their size is counted too.
         let size = data.len() + inline.len();
         let parts = (size / self.limits.record_size).max(packs.len().saturating_sub(1));
         let mut versions: Vec<Version> = Vec::new();

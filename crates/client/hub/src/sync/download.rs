@@ -11,8 +11,8 @@ use crate::repository::{DiskSpace, Repository};
 use crate::space::{MissingBlob, PackForecast, SpaceError};
 use crate::worktree::LocalChanges;
 
-/// Returns the contents to download before checking out `version` and merging its conflicts. Contents
-/// that do not fit on the disk, or that only omitted paths need, are left out.
+/// Returns the contents to download before checking out `version` and merging its conflicts.
+/// Contents that do not fit on the disk, or that only omitted paths need, are left out.
 pub(crate) fn missing_contents(
     repository: &mut Repository,
     version: &Frontier,
@@ -22,7 +22,8 @@ pub(crate) fn missing_contents(
 }
 
 /// Like [`missing_contents`], but includes the contents that do not fit. For
-/// [`LocalChanges::Discard`], also includes the recorded contents of the files with unrecorded edits.
+/// [`LocalChanges::Discard`], also includes the recorded contents of the files with unrecorded
+/// edits.
 fn needed_contents(
     repository: &mut Repository,
     version: &Frontier,
@@ -85,9 +86,9 @@ fn select_fitting(repository: &mut Repository, missing: &[MissingBlob]) -> Resul
     Ok(fitting)
 }
 
-/// Downloads the contents that a checkout of `version` needs, and calls `write` to update the files.
-/// Returns the sum of the file counts that `write` has returned. If a download fails, this function
-/// passes the error to `on_failure`, and calls `write` one last time.
+/// Downloads the contents that a checkout of `version` needs, and calls `write` to update the
+/// files. Returns the sum of the file counts that `write` has returned. If a download fails, this
+/// function passes the error to `on_failure`, and calls `write` one last time.
 ///
 /// A download needs more disk space while it runs than afterwards, and a checkout can free space.
 /// On a small disk, both steps therefore repeat until no further content fits. The contents in
@@ -158,8 +159,8 @@ pub(crate) async fn download_and_write(
     .await
 }
 
-/// Downloads and writes the files that the checked-out version still lacks, and returns their number.
-/// On a small disk, the contents in `preferred` get the space first.
+/// Downloads and writes the files that the checked-out version still lacks, and returns their
+/// number. On a small disk, the contents in `preferred` get the space first.
 pub(crate) async fn complete_checkout(
     repository: &mut Repository,
     preferred: &HashSet<BlobId>,
@@ -182,7 +183,8 @@ fn warn_of_failure(repository: &Repository, error: Error) {
     console.warn(console.explain(error.context("cannot download some contents")));
 }
 
-/// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a warning.
+/// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a
+/// warning.
 pub(crate) async fn download_available(
     repository: &mut Repository,
     blobs: Vec<BlobId>,

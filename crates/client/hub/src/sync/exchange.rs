@@ -24,10 +24,10 @@ pub(crate) fn admission(error: Option<&ClientError>) -> Admission {
     }
 }
 
-/// Syncs the account and the space's records, and waits until the hosts have all packs (bundles of file
-/// contents) except `unawaited`. A failure to sync with a host is returned as the second value of the
-/// tuple, so that the caller keeps the repository and can continue offline. The account first subscribes to
-/// `new_host`.
+/// Syncs the account and the space's records, and waits until the hosts have all packs (bundles of
+/// file contents) except `unawaited`. A failure to sync with a host is returned as the second value
+/// of the tuple, so that the caller keeps the repository and can continue offline. The account
+/// first subscribes to `new_host`.
 pub(crate) async fn exchange(
     repository: Repository,
     new_host: Option<&HostInfo>,
@@ -94,7 +94,8 @@ pub(crate) async fn exchange(
     Ok((repository, error.map(Error::from).or_else(incomplete)))
 }
 
-/// Returns whether a mirror has supplied the history, or the data folder is the only source that remains.
+/// Returns whether a mirror has supplied the history, or the data folder is the only source that
+/// remains.
 fn has_history_without_host(repository: &Repository) -> Result<bool> {
     let mirrors = repository.replica.mirror_statuses();
     let has_read_mirror = mirrors

@@ -1,5 +1,5 @@
-//! Hands over a folder before the account leaves a host: reports the contents that only that host has, and
-//! copies them to the other hosts.
+//! Hands over a folder before the account leaves a host: reports the contents that only that host
+//! has, and copies them to the other hosts.
 
 use std::collections::HashSet;
 
@@ -22,8 +22,8 @@ use crate::space::{Store, folder_name};
 pub(crate) struct Departure<'a> {
     pub(crate) url: &'a str,
     pub(crate) addresses: Addresses,
-    /// Whether the account leaves even if the host has the only copy of some file contents. Only the current files are
-    /// then copied to the other hosts, and not their earlier versions.
+    /// Whether the account leaves even if the host has the only copy of some file contents. Only
+    /// the current files are then copied to the other hosts, and not their earlier versions.
     pub(crate) is_forced: bool,
 }
 
@@ -63,9 +63,9 @@ pub(crate) async fn hand_over_directory(
     let remainder = hosts
         .hand_over(leaving, departure, &files, &console)
         .await?;
-    // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the host
-    // that is being left is gone. Ignore a failure, because the copy to the other hosts has already
-    // finished.
+    // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the
+    // host that is being left is gone. Ignore a failure, because the copy to the other hosts has
+    // already finished.
     check_hosts(repository, ExchangeOutcome::Nothing, &Repair::NoHost)
         .await
         .ok();
@@ -92,8 +92,8 @@ pub(crate) async fn hand_over_space(
 }
 
 impl Hosts<'_> {
-    /// Prints what only the host `leaving` has, and copies it to the other hosts. Returns a sentence about the
-    /// contents that still exist only there, if there are any.
+    /// Prints what only the host `leaving` has, and copies it to the other hosts. Returns a
+    /// sentence about the contents that still exist only there, if there are any.
     async fn hand_over(
         &mut self,
         leaving: &str,
@@ -129,8 +129,8 @@ impl Hosts<'_> {
             console.notify(&format!("{description}. Copying to the other hosts."));
         }
 
-        // Give the other hosts the current files that they lack. This includes files that the old host has
-        // lost but this device still has.
+        // Give the other hosts the current files that they lack. This includes files that the old
+        // host has lost but this device still has.
         for node in &exclusive.reached {
             self.repair(node, &blobs, files).await?;
         }
@@ -153,8 +153,8 @@ impl Hosts<'_> {
         Ok((!exclusive.packs.is_empty()).then(|| exclusive.describe(leaving, &name)))
     }
 
-    /// Finds the file contents that the host `leaving` has and no other host has. If the space has no other
-    /// host, finds the contents that `leaving` has and this device lacks.
+    /// Finds the file contents that the host `leaving` has and no other host has. If the space has
+    /// no other host, finds the contents that `leaving` has and this device lacks.
     async fn exclusive(
         &mut self,
         leaving: &str,

@@ -1,5 +1,5 @@
-//! Downloads file contents from the hosts, and uploads the packs (encrypted bundles of file contents) that a host
-//! lacks. This needs no working directory.
+//! Downloads file contents from the hosts, and uploads the packs (encrypted bundles of file
+//! contents) that a host lacks. This needs no working directory.
 //!
 //! Uploading an existing pack again uses no extra quota, but a new pack counts towards the quota
 //! permanently. In this module, only a [repair](Hosts::repair) therefore writes new packs, and only
@@ -23,12 +23,13 @@ use crate::console::Progress;
 use crate::repository::Repository;
 use crate::space::{BorrowedPack, Download, SpaceError, Store, check_writable};
 
-/// Packs (bundles of file contents) are copied between hosts in groups of about this many bytes. This
-/// device downloads, uploads and then deletes one group at a time, so the group size bounds the disk space
-/// that a copy needs.
+/// Packs (bundles of file contents) are copied between hosts in groups of about this many bytes.
+/// This device downloads, uploads and then deletes one group at a time, so the group size bounds
+/// the disk space that a copy needs.
 const COPY_GROUP_BYTES: u64 = 128 << 20;
 
-/// Maps the hash of each checked-out content to a file in the working directory that has this content.
+/// Maps the hash of each checked-out content to a file in the working directory that has this
+/// content.
 pub(super) type WorkingFiles = HashMap<BlobId, PathBuf>;
 
 pub(super) fn working_files(repository: &Repository) -> WorkingFiles {
@@ -39,8 +40,8 @@ pub(super) fn working_files(repository: &Repository) -> WorkingFiles {
         .collect()
 }
 
-/// Transfers file contents between this device and the hosts of one folder. The methods identify a host by its
-/// node URL, and give up on a host that makes no progress for the client's timeout.
+/// Transfers file contents between this device and the hosts of one folder. The methods identify a
+/// host by its node URL, and give up on a host that makes no progress for the client's timeout.
 pub(crate) struct Hosts<'a> {
     pub(super) client: &'a Client,
     pub(super) replica: &'a mut Replica,
@@ -80,8 +81,8 @@ impl<'a> Hosts<'a> {
         Ok(nodes)
     }
 
-    /// Downloads each of `blobs` that this device lacks, trying the hosts in turn. Returns the contents that no
-    /// host has. Fails if a content is still missing and a host has not answered.
+    /// Downloads each of `blobs` that this device lacks, trying the hosts in turn. Returns the
+    /// contents that no host has. Fails if a content is still missing and a host has not answered.
     pub(crate) async fn download(&mut self, blobs: Vec<BlobId>) -> Result<Vec<BlobId>> {
         let mut missing = self.store.missing_ids(self.replica, blobs)?;
         let mut result = Ok(());
@@ -99,8 +100,8 @@ impl<'a> Hosts<'a> {
         Ok(missing)
     }
 
-    /// Asks the hosts which of `blobs` they have now, and removes those from the set. Fails if a host has not
-    /// answered, but still asks the others.
+    /// Asks the hosts which of `blobs` they have now, and removes those from the set. Fails if a
+    /// host has not answered, but still asks the others.
     pub(crate) async fn remove_stored(&mut self, blobs: &mut HashSet<BlobId>) -> Result<()> {
         let mut result = Ok(());
         for node in self.nodes()? {
@@ -119,8 +120,8 @@ impl<'a> Hosts<'a> {
         result
     }
 
-    /// Exchanges records with a host, and returns the subset of `packs` that the host reports as missing.
-    /// Fails if the host does not answer.
+    /// Exchanges records with a host, and returns the subset of `packs` that the host reports as
+    /// missing. Fails if the host does not answer.
     pub(super) async fn missing(
         &mut self,
         node: &str,
@@ -134,9 +135,9 @@ impl<'a> Hosts<'a> {
         Ok(ids(&missing.await?))
     }
 
-    /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the missing packs
-    /// that are needed to read the contents `blobs`, except the `refused` packs and those of which this
-    /// device has only a part. Returns the packs that the host still lacks.
+    /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the
+    /// missing packs that are needed to read the contents `blobs`, except the `refused` packs and
+    /// those of which this device has only a part. Returns the packs that the host still lacks.
     pub(super) async fn resend(
         &mut self,
         node: &str,
@@ -154,9 +155,10 @@ impl<'a> Hosts<'a> {
         self.missing(node, packs).await
     }
 
-    /// Makes the file contents `blobs` available from the host `node`, as far as possible. Copies the packs
-    /// (bundles of contents) that other hosts have, and writes new packs for the remaining contents. The
-    /// caller must then [resend](Hosts::resend) to every host, which uploads the new packs.
+    /// Makes the file contents `blobs` available from the host `node`, as far as possible. Copies
+    /// the packs (bundles of contents) that other hosts have, and writes new packs for the
+    /// remaining contents. The caller must then [resend](Hosts::resend) to every host, which
+    /// uploads the new packs.
     pub(super) async fn repair(
         &mut self,
         node: &str,
@@ -170,8 +172,8 @@ impl<'a> Hosts<'a> {
             return Ok(());
         }
         let unavailable = self.copy(node, &wanted).await?;
-        // Ask the host again. Copying can take a long time, and a host that is restoring its backup may
-        // have recovered the packs meanwhile.
+        // Ask the host again. Copying can take a long time, and a host that is restoring its backup
+        // may have recovered the packs meanwhile.
         let missing = self.missing(node, &packs).await?;
         let mut avoided = &missing & &unavailable;
         if remaining_quota(self.client, node).await.is_some() {
@@ -184,9 +186,9 @@ impl<'a> Hosts<'a> {
         Ok(())
     }
 
-    /// Uploads `packs` to the host `node`, first downloading any missing parts from the other hosts. Stops
-    /// when `node` accepts no more packs. Returns the packs that neither this device nor any reachable host
-    /// has.
+    /// Uploads `packs` to the host `node`, first downloading any missing parts from the other
+    /// hosts. Stops when `node` accepts no more packs. Returns the packs that neither this device
+    /// nor any reachable host has.
     pub(super) async fn copy(&mut self, node: &str, packs: &[FileRef]) -> Result<HashSet<FileId>> {
         let mut sources = self.others(node)?;
         let mut unavailable = HashSet::new();
@@ -200,8 +202,8 @@ impl<'a> Hosts<'a> {
                 match self.fetch_packs(&source, group).await {
                     Ok(()) => reached.push(source),
                     Err(error) if is_local(&error) => return Err(error),
-                    // Skip an unreachable source: moving to a new host must also work when the old host is
-                    // gone.
+                    // Skip an unreachable source: moving to a new host must also work when the old
+                    // host is gone.
                     Err(_) => {}
                 }
             }
@@ -301,8 +303,8 @@ pub(super) fn ids(packs: &[FileRef]) -> HashSet<FileId> {
     packs.iter().map(|pack| pack.id).collect()
 }
 
-/// Returns the account's remaining quota at a host, in bytes. Returns `None` unless the host reports that
-/// files are waiting for more quota.
+/// Returns the account's remaining quota at a host, in bytes. Returns `None` unless the host
+/// reports that files are waiting for more quota.
 pub(super) async fn remaining_quota(client: &Client, node: &str) -> Option<u64> {
     let host = parse_node_url(node).ok()?.pin()?;
     Box::pin(client.hosts().remaining_room(host)).await
@@ -324,8 +326,8 @@ pub(super) async fn with_upload_progress<T>(client: &Client, call: impl Future<O
     }
 }
 
-/// Splits `packs` into consecutive groups whose total size is at most [`COPY_GROUP_BYTES`]. A larger pack
-/// forms a group of its own.
+/// Splits `packs` into consecutive groups whose total size is at most [`COPY_GROUP_BYTES`]. A
+/// larger pack forms a group of its own.
 fn groups(packs: &[FileRef]) -> Vec<&[FileRef]> {
     let mut groups = Vec::new();
     let mut start = 0;

@@ -1,5 +1,6 @@
-//! Adds and removes mirrors, and syncs the folder through them. The replica exchanges data with its mirrors
-//! whenever it is opened or closed. This module adds the work that otherwise follows a sync with a host.
+//! Adds and removes mirrors, and syncs the folder through them. The replica exchanges data with its
+//! mirrors whenever it is opened or closed. This module adds the work that otherwise follows a sync
+//! with a host.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -15,8 +16,8 @@ use super::uploads::Repair;
 use crate::repository::{DiskSpace, Repository, is_connected};
 use crate::space::check_writable;
 
-/// Adds the mirror that a `--mirror` flag names, unless the working directory already has that mirror. A
-/// script can thus repeat the flag without filling the mount point of an unplugged drive.
+/// Adds the mirror that a `--mirror` flag names, unless the working directory already has that
+/// mirror. A script can thus repeat the flag without filling the mount point of an unplugged drive.
 pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> Result<Repository> {
     match path {
         Some(path) if !repository.client.folder().has_mirror(path)? => {
@@ -63,8 +64,9 @@ pub(crate) fn has_connected_mirror(repository: &Repository) -> bool {
         .any(is_connected)
 }
 
-/// Makes the writes that the records from the mirrors call for: completes a join, and shares or changes the
-/// space key. A sync with a host does this itself. Returns a warning if a former member still has the key.
+/// Makes the writes that the records from the mirrors call for: completes a join, and shares or
+/// changes the space key. A sync with a host does this itself. Returns a warning if a former member
+/// still has the key.
 pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Option<Notice>> {
     if !has_connected_mirror(repository) {
         return Ok(None);
@@ -77,8 +79,9 @@ pub(super) fn maintain_through_mirrors(repository: &mut Repository) -> Result<Op
     Ok(Notice::for_exposed_key(&repository.replica))
 }
 
-/// Obtains the packs of current files that a connected mirror lacks and of which this device has no complete
-/// copy. Downloads them from the hosts. For [`Repair::AllHosts`], stores the remaining contents in new packs.
+/// Obtains the packs of current files that a connected mirror lacks and of which this device has no
+/// complete copy. Downloads them from the hosts. For [`Repair::AllHosts`], stores the remaining
+/// contents in new packs.
 pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair) -> Result<()> {
     let statuses = repository.replica.mirror_statuses().into_iter();
     let usable = statuses.filter(|status| status.failure.is_none());
@@ -88,7 +91,8 @@ pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair)
     }
     let wanted = packs_to_download(repository, &missing)?;
     let mut result = Ok(());
-    // The downloaded packs are never released, because the replica copies them to the mirrors later.
+    // The downloaded packs are never released, because the replica copies them to the mirrors
+    // later.
     for node in repository.nodes()? {
         result = Hosts::of(repository).fetch_packs(&node, &wanted).await;
     }
@@ -103,8 +107,8 @@ pub(crate) async fn supply_mirrors(repository: &mut Repository, repair: &Repair)
     Ok(())
 }
 
-/// Returns the `missing` packs that current files need. Leaves out the excluded directories if the packs do not fit
-/// on this device, because a full disk would stop every later sync.
+/// Returns the `missing` packs that current files need. Leaves out the excluded directories if the
+/// packs do not fit on this device, because a full disk would stop every later sync.
 fn packs_to_download(
     repository: &mut Repository,
     missing: &HashSet<FileId>,
@@ -131,8 +135,8 @@ fn packs_to_download(
     Ok(fewer)
 }
 
-/// Returns a sentence for each mirror that is not current. An unplugged drive is normal if the sync reaches
-/// a host or another mirror, and then only causes a warning.
+/// Returns a sentence for each mirror that is not current. An unplugged drive is normal if the sync
+/// reaches a host or another mirror, and then only causes a warning.
 pub(crate) fn mirror_problems(repository: &Repository) -> Result<Vec<String>> {
     let has_other_target = !repository.nodes()?.is_empty() || has_connected_mirror(repository);
     let mut problems = Vec::new();

@@ -1,5 +1,5 @@
-//! Exchanges records and file contents with the hosts and the mirrors. [`sync`] runs a complete sync. Other
-//! commands use its steps.
+//! Exchanges records and file contents with the hosts and the mirrors. [`sync`] runs a complete
+//! sync. Other commands use its steps.
 
 mod download;
 mod exchange;

@@ -1,5 +1,5 @@
-//! Restores this device's changes that a fork or an access change has withdrawn, and reports the account's other
-//! withdrawn changes.
+//! Restores this device's changes that a fork or an access change has withdrawn, and reports the
+//! account's other withdrawn changes.
 
 use anyhow::Result;
 use minca_client::Notice;
@@ -14,19 +14,19 @@ use crate::text::list_some;
 
 const MAX_VERSIONS_LISTED: usize = 10;
 
-/// Returns whether the device key must be replaced because a copy of this device has written with it.
-/// Returns `false` for a revoked key, which is replaced only on request because the revocation was
-/// deliberate.
+/// Returns whether the device key must be replaced because a copy of this device has written with
+/// it. Returns `false` for a revoked key, which is replaced only on request because the revocation
+/// was deliberate.
 pub(crate) fn is_key_forked(repository: &Repository) -> bool {
     let replica = &repository.replica;
     repository.store.rescue_plan(replica).needs_new_key
         && !replica.is_revoked(&replica.device().did())
 }
 
-/// Replaces the device key if a copy of this device wrote with it, and restores the withdrawn batches of
-/// changes that need no decision by the user. Also attaches the file contents of withdrawn
-/// batches that the folder still needs to a new record. Returns the number of restored batches and the
-/// new records. If the key is forked, the caller must disconnect first.
+/// Replaces the device key if a copy of this device wrote with it, and restores the withdrawn
+/// batches of changes that need no decision by the user. Also attaches the file contents of
+/// withdrawn batches that the folder still needs to a new record. Returns the number of restored
+/// batches and the new records. If the key is forked, the caller must disconnect first.
 pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, Vec<Version>)> {
     if repository.is_removed() {
         return Ok((0, Vec::new()));
@@ -60,7 +60,8 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
     Ok((plan.batches.len(), records))
 }
 
-/// Returns a warning for each device of this account that has withdrawn batches, with the ids of those batches.
+/// Returns a warning for each device of this account that has withdrawn batches, with the ids of
+/// those batches.
 pub(crate) fn describe_withdrawn(repository: &Repository) -> Vec<(String, Vec<ContentId>)> {
     let Repository { store, replica, .. } = repository;
     let mut warnings = Vec::new();

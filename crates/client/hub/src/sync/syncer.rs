@@ -23,9 +23,9 @@ use crate::repository::{
 use crate::space::Warning;
 use crate::worktree::{LocalChanges, Reason};
 
-/// The maximum number of exchanges with the hosts in one sync. After an exchange, the sync may record,
-/// merge or restore changes. The resulting records need another exchange, which can in turn bring more
-/// changes.
+/// The maximum number of exchanges with the hosts in one sync. After an exchange, the sync may
+/// record, merge or restore changes. The resulting records need another exchange, which can in turn
+/// bring more changes.
 const MAX_ROUNDS: usize = 5;
 
 /// The options of a sync.
@@ -35,8 +35,8 @@ pub(crate) struct SyncOptions {
     pub(crate) host: Option<HostInfo>,
     /// Whether to record the deletion of most files, or of files that a changed mount point hides.
     pub(crate) confirm_deletions: bool,
-    /// The hosts that get new copies of the current files that they lack. A host that this sync adds gets
-    /// them even with [`Repair::NoHost`].
+    /// The hosts that get new copies of the current files that they lack. A host that this sync
+    /// adds gets them even with [`Repair::NoHost`].
     pub(crate) repair: Repair,
 }
 
@@ -48,13 +48,13 @@ pub(crate) struct SyncResult {
     pub(crate) updated: usize,
     /// The number of files whose concurrent edits this device merged.
     pub(crate) merged: usize,
-    /// The number of this device's withdrawn batches (recorded sets of changes) that the sync brought back
-    /// into the folder's latest version.
+    /// The number of this device's withdrawn batches (recorded sets of changes) that the sync
+    /// brought back into the folder's latest version.
     pub(crate) rescued: usize,
     /// The skipped paths, and the failures that affect only some paths.
     pub(crate) problems: ProblemReport,
-    /// Whether `problems` has no error, every local change is recorded, the checkout has updated every file,
-    /// and every mirror is current.
+    /// Whether `problems` has no error, every local change is recorded, the checkout has updated
+    /// every file, and every mirror is current.
     pub(crate) is_complete: bool,
     pub(crate) hosts: Vec<String>,
     pub(crate) summary: Summary,
@@ -62,7 +62,8 @@ pub(crate) struct SyncResult {
 
 /// Syncs the folder: exchanges records with the hosts, records local changes, checks out the latest
 /// version, and uploads the result. If the working directory is pinned to a version, it is neither
-/// recorded nor updated. The sync takes the repository, because an exchange closes and reopens the replica.
+/// recorded nor updated. The sync takes the repository, because an exchange closes and reopens the
+/// replica.
 ///
 /// If a file has changed meanwhile, the sync is repeated once. A later change makes it incomplete.
 pub(crate) async fn sync(
@@ -131,14 +132,14 @@ impl Attempt {
     }
 
     async fn run_rounds(mut self) -> Result<Attempt> {
-        // The first exchange with the hosts does not wait for uploads of file contents. Otherwise an upload
-        // that a host refuses would delay the recording and the checkout that follow.
+        // The first exchange with the hosts does not wait for uploads of file contents. Otherwise
+        // an upload that a host refuses would delay the recording and the checkout that follow.
         let mut unawaited = self.repository.store.unsent_packs(&self.repository.replica);
         let mut exchanged = ExchangeOutcome::Nothing;
         for round in 0..MAX_ROUNDS {
             let awaited = &ids(&self.repository.replica.files().complete_files()) - &unawaited;
-            // Sync with the hosts before recording, to receive any new space key. Otherwise new changes
-            // could be encrypted with a key that a removed member has.
+            // Sync with the hosts before recording, to receive any new space key. Otherwise new
+            // changes could be encrypted with a key that a removed member has.
             let is_refused;
             (self, is_refused) = Box::pin(self.exchange(unawaited.clone())).await?;
             let known = self.repository.replica.store().len();
@@ -158,8 +159,8 @@ impl Attempt {
             }
             unawaited = dispensable;
         }
-        // If a repair is wanted, run it even after a failure, so that an unreachable host does not prevent
-        // the repair of the other hosts.
+        // If a repair is wanted, run it even after a failure, so that an unreachable host does not
+        // prevent the repair of the other hosts.
         if !self.repository.is_removed()
             && (self.failures.hosts.is_none() || self.options.repair != Repair::NoHost)
         {
@@ -179,7 +180,8 @@ impl Attempt {
         }
     }
 
-    /// Exchanges records with the hosts. Returns whether a host has refused a pack, which is no failure.
+    /// Exchanges records with the hosts. Returns whether a host has refused a pack, which is no
+    /// failure.
     async fn exchange(mut self, unawaited: HashSet<FileId>) -> Result<(Attempt, bool)> {
         (self.repository, self.failures.hosts) =
             exchange(self.repository, self.options.host.as_ref(), unawaited).await?;
@@ -193,13 +195,14 @@ impl Attempt {
                 .refused
                 .note_unsent(&repository.store, &repository.replica);
         }
-        // Save the summary now, so that `hub status` is current during the sync. The end of the sync reports errors.
+        // Save the summary now, so that `hub status` is current during the sync. The end of the
+        // sync reports errors.
         repository.save_caches().ok();
         Ok((self, is_refused))
     }
 
-    /// Downloads the folder's ignore rules if an adoption needs them. The other contents wait, because the
-    /// adoption may find them on disk.
+    /// Downloads the folder's ignore rules if an adoption needs them. The other contents wait,
+    /// because the adoption may find them on disk.
     async fn download_rules(&mut self) -> Result<()> {
         if self.repository.needs_adoption()? {
             let missing = self.repository.missing_rules()?.into_iter().collect();
@@ -215,8 +218,8 @@ impl Attempt {
         self.failures
             .note_hosts(recovered.map(|(batches, _)| self.synced.rescued += batches));
         if self.failures.recording.is_some() {
-            // The last recording failed, perhaps for lack of a membership, key or folder version that
-            // the exchange has now brought. Reload the index before recording again.
+            // The last recording failed, perhaps for lack of a membership, key or folder version
+            // that the exchange has now brought. Reload the index before recording again.
             self.repository.load_index()?;
         } else if !is_first {
             return Ok(());
@@ -244,9 +247,10 @@ impl Attempt {
     async fn check_out(&mut self, is_first: bool) -> Result<()> {
         let repository = &mut self.repository;
         let is_behind = is_first || repository.index().base() != repository.store.head();
-        // Skip the checkout if the account was removed from the space. The latest version then lacks
-        // the account's last changes, so a checkout would undo them. Also skip it after a prune. The old
-        // space does not learn of later removals, so this device would build on a removed member's changes.
+        // Skip the checkout if the account was removed from the space. The latest version then
+        // lacks the account's last changes, so a checkout would undo them. Also skip it after a
+        // prune. The old space does not learn of later removals, so this device would build on a
+        // removed member's changes.
         if !is_behind
             || Adoption::is_pending(repository.location())
             || repository.index().is_pinned()
@@ -274,10 +278,12 @@ impl Attempt {
         Ok(())
     }
 
-    /// Obtains the contents that the hosts or the mirrors lack. `is_refused` is the result of this round's exchange.
+    /// Obtains the contents that the hosts or the mirrors lack. `is_refused` is the result of this
+    /// round's exchange.
     async fn supply_contents(&mut self, is_refused: bool) {
         let repair = &self.options.repair;
-        // An earlier round's refusal does not justify new packs, because the host may since have accepted the old ones.
+        // An earlier round's refusal does not justify new packs, because the host may since have
+        // accepted the old ones.
         if is_refused || *repair == Repair::AllHosts {
             let repacked = repack(&mut self.repository, repair).await;
             self.failures.note_hosts(repacked);
@@ -329,8 +335,8 @@ impl Attempt {
         problems.add_errors(mirror_problems(repository)?);
         let unsent = unsent_report(repository)?;
         if self.failures.hosts.is_some() {
-            // Report only the files that this device cannot upload. The failed sync already explains why
-            // the host lacks the other files.
+            // Report only the files that this device cannot upload. The failed sync already
+            // explains why the host lacks the other files.
             problems.add_errors(unsent.describe_unsendable());
         } else if has_host {
             problems.add_errors(unsent.problems());

@@ -1,5 +1,5 @@
-//! Gives each host the packs (encrypted bundles of file contents) that it lacks, and handles the uploads that a
-//! host refuses.
+//! Gives each host the packs (encrypted bundles of file contents) that it lacks, and handles the
+//! uploads that a host refuses.
 
 use std::collections::{HashMap, HashSet};
 
@@ -15,8 +15,8 @@ use super::hosts::{Hosts, ids, remaining_quota, working_files};
 use crate::console::address;
 use crate::repository::{Repository, unsent_report};
 
-/// The hosts to repair during a sync. To repair a host is to upload the current file contents that it
-/// lacks, as new copies if necessary.
+/// The hosts to repair during a sync. To repair a host is to upload the current file contents that
+/// it lacks, as new copies if necessary.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) enum Repair {
     #[default]
@@ -26,14 +26,14 @@ pub(crate) enum Repair {
     AllHosts,
 }
 
-/// What the preceding sync with the hosts showed about which packs (bundles of file contents) they store.
-/// [`check_hosts`] uses this to skip needless requests and uploads.
+/// What the preceding sync with the hosts showed about which packs (bundles of file contents) they
+/// store. [`check_hosts`] uses this to skip needless requests and uploads.
 pub(crate) enum ExchangeOutcome {
     Nothing,
     /// Every host has confirmed that it stores the packs (bundles of file contents) with these ids.
     Stored(HashSet<FileId>),
-    /// The sync waited for the hosts to store the packs (bundles of file contents) with these ids, and at
-    /// least one pack was not stored.
+    /// The sync waited for the hosts to store the packs (bundles of file contents) with these ids,
+    /// and at least one pack was not stored.
     Refused(HashSet<FileId>),
 }
 
@@ -61,9 +61,9 @@ pub(super) fn repair_for_added(repository: &Repository, node: String) -> Repair 
     }
 }
 
-/// Uploads to each host the packs (bundles of file contents) of the latest version that it lacks. The
-/// hosts that `repair` selects also get new copies where necessary. Stores what each host still lacks
-/// in `missing_packs`. A failure at one host does not stop the work on the others.
+/// Uploads to each host the packs (bundles of file contents) of the latest version that it lacks.
+/// The hosts that `repair` selects also get new copies where necessary. Stores what each host still
+/// lacks in `missing_packs`. A failure at one host does not stop the work on the others.
 pub(crate) async fn check_hosts(
     repository: &mut Repository,
     exchanged: ExchangeOutcome,
@@ -92,9 +92,9 @@ pub(crate) async fn check_hosts(
     }
 
     let mut packs = repository.store.packs_of(&blobs);
-    // After a sync, a host is known to have all of this device's records only if it is the sole host
-    // and the repair above added no record. Several hosts are synced one after another, so the first
-    // host may lack records that this device received from the later ones.
+    // After a sync, a host is known to have all of this device's records only if it is the sole
+    // host and the repair above added no record. Several hosts are synced one after another, so the
+    // first host may lack records that this device received from the later ones.
     let mut is_level = nodes.len() == 1 && repository.replica.store().len() == known;
     let mut refused = HashSet::new();
     match exchanged {
@@ -133,12 +133,12 @@ pub(crate) fn dispensable_packs(repository: &mut Repository) -> Result<HashSet<F
 }
 
 /// Copies the contents of current files into new packs (bundles of file contents), if the host has
-/// refused their old packs and at least a quarter of such a pack is no longer needed. Returns the new
-/// records.
+/// refused their old packs and at least a quarter of such a pack is no longer needed. Returns the
+/// new records.
 ///
-/// A stalled upload looks like a refusal, so the host may still accept the old pack later. The old and
-/// the new pack would then both count towards the quota. To avoid that, a pack is replaced only if the
-/// user asks for a repair, or if every host reports too little quota for the old pack.
+/// A stalled upload looks like a refusal, so the host may still accept the old pack later. The old
+/// and the new pack would then both count towards the quota. To avoid that, a pack is replaced only
+/// if the user asks for a repair, or if every host reports too little quota for the old pack.
 pub(crate) async fn repack(repository: &mut Repository, repair: &Repair) -> Result<Vec<Version>> {
     let blobs = blobs_if_refused(repository)?;
     let refused = repository.refused.ids();
@@ -153,15 +153,15 @@ pub(crate) async fn repack(repository: &mut Repository, repair: &Repair) -> Resu
     Ok(store.store_again(replica, &blobs, &sparse, &HashMap::new())?)
 }
 
-/// Returns this device's packs that exceed the remaining quota at every host of the space. Returns no
-/// packs if the remaining quota at any host is unknown.
+/// Returns this device's packs that exceed the remaining quota at every host of the space. Returns
+/// no packs if the remaining quota at any host is unknown.
 async fn oversized_packs(repository: &Repository) -> Result<HashSet<FileId>> {
     let replica = &repository.replica;
     let entry = repository.client.folder().space(replica.space().id())?;
     let mut largest_quota = None;
     for node in repository.nodes()? {
-        // An account that knows this host only from an invite uses the inviter's quota. The account's
-        // own subscription does not show how much of that quota remains.
+        // An account that knows this host only from an invite uses the inviter's quota. The
+        // account's own subscription does not show how much of that quota remains.
         if is_guest_at(&entry, replica, &node) {
             return Ok(HashSet::new());
         }
@@ -175,8 +175,8 @@ async fn oversized_packs(repository: &Repository) -> Result<HashSet<FileId>> {
     Ok(oversized.map(|pack| pack.id).collect())
 }
 
-/// Forgets the refusals of packs that a host has confirmed since. Returns the content hashes of all current
-/// files if a refusal remains, and otherwise an empty set.
+/// Forgets the refusals of packs that a host has confirmed since. Returns the content hashes of all
+/// current files if a refusal remains, and otherwise an empty set.
 fn blobs_if_refused(repository: &mut Repository) -> Result<HashSet<BlobId>> {
     let refused = &mut repository.refused;
     refused.forget_confirmed(&repository.store, &repository.replica);

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-/// Exponential backoff for one task. The delay grows with each attempt, until the caller resets it after a
-/// success.
+/// Exponential backoff for one task. The delay grows with each attempt, until the caller resets it
+/// after a success.
 pub(super) struct Backoff {
     min_delay: Duration,
     max_delay: Duration,
@@ -21,7 +21,8 @@ impl Backoff {
         }
     }
 
-    /// Returns the backoff for work on this device, which fails until the user or the host supplies something.
+    /// Returns the backoff for work on this device, which fails until the user or the host supplies
+    /// something.
     pub(super) fn for_local_task() -> Backoff {
         Backoff::new(Duration::from_secs(2), Duration::from_secs(30))
     }

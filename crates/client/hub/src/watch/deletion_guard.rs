@@ -1,5 +1,5 @@
-//! Adds up deletions that follow each other closely. `watch` records a slow `rm -r` in several steps, none of
-//! which would count as a mass deletion on its own.
+//! Adds up deletions that follow each other closely. `watch` records a slow `rm -r` in several
+//! steps, none of which would count as a mass deletion on its own.
 
 use std::time::{Duration, Instant};
 
@@ -15,8 +15,8 @@ const WINDOW: Duration = Duration::from_secs(30);
 pub(super) struct DeletionGuard {
     /// `None` if no deletion was recorded lately.
     series: Option<Series>,
-    /// Whether the rest of the series awaits the user's confirmation. The series does not expire meanwhile,
-    /// because the rest alone might pass as an ordinary deletion.
+    /// Whether the rest of the series awaits the user's confirmation. The series does not expire
+    /// meanwhile, because the rest alone might pass as an ordinary deletion.
     is_withheld: bool,
 }
 
@@ -38,8 +38,8 @@ pub(super) struct Deletions {
 }
 
 impl DeletionGuard {
-    /// Ends an expired series, and returns the number of deleted files that the next recording must add to its
-    /// own.
+    /// Ends an expired series, and returns the number of deleted files that the next recording must
+    /// add to its own.
     pub(super) fn recent_files(&mut self, now: Instant) -> usize {
         self.series
             .take_if(|series| !self.is_withheld && now - series.last_at > WINDOW);
@@ -60,7 +60,8 @@ impl DeletionGuard {
         }
     }
 
-    /// If part of a withheld mass deletion was recorded, returns a sentence on how to undo that part.
+    /// If part of a withheld mass deletion was recorded, returns a sentence on how to undo that
+    /// part.
     pub(super) fn problem(&self) -> Option<String> {
         let series = self.series.as_ref().filter(|_| self.is_withheld)?;
         Some(format!(

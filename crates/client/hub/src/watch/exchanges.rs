@@ -1,4 +1,5 @@
-//! Schedules the exchanges, in which `watch` disconnects and syncs the account and the space with all hosts.
+//! Schedules the exchanges, in which `watch` disconnects and syncs the account and the space with
+//! all hosts.
 
 use std::mem::replace;
 use std::time::{Duration, Instant};
@@ -10,8 +11,8 @@ use crate::sync::{ExchangeOutcome, Repair, check_hosts, exchange_records};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest interval between exchanges that send new records to all hosts. It applies only if the space has
-/// several hosts, because `watch` stays connected to just one.
+/// The shortest interval between exchanges that send new records to all hosts. It applies only if
+/// the space has several hosts, because `watch` stays connected to just one.
 const OTHER_HOSTS_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The result of the last exchange.
@@ -24,7 +25,8 @@ enum LastExchange {
     },
     /// The next connection attempt shows whether to report this failure.
     Unreported(Error),
-    /// A host was unreachable, which the user already knows. The next connection repeats the exchange.
+    /// A host was unreachable, which the user already knows. The next connection repeats the
+    /// exchange.
     Unreachable,
     Failed,
 }
@@ -72,7 +74,8 @@ impl Exchanges {
         }
     }
 
-    /// Returns whether all hosts have this device's records, and schedules an exchange if there are new ones.
+    /// Returns whether all hosts have this device's records, and schedules an exchange if there are
+    /// new ones.
     pub(super) fn update_other_hosts(&mut self, repository: &Repository) -> OtherHosts {
         let LastExchange::Succeeded { at, records } = self.last else {
             return OtherHosts::Unknown;
@@ -89,8 +92,8 @@ impl Exchanges {
         let exchanged = exchange_records(repository, None).await;
         self.last = LastExchange::Failed;
         let (mut repository, mut failure) = exchanged?;
-        // Count the records before `check_hosts`, because a record that arrives from one host during that call
-        // may not reach the others.
+        // Count the records before `check_hosts`, because a record that arrives from one host
+        // during that call may not reach the others.
         let records = repository.replica.store().len();
         if failure.is_none() && repository.nodes()?.len() > 1 {
             let checked = check_hosts(&mut repository, ExchangeOutcome::Nothing, &Repair::NoHost);
@@ -117,7 +120,8 @@ impl Exchanges {
         }
     }
 
-    /// Takes note that no connection is failing. Returns the last exchange's failure if the user should see it.
+    /// Takes note that no connection is failing. Returns the last exchange's failure if the user
+    /// should see it.
     pub(super) fn note_reachable(&mut self) -> Option<Error> {
         match replace(&mut self.last, LastExchange::Failed) {
             LastExchange::Unreported(error) => return Some(error),

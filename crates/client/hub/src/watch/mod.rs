@@ -1,12 +1,12 @@
-//! `hub watch`, which syncs continuously. It records changes when file system events arrive, and stays
-//! connected to one host through a [`Session`].
+//! `hub watch`, which syncs continuously. It records changes when file system events arrive, and
+//! stays connected to one host through a [`Session`].
 //!
-//! `watch` opens the repository and holds its lock. It is cancelled at an `await` when another command wants
-//! the lock or a signal arrives. It also closes the repository after any local error, so that the state is
-//! reloaded from the disk.
+//! `watch` opens the repository and holds its lock. It is cancelled at an `await` when another
+//! command wants the lock or a signal arrives. It also closes the repository after any local error,
+//! so that the state is reloaded from the disk.
 //!
-//! Each *pass* lets every part do the work that is due. `watch` then sleeps until a file changes, the host has
-//! news, or a part's timer expires.
+//! Each *pass* lets every part do the work that is due. `watch` then sleeps until a file changes,
+//! the host has news, or a part's timer expires.
 
 mod backoff;
 mod deletion_guard;
@@ -49,7 +49,8 @@ use uploader::Uploader;
 
 pub(crate) use reporter::watch_problems;
 
-/// The interval between exchanges with the mirrors. Plugging in a drive causes no file system event.
+/// The interval between exchanges with the mirrors. Plugging in a drive causes no file system
+/// event.
 const MIRROR_INTERVAL: Duration = Duration::from_secs(5);
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The longest time for which the sync of deferred edits delays the exit.
@@ -119,8 +120,8 @@ fn describe_missing(repository: &Repository) -> Vec<String> {
     problems
 }
 
-/// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the repository
-/// after an error, and to let another command take the lock.
+/// The state of `hub watch` that outlives the open repository. `watch` closes and reopens the
+/// repository after an error, and to let another command take the lock.
 struct Watcher<'a> {
     login: &'a Login,
     space: ContentId,
@@ -167,8 +168,8 @@ impl<'a> Watcher<'a> {
     }
 
     /// Opens the repository and runs `work` on it, and starts over after an error or after another
-    /// command has taken the lock. Fails only if the repository cannot be opened on the first attempt, or
-    /// if `.hub` is gone.
+    /// command has taken the lock. Fails only if the repository cannot be opened on the first
+    /// attempt, or if `.hub` is gone.
     async fn run(&mut self) -> Result<Infallible> {
         let login = self.login;
         loop {
@@ -194,7 +195,8 @@ impl<'a> Watcher<'a> {
     async fn work(&mut self, mut repository: Repository) -> Result<Infallible> {
         let space = repository.login().space()?;
         if self.space != space {
-            // `hub prune` has moved the working directory, so forget the state of the previous space.
+            // `hub prune` has moved the working directory, so forget the state of the previous
+            // space.
             *self = Watcher::new(self.login, space, self.reporter.clone());
         }
         let mut folder = repository.client.folder().monitor()?;
@@ -203,7 +205,8 @@ impl<'a> Watcher<'a> {
         self.update_hosts(&mut repository)?;
         self.reporter.ready();
         if self.recorder.state() != RecordState::Complete {
-            // The command that had the lock may have recorded the remaining changes, or returned to head.
+            // The command that had the lock may have recorded the remaining changes, or returned to
+            // head.
             self.recorder.request_scan();
         }
         let mut known_counts = None;
@@ -249,8 +252,8 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// Reacts to new records, records local changes and updates the files, as far as each is due. Queues the
-    /// resulting records for the host, and returns whether there are any.
+    /// Reacts to new records, records local changes and updates the files, as far as each is due.
+    /// Queues the resulting records for the host, and returns whether there are any.
     async fn work_locally(&mut self, repository: &mut Repository, change: Change) -> Result<bool> {
         let is_changed = change != Change::Nothing;
         let mut records = Vec::new();
@@ -260,9 +263,9 @@ impl<'a> Watcher<'a> {
             self.downloader.find_missing(repository)?;
         }
 
-        // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the host. A
-        // failure reopens the repository. Each step therefore backs off after a failure, so that the next pass
-        // skips the step and connects to the host.
+        // The next two steps, `maintain` and `resume_checkout`, may fail for lack of data from the
+        // host. A failure reopens the repository. Each step therefore backs off after a failure, so
+        // that the next pass skips the step and connects to the host.
         if (is_changed || self.maintenance_backoff.has_failed()) && self.maintenance_backoff.start()
         {
             if is_key_forked(repository) {
@@ -282,8 +285,8 @@ impl<'a> Watcher<'a> {
             self.resume_backoff.reset();
         }
 
-        // Skip recording and updating while an interrupted checkout cannot be resumed. Both would try to resume
-        // it too, and would fail before the missing contents can be downloaded.
+        // Skip recording and updating while an interrupted checkout cannot be resumed. Both would
+        // try to resume it too, and would fail before the missing contents can be downloaded.
         if has_history && !self.resume_backoff.has_failed() {
             // The first exchange may bring a new space key, so nothing is recorded before it.
             if self.exchanges.has_attempted() {
@@ -326,8 +329,8 @@ impl<'a> Watcher<'a> {
         Ok(!records.is_empty())
     }
 
-    /// Reacts to received records, for example by changing the space key or by restoring withdrawn changes.
-    /// Returns the records that it wrote.
+    /// Reacts to received records, for example by changing the space key or by restoring withdrawn
+    /// changes. Returns the records that it wrote.
     fn maintain(&mut self, repository: &mut Repository) -> Result<Vec<Version>> {
         let mut records = Vec::new();
         if self.is_connected(repository) || has_connected_mirror(repository) {
@@ -336,8 +339,9 @@ impl<'a> Watcher<'a> {
                 .manual()
                 .maintain(&mut repository.replica)?;
             if !written.is_empty() {
-                // Sync the account now, because the hosts need a new pass after a key change. Also refresh
-                // the store, because the new records may include a fork proof, which withdraws changes.
+                // Sync the account now, because the hosts need a new pass after a key change. Also
+                // refresh the store, because the new records may include a fork proof, which
+                // withdraws changes.
                 self.exchanges.request(Duration::ZERO);
                 repository.store.refresh(&repository.replica)?;
                 records.extend(written);
@@ -347,7 +351,8 @@ impl<'a> Watcher<'a> {
         Ok(records)
     }
 
-    /// Exchanges records with the mirrors and the data folder, where another process may also have added a host.
+    /// Exchanges records with the mirrors and the data folder, where another process may also have
+    /// added a host.
     fn sync_folder(&mut self, repository: &mut Repository) -> Result<()> {
         if !repository.replica.sync_mirrors()?.is_empty() {
             self.session.announce(&mut repository.replica);
@@ -383,8 +388,8 @@ impl<'a> Watcher<'a> {
         self.session.status(&repository.replica).is_some()
     }
 
-    /// Returns whether the next connection attempt will probably succeed. The next pass then waits for it, so
-    /// that a checkout does not proceed without contents that the host has.
+    /// Returns whether the next connection attempt will probably succeed. The next pass then waits
+    /// for it, so that a checkout does not proceed without contents that the host has.
     fn expects_connection(&self, repository: &Repository) -> bool {
         self.session.host_count() > 0
             && !self.is_connected(repository)
@@ -457,7 +462,8 @@ impl<'a> Watcher<'a> {
             .await
     }
 
-    /// Returns the earliest timer that had not expired when the pass `started`. That pass has handled the others.
+    /// Returns the earliest timer that had not expired when the pass `started`. That pass has
+    /// handled the others.
     fn next_timer(&self, started: Instant) -> Instant {
         let mut timers = self.recorder.timers();
         timers.extend(self.updater.timers());
@@ -471,8 +477,8 @@ impl<'a> Watcher<'a> {
             .fold(self.exchanges.due_at(), Instant::min)
     }
 
-    /// Runs the session until there is a reason for another pass: news from the data folder, a mirror or the host,
-    /// a changed file, or the `deadline`.
+    /// Runs the session until there is a reason for another pass: news from the data folder, a
+    /// mirror or the host, a changed file, or the `deadline`.
     async fn sleep(
         &mut self,
         repository: &mut Repository,
@@ -502,8 +508,8 @@ impl<'a> Watcher<'a> {
         self.reporter.outcome(outcome);
     }
 
-    /// Reports new problems, and returns whether the folder is synced or partly synced. Returns `None` while work
-    /// is in progress, or no host or mirror is connected.
+    /// Reports new problems, and returns whether the folder is synced or partly synced. Returns
+    /// `None` while work is in progress, or no host or mirror is connected.
     fn final_outcome(&mut self, repository: &Repository) -> Option<Outcome> {
         let mirrors = repository.mirrors();
         let failures = mirrors.iter().filter_map(MirrorReport::describe_failure);
@@ -577,7 +583,8 @@ fn record_counts(repository: &Repository) -> (usize, usize) {
     )
 }
 
-/// Returns the session's next event, skipping messages that change neither the records nor the sync status.
+/// Returns the session's next event, skipping messages that change neither the records nor the sync
+/// status.
 async fn next_news(
     session: &mut Session,
     repository: &mut Repository,

@@ -12,14 +12,15 @@ use tokio::sync::Notify;
 
 use crate::repository::{Login, Repository};
 
-/// A scan is due once no file has changed for this long, and at the latest `MAX_DEBOUNCE` after the first
-/// change.
+/// A scan is due once no file has changed for this long, and at the latest `MAX_DEBOUNCE` after the
+/// first change.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 /// How long file system events are collected before `watch` looks at them.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
-/// Periodic scans find the changes that cause no event, such as writes through a memory map. Their interval grows
-/// with the number of files, so that they take the same share of the time in a large folder as in a small one.
+/// Periodic scans find the changes that cause no event, such as writes through a memory map. Their
+/// interval grows with the number of files, so that they take the same share of the time in a large
+/// folder as in a small one.
 const RESCAN_INTERVAL_PER_FILE: Duration = Duration::from_millis(20);
 const MIN_RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
@@ -32,14 +33,15 @@ const MAX_PATHS: usize = 4096;
 /// Collects file system events, and decides when the working directory is scanned.
 pub(super) struct Monitor {
     _watcher: Option<RecommendedWatcher>,
-    /// The error that keeps file system events from arriving for some or all directories. It is unset while
-    /// events work.
+    /// The error that keeps file system events from arriving for some or all directories. It is
+    /// unset while events work.
     failure: Arc<OnceLock<String>>,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
     /// Signalled when a path is queued or events are lost.
     signal: Arc<Notify>,
-    /// The times of the first and the last change since the last scan, or `None` if no scan is pending.
+    /// The times of the first and the last change since the last scan, or `None` if no scan is
+    /// pending.
     pending: Option<(Instant, Instant)>,
     /// Whether the pending scan is expected to find a change, unlike a periodic scan.
     expects_change: bool,
@@ -117,9 +119,9 @@ impl Monitor {
         }
     }
 
-    /// Returns whether a scan is due. Events for ignored paths and for
-    /// paths that match the index, such as those that a checkout wrote, do not count. Neither do writes to the
-    /// files that `is_deferred` accepts, because their scan is already scheduled.
+    /// Returns whether a scan is due. Events for ignored paths and for paths that match the index,
+    /// such as those that a checkout wrote, do not count. Neither do writes to the files that
+    /// `is_deferred` accepts, because their scan is already scheduled.
     pub(super) fn is_due(
         &mut self,
         repository: &Repository,
@@ -153,7 +155,8 @@ impl Monitor {
         })
     }
 
-    /// Returns once there are events for [`is_due`](Monitor::is_due). Call that after cancelling this, too.
+    /// Returns once there are events for [`is_due`](Monitor::is_due). Call that after cancelling
+    /// this, too.
     pub(super) async fn changed(&self) {
         self.signal.notified().await;
         tokio::time::sleep(EVENT_BATCH_DELAY).await;
@@ -182,8 +185,8 @@ impl Monitor {
         self.pending = Some((self.pending.map_or(now, |(first, _)| first), now));
     }
 
-    /// Postpones the pending scan after a failed attempt that took `duration`. The delay is a multiple of
-    /// `duration`, and doubles with each of the first few failures.
+    /// Postpones the pending scan after a failed attempt that took `duration`. The delay is a
+    /// multiple of `duration`, and doubles with each of the first few failures.
     pub(super) fn defer(&mut self, duration: Duration) {
         self.expects_change = true;
         self.deferrals = (self.deferrals + 1).min(5);
@@ -191,8 +194,9 @@ impl Monitor {
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, MIN_RESCAN_INTERVAL);
     }
 
-    /// Marks the pending scan as done, and schedules the next periodic scan of a folder with this number of
-    /// `files`. That scan comes early if a deferred file is due before it, at `deferred_until`.
+    /// Marks the pending scan as done, and schedules the next periodic scan of a folder with this
+    /// number of `files`. That scan comes early if a deferred file is due before it, at
+    /// `deferred_until`.
     pub(super) fn scanned(&mut self, files: usize, deferred_until: Option<Instant>) {
         self.deferrals = 0;
         self.expects_change = false;
@@ -207,8 +211,8 @@ impl Monitor {
         self.rescan_at = deferred_until.map_or(periodic, |due_at| due_at.min(periodic));
     }
 
-    /// Returns a warning for the user if file system events are unavailable, so that changes are noticed
-    /// late.
+    /// Returns a warning for the user if file system events are unavailable, so that changes are
+    /// noticed late.
     pub(super) fn problem(&self) -> Option<String> {
         let cause = self.failure.get()?;
         Some(format!(

@@ -1,36 +1,39 @@
-//! Defers the recording of files that keep changing, because every recorded state stays in the history.
+//! Defers the recording of files that keep changing, because every recorded state stays in the
+//! history.
 //!
-//! Each recording lengthens a file's *quiet period*. A change that follows a recording within that period is
-//! deferred until the file has been unchanged for that long, or until a deadline. Any other change waits only
-//! for the write to end.
+//! Each recording lengthens a file's *quiet period*. A change that follows a recording within that
+//! period is deferred until the file has been unchanged for that long, or until a deadline. Any
+//! other change waits only for the write to end.
 //!
-//! Any save may be the last before a laptop is closed. The wait is therefore short, until the file's recent
-//! recordings have cost a noticeable part of a quota.
+//! Any save may be the last before a laptop is closed. The wait is therefore short, until the
+//! file's recent recordings have cost a noticeable part of a quota.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 /// Each recording adds one second to the quiet period for every this many bytes of the file, within
-/// [`MIN_STEP`] and [`MAX_STEP`]. Small files are cheap to store, so more of their edits are recorded at once.
+/// [`MIN_STEP`] and [`MAX_STEP`]. Small files are cheap to store, so more of their edits are
+/// recorded at once.
 const BYTES_PER_STEP_SECOND: f64 = 20_000.0;
 const MIN_STEP: Duration = Duration::from_millis(500);
 const MAX_STEP: Duration = Duration::from_secs(5);
 const MAX_QUIET_PERIOD: Duration = Duration::from_secs(30);
-/// The longest time for which a file must stay unchanged, until its recordings since the last reset add up to
-/// [`SHORT_WAIT_BYTES`].
+/// The longest time for which a file must stay unchanged, until its recordings since the last reset
+/// add up to [`SHORT_WAIT_BYTES`].
 const SHORT_WAIT: Duration = Duration::from_secs(8);
 const SHORT_WAIT_BYTES: u64 = 50_000_000;
 /// A file's quiet period is reset once the file has needed no recording for this long.
 const RESET_AFTER: Duration = Duration::from_secs(120);
-/// A file that keeps changing is recorded after this many quiet periods, within [`MIN_DEFERRAL`] and
-/// [`MAX_DEFERRAL`].
+/// A file that keeps changing is recorded after this many quiet periods, within [`MIN_DEFERRAL`]
+/// and [`MAX_DEFERRAL`].
 const QUIET_PERIODS_PER_DEFERRAL: u32 = 10;
 const MIN_DEFERRAL: Duration = Duration::from_secs(60);
 const MAX_DEFERRAL: Duration = Duration::from_secs(300);
-/// A write counts as finished once the file has been unchanged for one second per megabyte, up to this time.
+/// A write counts as finished once the file has been unchanged for one second per megabyte, up to
+/// this time.
 const MAX_SETTLING_TIME: Duration = Duration::from_secs(1);
-/// If a file changed while it was read, the next forced attempt waits for this multiple of the failed
-/// attempt's duration. Such a file then leaves most of the time to the other files.
+/// If a file changed while it was read, the next forced attempt waits for this multiple of the
+/// failed attempt's duration. Such a file then leaves most of the time to the other files.
 const RETRY_FACTOR: u32 = 10;
 
 /// The recently recorded files and the deferred files, by path.
@@ -74,8 +77,8 @@ pub(super) struct Decisions {
 }
 
 impl Pacer {
-    /// Returns whether to leave the changed file at `path` to a later scan, and adds the answer to `decisions`.
-    /// `size` is in bytes, and `age` is the time from the file's last change to `now`.
+    /// Returns whether to leave the changed file at `path` to a later scan, and adds the answer to
+    /// `decisions`. `size` is in bytes, and `age` is the time from the file's last change to `now`.
     pub(super) fn defers(
         &self,
         decisions: &mut Decisions,
@@ -141,7 +144,8 @@ impl Pacer {
         self.deferred = decisions.deferred;
     }
 
-    /// Defers an admitted file after all, because it changed while it was read. The attempt took `duration`.
+    /// Defers an admitted file after all, because it changed while it was read. The attempt took
+    /// `duration`.
     pub(super) fn retry(
         &mut self,
         decisions: &mut Decisions,
@@ -164,8 +168,9 @@ impl Pacer {
         decisions.deferred.insert(path.to_owned(), file);
     }
 
-    /// Makes the deferred files that `is_selected` accepts due now, and returns whether there are any. Each file
-    /// is released only once, so that a file that cannot be recorded does not keep the caller waiting.
+    /// Makes the deferred files that `is_selected` accepts due now, and returns whether there are
+    /// any. Each file is released only once, so that a file that cannot be recorded does not keep
+    /// the caller waiting.
     pub(super) fn release(&mut self, is_selected: impl Fn(&str) -> bool, now: Instant) -> bool {
         let mut has_released = false;
         for (path, file) in &mut self.deferred {
@@ -186,7 +191,8 @@ impl Pacer {
         self.deferred.keys().map(String::as_str)
     }
 
-    /// Returns when the first deferred file is due unless it changes again, or `None` if no file is deferred.
+    /// Returns when the first deferred file is due unless it changes again, or `None` if no file is
+    /// deferred.
     pub(super) fn due_at(&self) -> Option<Instant> {
         self.deferred.values().map(DeferredFile::due_at).min()
     }
@@ -216,8 +222,8 @@ mod tests {
         recorded
     }
 
-    /// Simulates a file of `size` bytes that is written at the start of each second in `writes`, and scanned
-    /// 200 ms into every second. Returns the seconds in which the file is recorded.
+    /// Simulates a file of `size` bytes that is written at the start of each second in `writes`,
+    /// and scanned 200 ms into every second. Returns the seconds in which the file is recorded.
     fn recordings(size: u64, writes: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let writes: Vec<_> = writes.into_iter().collect();
         let start = Instant::now();

@@ -71,7 +71,8 @@ impl Recorder {
         self.monitor.request_scan();
     }
 
-    /// Returns whether a change is waiting to be recorded, even one whose event has only just arrived.
+    /// Returns whether a change is waiting to be recorded, even one whose event has only just
+    /// arrived.
     pub(super) fn has_pending_change(&mut self) -> bool {
         self.monitor.flush_events();
         self.state() == RecordState::Pending
@@ -83,8 +84,8 @@ impl Recorder {
         Some((first.to_owned(), self.pacer.deferred_paths().len()))
     }
 
-    /// Schedules the recording of the deferred files that a checkout of head would change, and returns whether
-    /// there are any. The checkout would otherwise have to skip them.
+    /// Schedules the recording of the deferred files that a checkout of head would change, and
+    /// returns whether there are any. The checkout would otherwise have to skip them.
     pub(super) fn release_outdated(&mut self, repository: &mut Repository) -> Result<bool> {
         if self.pacer.due_at().is_none() {
             return Ok(false);

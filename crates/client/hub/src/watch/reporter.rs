@@ -30,8 +30,8 @@ pub(super) enum Task {
     Merge,
 }
 
-/// Returns the current problems of the `hub watch` that runs in this working directory, if there is such a
-/// process.
+/// Returns the current problems of the `hub watch` that runs in this working directory, if there is
+/// such a process.
 pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
     let text = std::fs::read_to_string(location.state_path(PROBLEMS_FILE)).unwrap_or_default();
     let is_running = || matches!(Lock::try_acquire(&location.state_path("watch")), Ok(None));
@@ -46,11 +46,11 @@ pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
 pub(super) enum Outcome {
     /// The last [`Outcome::Synced`] may no longer be true, and work is in progress.
     Syncing,
-    /// Some changed files are recorded only once they stop changing. The fields are the first path and the number
-    /// of files.
+    /// Some changed files are recorded only once they stop changing. The fields are the first path
+    /// and the number of files.
     Deferred(String, usize),
-    /// Every save is recorded. Every host has all records and current files, and the files on disk are up to
-    /// date. The field is the folder's latest version.
+    /// Every save is recorded. Every host has all records and current files, and the files on disk
+    /// are up to date. The field is the folder's latest version.
     Synced(Frontier),
     /// Nothing is in progress, but something is missing on a host or on this device.
     PartlySynced(Frontier),
@@ -84,7 +84,8 @@ pub(super) struct Reporter<'a> {
     is_ready: bool,
     /// What the user was last told about the connection, if anything.
     is_connected: Option<bool>,
-    /// `None` before the first report, and after a disconnection, a recording or a report of progress.
+    /// `None` before the first report, and after a disconnection, a recording or a report of
+    /// progress.
     outcome: Option<Outcome>,
     /// The current problems of each task, as sentences for the user.
     problems: BTreeMap<Task, Vec<String>>,
@@ -151,8 +152,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Reports the state of the folder if it has changed. [`Outcome::Syncing`] is reported only to retract
-    /// [`Outcome::Synced`].
+    /// Reports the state of the folder if it has changed. [`Outcome::Syncing`] is reported only to
+    /// retract [`Outcome::Synced`].
     pub(super) fn outcome(&mut self, outcome: Outcome) {
         let is_news = match outcome {
             Outcome::Syncing => matches!(self.outcome, Some(Outcome::Synced(_))),
@@ -164,8 +165,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Reports a recording. The next outcome is reported even if it is the same, so that the last line names
-    /// the files that are still deferred.
+    /// Reports a recording. The next outcome is reported even if it is the same, so that the last
+    /// line names the files that are still deferred.
     pub(super) fn recorded(&mut self, version: &Frontier, recording: &Recording) {
         self.forget_error();
         self.outcome = None;
@@ -211,8 +212,9 @@ impl<'a> Reporter<'a> {
         self.print(Event::new("updated", message).at(version).with_count(files));
     }
 
-    /// Replaces the reasons why mirrors cannot be used. After a change, the next outcome is reported even if it
-    /// is the same, so that the user learns when a drive that has returned is synced.
+    /// Replaces the reasons why mirrors cannot be used. After a change, the next outcome is
+    /// reported even if it is the same, so that the user learns when a drive that has returned is
+    /// synced.
     pub(super) fn set_mirror_failures(&mut self, failures: Vec<String>) {
         if self
             .problems
@@ -265,12 +267,12 @@ impl<'a> Reporter<'a> {
         new.for_each(|problem| self.warn(problem));
     }
 
-    /// Replaces the problems of a task without reporting them, and returns the previous problems. Updates
-    /// the file that `hub status` reads.
+    /// Replaces the problems of a task without reporting them, and returns the previous problems.
+    /// Updates the file that `hub status` reads.
     fn store_problems(&mut self, task: Task, problems: Vec<String>) -> Vec<String> {
         let old = self.problems.insert(task, problems).unwrap_or_default();
-        // Only the problems of `Task::Monitor` and `Task::Connect` go into the file, because `hub status`
-        // detects the other problems itself.
+        // Only the problems of `Task::Monitor` and `Task::Connect` go into the file, because
+        // `hub status` detects the other problems itself.
         if old != self.problems[&task] && matches!(task, Task::Monitor | Task::Connect) {
             let lines = [Task::Monitor, Task::Connect]
                 .into_iter()

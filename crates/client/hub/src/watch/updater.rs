@@ -1,4 +1,5 @@
-//! Brings the files on disk up to date: downloads contents, merges concurrent edits, and checks out.
+//! Brings the files on disk up to date: downloads contents, merges concurrent edits, and checks
+//! out.
 
 use std::collections::HashSet;
 use std::mem::replace;
@@ -19,18 +20,19 @@ use crate::space::Download;
 use crate::sync::missing_contents;
 use crate::worktree::{LocalChanges, Reason};
 
-/// The number of download attempts, about 2 s in total, after which a checkout proceeds without the missing
-/// contents.
+/// The number of download attempts, about 2 s in total, after which a checkout proceeds without the
+/// missing contents.
 const AWAITED_DOWNLOADS: u32 = 8;
 
-/// A download advances in steps, between which `watch` records saves and updates files. A step lasts
-/// `STEP_PER_PAUSE` times as long as the pause before it, so that the download of a large folder keeps its speed.
-/// It ends early when a recording is due.
+/// A download advances in steps, between which `watch` records saves and updates files. A step
+/// lasts `STEP_PER_PAUSE` times as long as the pause before it, so that the download of a large
+/// folder keeps its speed. It ends early when a recording is due.
 const STEP_PER_PAUSE: u32 = 4;
 const MIN_STEP: Duration = Duration::from_secs(1);
 const MAX_STEP: Duration = Duration::from_secs(5);
 
-/// The interval between checks of the files that another process has locked. Unlocking causes no event.
+/// The interval between checks of the files that another process has locked. Unlocking causes no
+/// event.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The file contents that this device still has to download.
@@ -197,7 +199,8 @@ pub(super) struct Updater {
     backoff: Backoff,
     /// The backoff for retrying the paths that an earlier checkout could not update.
     outdated_paths_backoff: Backoff,
-    /// Whether the last checkout skipped a file with an unrecorded edit. Once recorded, that edit needs a merge.
+    /// Whether the last checkout skipped a file with an unrecorded edit. Once recorded, that edit
+    /// needs a merge.
     has_skipped_edit: bool,
     /// When the locked files are checked next.
     lock_check_at: Instant,
@@ -239,13 +242,15 @@ impl Updater {
         }
     }
 
-    /// Makes the next update attempt the merge again, because another command may have downloaded contents.
+    /// Makes the next update attempt the merge again, because another command may have downloaded
+    /// contents.
     pub(super) fn note_reopened(&mut self) {
         self.merged_head = MergedHead::default();
     }
 
-    /// Merges concurrent edits and checks out the folder's latest version, if that is due. Also retries the
-    /// paths that an earlier checkout left outdated. Returns the records that the merge wrote.
+    /// Merges concurrent edits and checks out the folder's latest version, if that is due. Also
+    /// retries the paths that an earlier checkout left outdated. Returns the records that the merge
+    /// wrote.
     pub(super) fn update(
         &mut self,
         repository: &mut Repository,
@@ -297,13 +302,14 @@ impl Updater {
             .unmaterialized()
             .any(|(_, reason)| reason == Reason::Unrecorded);
         if self.has_skipped_edit {
-            // The checkout found an unrecorded edit, whose file system event has probably not arrived yet.
-            // Request a scan, so that the edit is recorded without waiting for that event.
+            // The checkout found an unrecorded edit, whose file system event has probably not
+            // arrived yet. Request a scan, so that the edit is recorded without waiting for that
+            // event.
             recorder.request_scan();
         }
 
-        // Recompute the list of contents to download. The checkout may have freed disk space for more
-        // downloads, or removed a damaged download that must be repeated.
+        // Recompute the list of contents to download. The checkout may have freed disk space for
+        // more downloads, or removed a damaged download that must be repeated.
         downloader.find_missing(repository)?;
 
         // `watch` resolves the other reasons itself, or reports them in another task.

@@ -12,8 +12,8 @@ use super::reporter::{PROGRESS_INTERVAL, Reporter};
 use crate::repository::{Repository, unsent_report};
 use crate::sync::{Repair, dispensable_packs, repack};
 
-/// How long one iteration of the main loop waits for the host to confirm uploaded file contents. The upload
-/// continues after this time.
+/// How long one iteration of the main loop waits for the host to confirm uploaded file contents.
+/// The upload continues after this time.
 const CONFIRM_WAIT: Duration = Duration::from_millis(150);
 
 /// An upload counts as refused once no transfer has advanced for this long. `watch` also waits this
@@ -22,8 +22,8 @@ const REFUSAL_DELAY: Duration = Duration::from_secs(10);
 
 /// The upload over one connection.
 pub(super) struct Uploader {
-    /// A sentence for each reason why hosts lack current files. `None` until the upload has ended, and the host
-    /// was asked which files it lacks.
+    /// A sentence for each reason why hosts lack current files. `None` until the upload has ended,
+    /// and the host was asked which files it lacks.
     problems: Option<Vec<String>>,
     /// When this device last wrote or received a record, or else when the connection opened.
     changed_at: Instant,
@@ -63,7 +63,8 @@ impl Uploader {
         self.problems.as_deref()
     }
 
-    /// Returns whether the records changed so recently that the rest of the change may still arrive.
+    /// Returns whether the records changed so recently that the rest of the change may still
+    /// arrive.
     pub(super) fn has_recent_change(&self) -> bool {
         self.changed_at.elapsed() < REFUSAL_DELAY
     }
@@ -80,7 +81,8 @@ impl Uploader {
         self.progress_at = Instant::now();
     }
 
-    /// Does the next step of the upload if that is due, and returns whether it was. The records must be in sync.
+    /// Does the next step of the upload if that is due, and returns whether it was. The records
+    /// must be in sync.
     pub(super) async fn step(
         &mut self,
         session: &mut Session,
@@ -108,9 +110,9 @@ impl Uploader {
         }
     }
 
-    /// Waits briefly for the host to confirm the packs (bundles of file contents) that this device uploads.
-    /// Once the host has confirmed them or has stopped fetching them, asks the host which current files it
-    /// lacks.
+    /// Waits briefly for the host to confirm the packs (bundles of file contents) that this device
+    /// uploads. Once the host has confirmed them or has stopped fetching them, asks the host which
+    /// current files it lacks.
     async fn upload(
         &mut self,
         session: &mut Session,
@@ -127,7 +129,8 @@ impl Uploader {
         let dispensable = dispensable_packs(repository)?;
         let replica = &mut repository.replica;
         let mut packs = replica.files().unconfirmed_files(&node);
-        // Also upload the packs that the host lacked when it was last asked, although it may have confirmed them.
+        // Also upload the packs that the host lacked when it was last asked, although it may have
+        // confirmed them.
         let lacked = repository.missing_packs.at(&url).unwrap_or_default();
         if !lacked.is_empty() {
             let complete = replica.files().complete_files().into_iter();
@@ -163,8 +166,9 @@ impl Uploader {
         let missing = missing.await?.iter().map(|pack| pack.id).collect();
         repository.missing_packs.set(&url, &missing);
         let unsent = unsent_report(repository)?;
-        // If a host lacks files that this device cannot upload, another device may upload them. `watch` is
-        // connected to just one host, so it notices an upload to another host only during an exchange.
+        // If a host lacks files that this device cannot upload, another device may upload them.
+        // `watch` is connected to just one host, so it notices an upload to another host only
+        // during an exchange.
         if session.host_count() > 1 && !unsent.describe_unsendable().is_empty() {
             exchanges.request_recheck();
         }

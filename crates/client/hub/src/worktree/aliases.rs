@@ -1,5 +1,6 @@
-//! Keeps a checkout from using an *alias*: a name that leads to an entry which its directory lists under another
-//! name. On FAT32, `GIT~1` and `.git.` are aliases of `.git`. Each file system has its own rules, so hub asks the disk.
+//! Keeps a checkout from using an *alias*: a name that leads to an entry which its directory lists
+//! under another name. On FAT32, `GIT~1` and `.git.` are aliases of `.git`. Each file system has
+//! its own rules, so hub asks the disk.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::fd::AsFd;
@@ -13,8 +14,8 @@ use super::files::CREATE;
 use super::names::{COPY_NAME, Folding, RESERVED, ancestors, fold_case, join, split};
 use super::{IGNORE_FILE, Index, Reason, STATE_DIRECTORY};
 
-/// Detects aliases for one phase of a checkout. It caches listings, so the caller must report the names that it adds
-/// or removes.
+/// Detects aliases for one phase of a checkout. It caches listings, so the caller must report the
+/// names that it adds or removes.
 pub(super) struct AliasGuard {
     folding: Folding,
     /// The listings, by the directory's path.
@@ -56,8 +57,9 @@ impl AliasGuard {
         }
     }
 
-    /// Fails with `ENOTDIR` if the last component of `path` is an alias in `directory`. A difference that
-    /// [`Folding`] covers is allowed, because some disks list every name in one case or Unicode form.
+    /// Fails with `ENOTDIR` if the last component of `path` is an alias in `directory`. A
+    /// difference that [`Folding`] covers is allowed, because some disks list every name in one
+    /// case or Unicode form.
     pub(super) fn check(&mut self, directory: &Directory, path: &str) -> Result<(), Errno> {
         let (parent, name) = split(path);
         let cached = self.listings.get(parent);
@@ -74,7 +76,8 @@ impl AliasGuard {
         is_listed.then_some(()).ok_or(Errno::NOTDIR)
     }
 
-    /// Whether the disk lists `path`, which has passed [`check`](Self::check), in another case or Unicode form.
+    /// Whether the disk lists `path`, which has passed [`check`](Self::check), in another case or
+    /// Unicode form.
     pub(super) fn is_respelled(&self, path: &str) -> bool {
         let (parent, name) = split(path);
         let listing = self.listings.get(parent);
@@ -101,7 +104,8 @@ impl AliasGuard {
         self.listings.extract_if(below, |_, _| true).for_each(drop);
     }
 
-    /// Fails with `EILSEQ` if `directory` would store `name` as another name, or take it for a reserved one.
+    /// Fails with `EILSEQ` if `directory` would store `name` as another name, or take it for a
+    /// reserved one.
     pub(super) fn check_new(
         &mut self,
         root: &Directory,
@@ -119,8 +123,8 @@ impl AliasGuard {
     }
 }
 
-/// A temporary directory in which names are tried. If a name were tried at its destination, a crash could leave a
-/// `.git` there, and each new file would need a listing of a large directory.
+/// A temporary directory in which names are tried. If a name were tried at its destination, a crash
+/// could leave a `.git` there, and each new file would need a listing of a large directory.
 struct NameProbe {
     parent: Directory,
     directory: Directory,
@@ -144,7 +148,8 @@ impl NameProbe {
     }
 
     fn check(&mut self, name: &str) -> Result<(), Errno> {
-        // A rename is cheaper than a new file, but does nothing if `name` is an alias of the previous name.
+        // A rename is cheaper than a new file, but does nothing if `name` is an alias of the
+        // previous name.
         let previous = self.current.take();
         let is_renamed = previous
             .is_some_and(|old| renameat(&self.directory, old, &self.directory, name).is_ok());
@@ -184,8 +189,9 @@ impl Drop for NameProbe {
     }
 }
 
-/// Marks an entry as not written if it is a second spelling of another entry's file. Up to 0.4.0, a checkout
-/// adopted such spellings unless they differed only in case. Deleting either one would delete both.
+/// Marks an entry as not written if it is a second spelling of another entry's file. Up to 0.4.0, a
+/// checkout adopted such spellings unless they differed only in case. Deleting either one would
+/// delete both.
 pub(super) fn drop_second_spellings(root: &Path, index: &mut Index) {
     let mut spellings: HashMap<_, Vec<&str>> = HashMap::new();
     for entry in &index.entries {

@@ -1,10 +1,10 @@
-//! Applies a checkout plan to the working tree. If a step fails, its path stays as it was, and the checkout
-//! continues with the other paths.
+//! Applies a checkout plan to the working tree. If a step fails, its path stays as it was, and the
+//! checkout continues with the other paths.
 //!
 //! A checkout is crash-safe because it works in this order. It writes all new contents to a staging
-//! directory and syncs them to disk. It writes the marker file, which shows that a checkout is in progress.
-//! It changes the tree by atomic renames and syncs those to disk. Finally it saves the index and removes
-//! the marker file.
+//! directory and syncs them to disk. It writes the marker file, which shows that a checkout is in
+//! progress. It changes the tree by atomic renames and syncs those to disk. Finally it saves the
+//! index and removes the marker file.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -44,8 +44,9 @@ pub(super) enum NextChange {
     StateFile,
 }
 
-/// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change of the
-/// tree or of the state files, and must write the checkout marker before the first change of the tree.
+/// Applies `plan` to a tree whose saved index is `saved`. `before_change` runs before each change
+/// of the tree or of the state files, and must write the checkout marker before the first change of
+/// the tree.
 pub(super) fn apply(
     worktree: &Worktree,
     rules: &mut IgnoreRules<'_>,
@@ -119,8 +120,9 @@ pub(super) fn apply(
     Ok(checkout)
 }
 
-/// Copies the entries of the `outdated` paths, which the checkout did not update, from the `old` index to
-/// the new one. Also copies the entries of their parent directories, if the new index lacks them.
+/// Copies the entries of the `outdated` paths, which the checkout did not update, from the `old`
+/// index to the new one. Also copies the entries of their parent directories, if the new index
+/// lacks them.
 fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     let index = &mut checkout.index;
     let mut kept = BTreeMap::new();
@@ -139,8 +141,8 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     index.unmaterialized.dedup_by(|a, b| a.0 == b.0);
 }
 
-/// A private directory for files that will be renamed into the tree. Each file's name is the position of
-/// its entry in the new index.
+/// A private directory for files that will be renamed into the tree. Each file's name is the
+/// position of its entry in the new index.
 struct Staging {
     path: std::path::PathBuf,
     directory: File,
@@ -165,8 +167,8 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        // Delete any staged files that are left, to free their disk space. If the deletion fails, the next
-        // checkout tries again.
+        // Delete any staged files that are left, to free their disk space. If the deletion fails,
+        // the next checkout tries again.
         fs::remove_dir_all(&self.path).ok();
     }
 }
@@ -183,13 +185,15 @@ struct Applier<'a, 'w> {
     times: HashMap<NodeId, FileTime>,
     /// The paths whose steps failed.
     failed: HashMap<String, Reason>,
-    /// Syncs the changes to disk. It also covers those of an interrupted checkout that this one resumes.
+    /// Syncs the changes to disk. It also covers those of an interrupted checkout that this one
+    /// resumes.
     batch: SyncBatch,
 }
 
 impl Applier<'_, '_> {
-    /// Looks up the permissions that conflict siblings inherit, so that the other side of a private file is
-    /// private too. `originals` maps each sibling to that file, and `old` describes the disk.
+    /// Looks up the permissions that conflict siblings inherit, so that the other side of a private
+    /// file is private too. `originals` maps each sibling to that file, and `old` describes the
+    /// disk.
     fn find_originals(&mut self, old: &Index, originals: HashMap<NodeId, NodeId>) {
         if originals.is_empty() {
             return;
@@ -215,8 +219,8 @@ impl Applier<'_, '_> {
         }
     }
 
-    /// Writes the new content of each `Step::Write` to the staging directory. If a content cannot be
-    /// written, its step is removed from `steps`, and its path is recorded as failed.
+    /// Writes the new content of each `Step::Write` to the staging directory. If a content cannot
+    /// be written, its step is removed from `steps`, and its path is recorded as failed.
     fn stage(&mut self, steps: &mut Vec<Step>, blobs: &mut impl BlobSource) -> Result<(), Error> {
         let total = steps
             .iter()
@@ -301,8 +305,8 @@ impl Applier<'_, '_> {
                 let entry = &mut self.checkout.index.entries[*position];
                 let file = self.cursor.open(&entry.path)?;
                 let mode = with_executable(file.metadata()?.mode(), entry.executable);
-                // Ignore a failure: the file system may not support permissions, or another user may own
-                // the file.
+                // Ignore a failure: the file system may not support permissions, or another user
+                // may own the file.
                 file.set_permissions(Permissions::from_mode(mode)).ok();
                 entry.stat = Stat::of(&file.metadata()?).untrusted();
                 self.checkout.written += 1;
@@ -372,9 +376,9 @@ impl Applier<'_, '_> {
             result => return Ok(result?),
         }
 
-        // The destination is on another file system than the staging directory, so the staged file cannot
-        // be renamed there. Copy it to the destination directory under a temporary name, and rename the
-        // copy.
+        // The destination is on another file system than the staging directory, so the staged file
+        // cannot be renamed there. Copy it to the destination directory under a temporary name, and
+        // rename the copy.
         let mut staged = staged.take().map_or_else(open_staged, Ok)?;
         let directory = rustix::io::fcntl_dupfd_cloexec(directory, 0)?;
         unlinkat(&directory, COPY_NAME, AtFlags::empty()).ok();
@@ -387,8 +391,8 @@ impl Applier<'_, '_> {
             FileTime::of(&metadata).set_on(&copy).ok();
             durable_fs::sync_file(&copy)?;
 
-            // The user may have edited the destination file during the copy, so check it again before
-            // replacing it.
+            // The user may have edited the destination file during the copy, so check it again
+            // before replacing it.
             match replaces.map_or(Ok(None), |old| self.verify(old))? {
                 Some(_) => renameat(&directory, COPY_NAME, &directory, final_name)?,
                 None => rename_new(directory.as_fd(), COPY_NAME, directory.as_fd(), final_name)?,
@@ -398,9 +402,10 @@ impl Applier<'_, '_> {
         copy_file().inspect_err(|_| _ = unlinkat(&directory, COPY_NAME, AtFlags::empty()))
     }
 
-    /// Checks that the file at `old.path` still has the content that the index entry `old` records, and
-    /// returns the file's stat. Returns `None` if something other than a regular file is at the path. Fails
-    /// with `Reason::Unrecorded` if the file has changed or is missing, and with `Reason::Locked` if it is in use.
+    /// Checks that the file at `old.path` still has the content that the index entry `old` records,
+    /// and returns the file's stat. Returns `None` if something other than a regular file is at the
+    /// path. Fails with `Reason::Unrecorded` if the file has changed or is missing, and with
+    /// `Reason::Locked` if it is in use.
     fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
             Occupant::File { .. } if self.cursor.is_locked(&old.path) => Err(Reason::Locked),
@@ -411,9 +416,9 @@ impl Applier<'_, '_> {
         }
     }
 
-    /// Removes the file at `path`, provided that its metadata still matches `stat`. The file is first moved
-    /// out of the working tree and compared with `stat` afterwards. If another process wrote to the file
-    /// just before the move, the comparison fails, and the file is moved back.
+    /// Removes the file at `path`, provided that its metadata still matches `stat`. The file is
+    /// first moved out of the working tree and compared with `stat` afterwards. If another process
+    /// wrote to the file just before the move, the comparison fails, and the file is moved back.
     fn remove_file(&mut self, path: &str, stat: Stat) -> Result<(), Reason> {
         let (directory, name) = self.cursor.parent(path)?;
         match renameat(directory, name, self.staging, REMOVED) {
@@ -474,8 +479,8 @@ impl Applier<'_, '_> {
         };
     }
 
-    /// Removes the entries at and below the failed paths from the new index, and lists their paths as
-    /// unmaterialized (not up to date on disk). Returns those paths.
+    /// Removes the entries at and below the failed paths from the new index, and lists their paths
+    /// as unmaterialized (not up to date on disk). Returns those paths.
     fn remove_failed_entries(&mut self) -> Vec<String> {
         let index = &mut self.checkout.index;
         let failed = &mut self.failed;
@@ -502,8 +507,8 @@ impl Applier<'_, '_> {
     }
 }
 
-/// Whether the file `name`, which was just moved from the tree to the `staging` directory, still matches
-/// `stat`. The comparison ignores the ctime, which the move itself changes.
+/// Whether the file `name`, which was just moved from the tree to the `staging` directory, still
+/// matches `stat`. The comparison ignores the ctime, which the move itself changes.
 fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
     let metadata = openat(staging, name, READ, Mode::empty())
         .map(File::from)
@@ -512,14 +517,14 @@ fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
     metadata.is_some_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
 }
 
-/// Returns `mode` with the execute bit set for everyone who may read the file if `executable` is true, and
-/// for nobody otherwise.
+/// Returns `mode` with the execute bit set for everyone who may read the file if `executable` is
+/// true, and for nobody otherwise.
 fn with_executable(mode: u32, executable: bool) -> u32 {
     mode & 0o666 | if executable { (mode & 0o444) >> 2 } else { 0 }
 }
 
-/// Gives `file` the owner, group and permissions of `old`, as far as that is allowed. If `executable` is
-/// `Some`, it sets or clears the execute bits instead of copying them.
+/// Gives `file` the owner, group and permissions of `old`, as far as that is allowed. If
+/// `executable` is `Some`, it sets or clears the execute bits instead of copying them.
 fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) -> io::Result<()> {
     let mut mode = executable.map_or(old.mode() & 0o777, |executable| {
         with_executable(old.mode(), executable)
@@ -529,8 +534,8 @@ fn inherit_permissions(file: &File, old: &Metadata, executable: Option<bool>) ->
         && fchown(file, Some(old.uid()), Some(old.gid())).is_err()
         && fchown(file, None, Some(old.gid())).is_err()
     {
-        // The group could not be preserved, so give the new group no more permissions than other users
-        // have.
+        // The group could not be preserved, so give the new group no more permissions than other
+        // users have.
         mode &= !0o070 | (mode & 0o007) << 3;
     }
     if new.mode() & 0o777 != mode {

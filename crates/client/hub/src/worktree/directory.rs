@@ -49,8 +49,8 @@ impl Cursor {
         })
     }
 
-    /// Returns a cursor for changing the tree. For it, a path with an [alias](super::aliases) is absent and cannot
-    /// be created.
+    /// Returns a cursor for changing the tree. For it, a path with an [alias](super::aliases) is
+    /// absent and cannot be created.
     pub(super) fn guarded(worktree: &Worktree) -> io::Result<Self> {
         Ok(Self {
             guard: Some(AliasGuard::new(probes::folding(worktree))),
@@ -58,7 +58,8 @@ impl Cursor {
         })
     }
 
-    /// Opens the directory that contains `path`. Returns that directory and the last component of `path`.
+    /// Opens the directory that contains `path`. Returns that directory and the last component of
+    /// `path`.
     pub(super) fn parent<'p>(&mut self, path: &'p str) -> Result<(BorrowedFd<'_>, &'p str), Errno> {
         let (parent, name) = split(path);
         if self.current.as_ref().map_or("", |(path, _)| path) != parent {
@@ -109,14 +110,16 @@ impl Cursor {
         }
     }
 
-    /// Whether the disk lists `path`, which this cursor has just found, in another case or Unicode form.
+    /// Whether the disk lists `path`, which this cursor has just found, in another case or Unicode
+    /// form.
     pub(super) fn is_respelled(&self, path: &str) -> bool {
         self.guard
             .as_ref()
             .is_some_and(|guard| guard.is_respelled(path))
     }
 
-    /// The type of the file at `path`, or `None` if it is missing or an ancestor is not a directory.
+    /// The type of the file at `path`, or `None` if it is missing or an ancestor is not a
+    /// directory.
     pub(super) fn file_type(&mut self, path: &str) -> Result<Option<FileType>, Errno> {
         match self
             .parent(path)
@@ -128,7 +131,8 @@ impl Cursor {
         }
     }
 
-    /// The metadata of the file at `path`, without following a symlink or needing permission to read it.
+    /// The metadata of the file at `path`, without following a symlink or needing permission to
+    /// read it.
     pub(super) fn metadata(&mut self, path: &str) -> io::Result<Metadata> {
         self.parent(path)?;
         std::fs::symlink_metadata(self.root_path.join(path))
@@ -140,8 +144,8 @@ impl Cursor {
         metadata.is_dir().then(|| Stat::of(&metadata))
     }
 
-    /// Creates a directory unless it exists, and returns its stat. Without a `mode`, the umask decides.
-    /// An ignored directory with another spelling is an obstruction.
+    /// Creates a directory unless it exists, and returns its stat. Without a `mode`, the umask
+    /// decides. An ignored directory with another spelling is an obstruction.
     pub(super) fn make_directory(
         &mut self,
         path: &str,
@@ -179,8 +183,8 @@ impl Cursor {
         result
     }
 
-    /// Corrects the reason why `path` could not be created. Some drivers report a name that they do not allow as if
-    /// its directory were missing.
+    /// Corrects the reason why `path` could not be created. Some drivers report a name that they do
+    /// not allow as if its directory were missing.
     pub(super) fn explain(&mut self, path: &str, reason: Reason) -> Reason {
         let is_free = reason == Reason::Obstructed
             && self.parent(path).is_ok()
@@ -192,13 +196,14 @@ impl Cursor {
         }
     }
 
-    /// Returns whether the system reports that another process has a lock on the file at `path`. SQLite locks a
-    /// database on behalf of its journals.
+    /// Returns whether the system reports that another process has a lock on the file at `path`.
+    /// SQLite locks a database on behalf of its journals.
     pub(super) fn is_locked(&mut self, path: &str) -> bool {
         self.has_lock(path) || self.is_open_journal(path)
     }
 
-    /// Returns whether `path` is a journal of an SQLite database on which another process has a lock.
+    /// Returns whether `path` is a journal of an SQLite database on which another process has a
+    /// lock.
     pub(super) fn is_open_journal(&mut self, path: &str) -> bool {
         let suffixes = ["-wal", "-shm", "-journal"];
         let database = suffixes.iter().find_map(|suffix| path.strip_suffix(suffix));
@@ -209,7 +214,8 @@ impl Cursor {
         let Ok(file) = self.open(path) else {
             return false;
         };
-        // Record locks and `flock` are independent. The latter has no query, so this takes it for a moment.
+        // Record locks and `flock` are independent. The latter has no query, so this takes it for a
+        // moment.
         let whole_file = Flock::from(FlockType::WriteLock);
         matches!(fcntl_getlk(&file, &whole_file), Ok(Some(_)))
             || matches!(file.try_lock(), Err(TryLockError::WouldBlock))

@@ -8,8 +8,8 @@ use crate::text::list_some;
 /// An error from a caller's callback.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A failure to scan the working tree, record its changes or check out a version. Paths in the messages
-/// have their special characters escaped.
+/// A failure to scan the working tree, record its changes or check out a version. Paths in the
+/// messages have their special characters escaped.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A state file could not be read or written.
@@ -39,12 +39,13 @@ pub enum Error {
         list(.0)
     )]
     UnrecordedChanges(Vec<String>),
-    /// These local paths cannot be recorded. For each of them, the repository already has several paths
-    /// that differ from it only in case, and this case-insensitive file system cannot hold those. See
-    /// [`BlockedPath`](super::BlockedPath).
+    /// These local paths cannot be recorded. For each of them, the repository already has several
+    /// paths that differ from it only in case, and this case-insensitive file system cannot hold
+    /// those. See [`BlockedPath`](super::BlockedPath).
     #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
     Blocked(Vec<String>),
-    /// A checkout was interrupted, so the working tree may mix files of the old and the new version.
+    /// A checkout was interrupted, so the working tree may mix files of the old and the new
+    /// version.
     #[error("a checkout was interrupted; run `hub checkout` to finish it")]
     CheckoutInterrupted,
     /// A file could not be copied to `.hub/set-aside`, so it was not removed or replaced either.

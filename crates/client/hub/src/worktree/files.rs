@@ -21,7 +21,8 @@ pub(super) const CREATE: OFlags = OFlags::WRONLY
     .union(OFlags::EXCL)
     .union(OFlags::CLOEXEC);
 
-/// Whether a directory is the root of a mount, including a bind mount, or is on another device than its parent.
+/// Whether a directory is the root of a mount, including a bind mount, or is on another device than
+/// its parent.
 pub(super) fn is_mount_point(path: &Path) -> bool {
     #[cfg(target_os = "linux")]
     {
@@ -45,7 +46,8 @@ pub(super) fn open_regular(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Reads a regular file of at most `limit` bytes. A longer one fails with [`io::ErrorKind::FileTooLarge`].
+/// Reads a regular file of at most `limit` bytes. A longer one fails with
+/// [`io::ErrorKind::FileTooLarge`].
 pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open_regular(path)?
@@ -57,9 +59,9 @@ pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the hash
-/// `blob`. The caller uploads the file, so without the hash check it could publish an edit that the user
-/// has not recorded.
+/// Opens the regular file at `path`, and returns it with its size in bytes if its content has the
+/// hash `blob`. The caller uploads the file, so without the hash check it could publish an edit
+/// that the user has not recorded.
 pub(crate) fn open_if_equal(path: &Path, blob: &BlobId) -> Option<(File, u64)> {
     let mut file = open_regular(path).ok()?;
     let is_equal = stat::hash(&file).ok()? == *blob;
@@ -78,8 +80,8 @@ pub(super) fn is_bad_name(error: Errno) -> bool {
     matches!(error, Errno::NAMETOOLONG | Errno::ILSEQ | Errno::INVAL)
 }
 
-/// Renames `from_name` in the directory `from` to `to_name` in the directory `to`. Fails with `EEXIST` if
-/// the destination exists.
+/// Renames `from_name` in the directory `from` to `to_name` in the directory `to`. Fails with
+/// `EEXIST` if the destination exists.
 pub(super) fn rename_new(
     from: BorrowedFd<'_>,
     from_name: &str,

@@ -1,5 +1,6 @@
-//! The index of a working tree. It records which version of the repository is checked out. For each tracked
-//! path, it has the node (the stable identity of the file or directory) and cached file metadata.
+//! The index of a working tree. It records which version of the repository is checked out. For each
+//! tracked path, it has the node (the stable identity of the file or directory) and cached file
+//! metadata.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
@@ -21,7 +22,8 @@ pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted h
 /// Why a path on disk does not match the version that is checked out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// The path differs only in case or Unicode form from another path, and the file system folds the difference.
+    /// The path differs only in case or Unicode form from another path, and the file system folds
+    /// the difference.
     CaseClash,
     /// A component of the path is reserved, such as `.hub`, or is not allowed by the file system.
     ReservedName,
@@ -29,7 +31,8 @@ pub enum Reason {
     TooLong,
     /// An ignored file, symlink or other untracked file is in the way.
     Obstructed,
-    /// The path is gone from the disk, but does not count as deleted, for example because the index was rebuilt.
+    /// The path is gone from the disk, but does not count as deleted, for example because the index
+    /// was rebuilt.
     Missing,
     /// The checkout would have overwritten or removed an unrecorded change.
     Unrecorded,
@@ -52,9 +55,9 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Returns `true` if this reason is an error that occurred while a checkout updated a path. Returns
-    /// `false` if the update is only postponed, or if this device's file system does not allow the path's
-    /// name.
+    /// Returns `true` if this reason is an error that occurred while a checkout updated a path.
+    /// Returns `false` if the update is only postponed, or if this device's file system does not
+    /// allow the path's name.
     pub fn is_failure(self) -> bool {
         use Reason::{InvalidContent, Locked, MountChanged, NoSpace, Unwritable};
         matches!(
@@ -127,8 +130,8 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     /// `None` for a directory.
     pub(super) blob: Option<BlobId>,
-    /// The executable bit as recorded in the repository. On a file system without permissions, it can
-    /// differ from the bit on disk, which is in `stat`.
+    /// The executable bit as recorded in the repository. On a file system without permissions, it
+    /// can differ from the bit on disk, which is in `stat`.
     pub(super) executable: bool,
     pub(super) stat: Stat,
 }
@@ -144,31 +147,32 @@ impl Entry {
     }
 }
 
-/// The state of the working tree when changes were last recorded or a version was last checked out. That
-/// version is the *base*. The default value is an empty tree at the empty version.
+/// The state of the working tree when changes were last recorded or a version was last checked out.
+/// That version is the *base*. The default value is an empty tree at the empty version.
 ///
-/// The entries describe what is on disk. They match the base except at the *unmaterialized* paths, which a
-/// checkout could not update. At such a path, the entry may be absent, have outdated content, be in an
-/// outdated location, or belong to a node that the base has deleted.
+/// The entries describe what is on disk. They match the base except at the *unmaterialized* paths,
+/// which a checkout could not update. At such a path, the entry may be absent, have outdated
+/// content, be in an outdated location, or belong to a node that the base has deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub(super) target: Target,
     /// Sorted by path, so a directory precedes its contents.
     pub(super) entries: Vec<Entry>,
     pub(super) unmaterialized: Vec<(String, Reason)>,
-    /// The deleted directories that a checkout could not remove because they were not empty. Sorted.
+    /// The deleted directories that a checkout could not remove because they were not empty.
+    /// Sorted.
     pub(super) kept: Vec<String>,
     /// The ignored paths, as hub listed them before 0.3.0. A new index leaves this empty, because
     /// `.hub/ignore-rules` has replaced it.
     pub(super) withheld: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
-    /// Whether the user has yet to confirm a mass deletion, such as the deletion of most tracked files.
-    /// While this flag is set, any deletion needs confirmation, even if the deleted files are no longer the
-    /// majority.
+    /// Whether the user has yet to confirm a mass deletion, such as the deletion of most tracked
+    /// files. While this flag is set, any deletion needs confirmation, even if the deleted files
+    /// are no longer the majority.
     pub(super) is_deletion_pending: bool,
-    /// The permissions of removed files and directories that were not readable by everyone, oldest first. A
-    /// node that is restored gets its permissions back.
+    /// The permissions of removed files and directories that were not readable by everyone, oldest
+    /// first. A node that is restored gets its permissions back.
     pub(super) modes: Vec<(NodeId, u32)>,
 }
 
@@ -178,8 +182,8 @@ impl Index {
         &self.target.version
     }
 
-    /// Remembers the permissions of the entries that `old` has and this index lacks, if they were not
-    /// readable by everyone. A node that is restored later then gets its permissions back.
+    /// Remembers the permissions of the entries that `old` has and this index lacks, if they were
+    /// not readable by everyone. A node that is restored later then gets its permissions back.
     pub(super) fn remember_modes(&mut self, old: &Index) {
         let is_private = |entry: &&Entry| entry.stat.mode.is_some_and(|mode| mode & 0o044 != 0o044);
         let private = old.entries.iter().filter(is_private);
@@ -194,14 +198,15 @@ impl Index {
         }
     }
 
-    /// Whether the working tree stays at the checked-out version instead of following the latest version.
+    /// Whether the working tree stays at the checked-out version instead of following the latest
+    /// version.
     pub fn is_pinned(&self) -> bool {
         self.target.pinned
     }
 
-    /// The paths that a checkout could not bring up to date on disk, each with the reason. Their outdated
-    /// state is never recorded as a user's change, and every checkout tries to update them again. The
-    /// [excluded](Self::excluded) directories are not among them.
+    /// The paths that a checkout could not bring up to date on disk, each with the reason. Their
+    /// outdated state is never recorded as a user's change, and every checkout tries to update them
+    /// again. The [excluded](Self::excluded) directories are not among them.
     pub fn unmaterialized(&self) -> impl Iterator<Item = (&str, Reason)> {
         self.unmaterialized
             .iter()
@@ -230,9 +235,9 @@ impl Index {
             .any(|(_, reason)| reason == Reason::NoSpace)
     }
 
-    /// The deleted directories that a checkout could not remove from disk because they were not empty. Such
-    /// a directory is recorded as new only once it contains something that can be recorded. Excluded
-    /// directories are left out.
+    /// The deleted directories that a checkout could not remove from disk because they were not
+    /// empty. Such a directory is recorded as new only once it contains something that can be
+    /// recorded. Excluded directories are left out.
     pub fn kept_directories(&self) -> Vec<String> {
         let excluded: HashSet<&str> = self.excluded().collect();
         let mut kept = self.kept.clone();
@@ -240,8 +245,8 @@ impl Index {
         kept
     }
 
-    /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry for
-    /// `path`.
+    /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry
+    /// for `path`.
     pub fn node_at(&self, path: &str) -> Option<NodeId> {
         Some(self.entry_at(path)?.node)
     }
@@ -256,7 +261,8 @@ impl Index {
         self.tracked_files().map(|(_, node, blob)| (node, blob))
     }
 
-    /// The paths of the files on disk, and the contents that they had when they were recorded or written.
+    /// The paths of the files on disk, and the contents that they had when they were recorded or
+    /// written.
     pub fn contents(&self) -> impl Iterator<Item = (&str, BlobId)> {
         self.tracked_files().map(|(path, _, blob)| (path, blob))
     }
@@ -268,9 +274,10 @@ impl Index {
             .filter_map(|entry| Some((&*entry.path, entry.node, entry.blob?)))
     }
 
-    /// Replaces the index's list of mount points with the tracked directories that are mount points now. A
-    /// scan skips a directory whose mount differs from what the index records. After this call none
-    /// differs, so the next scan reports the files that a mount or unmount has hidden as deleted.
+    /// Replaces the index's list of mount points with the tracked directories that are mount points
+    /// now. A scan skips a directory whose mount differs from what the index records. After this
+    /// call none differs, so the next scan reports the files that a mount or unmount has hidden as
+    /// deleted.
     pub fn accept_mounts(&mut self, root: &Path) {
         self.mounts.clear();
         for entry in self.entries.iter_mut().filter(|entry| entry.is_directory()) {
@@ -284,8 +291,8 @@ impl Index {
         }
     }
 
-    /// Replaces the provisional replica id `from` with the committed id `to` in all node ids and in the
-    /// base version.
+    /// Replaces the provisional replica id `from` with the committed id `to` in all node ids and in
+    /// the base version.
     pub fn replace_replica(&mut self, from: ReplicaId, to: ReplicaId) {
         let mut base = self.base().to_vec();
         let nodes = self.entries.iter_mut().map(|entry| &mut entry.node);
@@ -294,9 +301,10 @@ impl Index {
         self.target.version = base.into();
     }
 
-    /// Returns the index for the same files on disk in another repository, at its version `target` with the files
-    /// `projection`. `translate` gives each node's id there, or `None` to stop tracking its path. The paths that
-    /// differ from `projection` are unmaterialized until the next checkout.
+    /// Returns the index for the same files on disk in another repository, at its version `target`
+    /// with the files `projection`. `translate` gives each node's id there, or `None` to stop
+    /// tracking its path. The paths that differ from `projection` are unmaterialized until the next
+    /// checkout.
     pub fn translate(
         &self,
         target: Target,
@@ -407,8 +415,9 @@ impl Index {
         })
     }
 
-    /// Whether a mount or an unmount has replaced the tracked directory `entry`, so that its contents are
-    /// hidden rather than deleted. `stat` describes the directory that is now at `path`.
+    /// Whether a mount or an unmount has replaced the tracked directory `entry`, so that its
+    /// contents are hidden rather than deleted. `stat` describes the directory that is now at
+    /// `path`.
     pub(super) fn is_mount_changed(
         &self,
         root: &Path,

@@ -1,12 +1,12 @@
 //! Rename detection: pairs the files and directories found on disk (*items*) with index entries.
 //!
-//! The evidence for a pair is, strongest first: the same directory and name (for files), the same inode together
-//! with a birth time or a matching content, identical content, and the same children (for directories). An inode
-//! number alone is no evidence.
+//! The evidence for a pair is, strongest first: the same directory and name (for files), the same
+//! inode together with a birth time or a matching content, identical content, and the same children
+//! (for directories). An inode number alone is no evidence.
 //!
-//! A file's directory and name outrank its inode, because editors often save by renaming the old file and writing
-//! a new one. The exception is an old file that was renamed to a name that does not look like an editor's backup.
-//! That counts as a real rename.
+//! A file's directory and name outrank its inode, because editors often save by renaming the old
+//! file and writing a new one. The exception is an old file that was renamed to a name that does
+//! not look like an editor's backup. That counts as a real rename.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,7 +17,8 @@ use super::walk::Item;
 use super::{Index, parallel};
 
 /// A one-to-one pairing of the items found on disk with index entries. Files pair with files, and
-/// directories with directories. Items and entries are identified by their positions in their lists.
+/// directories with directories. Items and entries are identified by their positions in their
+/// lists.
 pub(super) struct Matching {
     pub(super) entry_of: Vec<Option<usize>>,
     pub(super) item_of: Vec<Option<usize>>,
@@ -70,8 +71,9 @@ impl Matching {
                 != Some(split(&index.entries[entry].path))
     }
 
-    /// Whether `items[item]` and its parent directory are each paired with the index entry that has the
-    /// same path. If so, the item has not moved, and the caller can skip comparing its old and new paths.
+    /// Whether `items[item]` and its parent directory are each paired with the index entry that has
+    /// the same path. If so, the item has not moved, and the caller can skip comparing its old and
+    /// new paths.
     fn is_in_place(&self, items: &[Item], item: usize) -> bool {
         let has_own_entry =
             |at: usize| items[at].tracked.is_some() && self.entry_of[at] == items[at].tracked;
@@ -128,7 +130,8 @@ impl Matching {
                 .blob
                 .is_some_and(|blob| item.stat.size == entry.stat.size && hash(item) == Some(blob))
         };
-        // If both paths are free, `pair_by_content` finds such a move, and chooses better among equal files.
+        // If both paths are free, `pair_by_content` finds such a move, and chooses better among
+        // equal files.
         let is_unedited_move = |item: &Item, entry: usize| {
             item.tracked != Some(entry)
                 && item.stat.size > 0
@@ -166,8 +169,8 @@ impl Matching {
                     (None, None) => true,
                     (None, Some(moved)) => !item.is_directory && is_backup(&items[moved], item),
                     (Some(_), None) => !item.is_directory,
-                    // The files have exchanged names with each other. Keep the pairing by inode, so that
-                    // each file is recorded as renamed.
+                    // The files have exchanged names with each other. Keep the pairing by inode, so
+                    // that each file is recorded as renamed.
                     (Some(_), Some(_)) => false,
                 };
                 if is_same {
@@ -199,8 +202,8 @@ impl Matching {
             .collect();
         let blobs = parallel::map(&candidates, |&item| hash(&items[item]));
 
-        // Among identical files, prefer a match of both the directory's name and the file's name, then of
-        // the file's name alone.
+        // Among identical files, prefer a match of both the directory's name and the file's name,
+        // then of the file's name alone.
         for names in [2, 1, 0] {
             let mut by_content: HashMap<_, Vec<_>> = HashMap::new();
             for &position in missing
@@ -242,8 +245,8 @@ impl Matching {
     }
 }
 
-/// Whether `item` looks unchanged at its path, apart from its inode number. Files that one checkout has written can
-/// have equal birth times, so a birth time does not make up for that.
+/// Whether `item` looks unchanged at its path, apart from its inode number. Files that one checkout
+/// has written can have equal birth times, so a birth time does not make up for that.
 fn is_renumbered(index: &Index, item: &Item) -> bool {
     item.tracked.is_some_and(|entry| {
         let recorded = &index.entries[entry].stat;
@@ -251,9 +254,9 @@ fn is_renumbered(index: &Index, item: &Item) -> bool {
     })
 }
 
-/// Returns whether `new` has all of `old`, which makes up more than half of it. A changed line rules that out, because
-/// separate files from one template differ in just a few lines. As in git, the unit of comparison is a line, or 64
-/// bytes of a longer line.
+/// Returns whether `new` has all of `old`, which makes up more than half of it. A changed line
+/// rules that out, because separate files from one template differ in just a few lines. As in git,
+/// the unit of comparison is a line, or 64 bytes of a longer line.
 pub(super) fn is_extension(old: &[u8], new: &[u8]) -> bool {
     fn pieces(content: &[u8]) -> impl Iterator<Item = &[u8]> {
         let lines = content.split_inclusive(|&byte| byte == b'\n');
@@ -278,7 +281,8 @@ fn is_backup(moved: &Item, file: &Item) -> bool {
     let name = split(&moved.path).1;
     let original = split(&file.path).1;
     let (stem, extension) = original.split_at(original.rfind('.').unwrap_or(original.len()));
-    // `notes.bak` and `notes.txt.1` are backups of `notes.txt`, but `notes-2025.txt` and `notes.old.txt` are not.
+    // `notes.bak` and `notes.txt.1` are backups of `notes.txt`, but `notes-2025.txt` and
+    // `notes.old.txt` are not.
     let has_suffix = name.strip_prefix(stem).is_some_and(|rest| {
         rest.starts_with(['.', '~']) && (extension.is_empty() || !rest.ends_with(extension))
     });

@@ -1,7 +1,8 @@
 //! Decides which of the tracked paths that a scan did not find are deleted (hub §1.6).
 //!
-//! A scan never infers the deletion of a path that hub did not write, or of that path's parents, because the user
-//! has not seen what the deletion would discard. The same holds for an ignored path.
+//! A scan never infers the deletion of a path that hub did not write, or of that path's parents,
+//! because the user has not seen what the deletion would discard. The same holds for an ignored
+//! path.
 
 use std::collections::HashSet;
 
@@ -21,10 +22,11 @@ pub(super) struct Missing<'a> {
     pub(super) deleted: Vec<&'a Entry>,
     /// The number of deleted files, including those in deleted directories.
     pub(super) deleted_files: usize,
-    /// The entries that stay in the index, for example below an unreadable directory. Their paths reflect any
-    /// renamed parents.
+    /// The entries that stay in the index, for example below an unreadable directory. Their paths
+    /// reflect any renamed parents.
     pub(super) unseen: Vec<Entry>,
-    /// The entries that leave the index but stay in the folder, each with the reason for its unmaterialized path.
+    /// The entries that leave the index but stay in the folder, each with the reason for its
+    /// unmaterialized path.
     pub(super) spared: Vec<(&'a Entry, Reason)>,
 }
 
@@ -128,8 +130,9 @@ impl<'a> Findings<'a, '_> {
     }
 }
 
-/// Removes from `listing` what the user has created at, or moved to, the name of an excluded directory, and lists
-/// those files as skipped. Returns the nodes that were moved there, or `None` if `listing` is unchanged.
+/// Removes from `listing` what the user has created at, or moved to, the name of an excluded
+/// directory, and lists those files as skipped. Returns the nodes that were moved there, or `None`
+/// if `listing` is unchanged.
 pub(super) fn skip_excluded_names(
     worktree: &Worktree,
     index: &Index,
@@ -153,7 +156,8 @@ pub(super) fn skip_excluded_names(
     let mut skipped = Vec::new();
     for (position, item) in listing.items.iter().enumerate() {
         let entry = matching.entry_of[position];
-        // A file that was edited during its exclusion is still tracked there, until the edit is recorded.
+        // A file that was edited during its exclusion is still tracked there, until the edit is
+        // recorded.
         let has_arrived =
             entry.is_none_or(|entry| matching.is_moved(index, &listing.items, position, entry));
         let has_excluded_name = || {

@@ -1,15 +1,17 @@
 //! The working tree: ignore rules, the index, change detection and checkout (hub §1.5, §1.6).
 //!
-//! Paths are UTF-8, relative to the root and separated by `/`. Everything that writes needs the repository lock;
-//! [`Worktree::load_index`] and [`Worktree::scan`] only read.
+//! Paths are UTF-8, relative to the root and separated by `/`. Everything that writes needs the
+//! repository lock; [`Worktree::load_index`] and [`Worktree::scan`] only read.
 //!
 //! Known limits:
-//! - A write through a descriptor that was opened before a checkout replaced the file is lost, unless the writer
-//!   holds a lock on the file.
-//! - If a checkout changes paths below a directory that a symlink has replaced, they become unmaterialized, and
-//!   moving the directory back records it as new.
-//! - A symlink that replaces a directory during a scan can expose names outside the tree, but no contents.
-//! - Recording many changes at once syncs only the root's file system to disk, not those mounted below it.
+//! - A write through a descriptor that was opened before a checkout replaced the file is lost,
+//!   unless the writer holds a lock on the file.
+//! - If a checkout changes paths below a directory that a symlink has replaced, they become
+//!   unmaterialized, and moving the directory back records it as new.
+//! - A symlink that replaces a directory during a scan can expose names outside the tree, but no
+//!   contents.
+//! - Recording many changes at once syncs only the root's file system to disk, not those mounted
+//!   below it.
 
 mod aliases;
 mod apply;
@@ -67,8 +69,8 @@ pub const STATE_DIRECTORY: &str = ".hub";
 const INDEX: &str = "index";
 const NEXT_INDEX: &str = "index.next";
 const INDEX_FORMAT: &str = "hub/index/1";
-/// The name of the state file with a copy of the index's `Target`, which says what version is checked out.
-/// The copy is used to rebuild a damaged index.
+/// The name of the state file with a copy of the index's `Target`, which says what version is
+/// checked out. The copy is used to rebuild a damaged index.
 const BASE: &str = "base";
 const BASE_FORMAT: &str = "hub/base/1";
 const MARKER: &str = "checkout-in-progress";
@@ -91,8 +93,8 @@ pub enum LocalChanges {
     Keep,
     /// Nothing changes, and the error is [`Error::UnrecordedChanges`].
     Refuse,
-    /// All changes to tracked paths are discarded. New files are kept, but are renamed if the checkout
-    /// needs their path.
+    /// All changes to tracked paths are discarded. New files are kept, but are renamed if the
+    /// checkout needs their path.
     Discard,
 }
 
@@ -101,8 +103,8 @@ pub trait BlobSource {
     /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason>;
 
-    /// Returns the modification times for `files`, which the checkout creates at paths that had no file. A
-    /// file that the result omits gets the current time.
+    /// Returns the modification times for `files`, which the checkout creates at paths that had no
+    /// file. A file that the result omits gets the current time.
     fn modification_times(&self, _files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
         HashMap::new()
     }
@@ -116,7 +118,8 @@ pub trait BlobSource {
     fn progress(&mut self, _done: usize, _total: usize) {}
 }
 
-/// The result of a checkout. Its warnings are [`Index::unmaterialized`], [`Index::kept_directories`] and `set_aside`.
+/// The result of a checkout. Its warnings are [`Index::unmaterialized`],
+/// [`Index::kept_directories`] and `set_aside`.
 #[derive(Debug, Default)]
 pub struct Checkout {
     /// The new index, already saved.
@@ -127,9 +130,11 @@ pub struct Checkout {
     pub removed: usize,
     /// The number of files and directories renamed.
     pub moved: usize,
-    /// The new paths of files that were renamed because they changed just before being replaced or removed.
+    /// The new paths of files that were renamed because they changed just before being replaced or
+    /// removed.
     pub set_aside: Vec<String>,
-    /// The changes of the ignore rules that this checkout brought, and that the user has yet to accept.
+    /// The changes of the ignore rules that this checkout brought, and that the user has yet to
+    /// accept.
     pub relaxations: Vec<Relaxation>,
 }
 
@@ -169,18 +174,19 @@ impl Worktree {
         }
     }
 
-    /// The version that the tree showed before its index was damaged, if known. Pass it to [`Self::rebuild_index`].
+    /// The version that the tree showed before its index was damaged, if known. Pass it to
+    /// [`Self::rebuild_index`].
     pub fn last_target(&self) -> Option<Target> {
         self.interrupted_checkout().ok()?;
         fs::read_state(&self.state_path(BASE), BASE_FORMAT).ok()?
     }
 
-    /// Saves a new index for a working tree in which `target` is checked out, without changing any file.
-    /// `projection` lists the files of `target`. Files that differ from it then appear as modified. Missing
-    /// files count as not yet written rather than deleted.
+    /// Saves a new index for a working tree in which `target` is checked out, without changing any
+    /// file. `projection` lists the files of `target`. Files that differ from it then appear as
+    /// modified. Missing files count as not yet written rather than deleted.
     ///
-    /// `target` must be [`Self::last_target`] or the empty version. With any other version, an outdated file
-    /// would appear modified, and recording it would revert newer work.
+    /// `target` must be [`Self::last_target`] or the empty version. With any other version, an
+    /// outdated file would appear modified, and recording it would revert newer work.
     pub fn rebuild_index(
         &self,
         target: &Target,
@@ -209,22 +215,22 @@ impl Worktree {
         Ok(())
     }
 
-    /// Writes `index` to a separate file, before the recorded changes that it reflects are committed. After
-    /// the commit, `promote_index` makes it the current index.
+    /// Writes `index` to a separate file, before the recorded changes that it reflects are
+    /// committed. After the commit, `promote_index` makes it the current index.
     pub fn prepare_index(&self, index: &Index) -> Result<(), Error> {
         let path = self.state_path(NEXT_INDEX);
         Ok(fs::write_state(&path, INDEX_FORMAT, index)?)
     }
 
-    /// Makes `index`, which `prepare_index` wrote, the current index. Call this once the recorded changes
-    /// are committed.
+    /// Makes `index`, which `prepare_index` wrote, the current index. Call this once the recorded
+    /// changes are committed.
     pub fn promote_index(&self, index: &Index) -> Result<(), Error> {
         fs::rename(&self.state_path(NEXT_INDEX), &self.state_path(INDEX))?;
         self.save_base(index)
     }
 
-    /// Handles an index that `prepare_index` left behind when recording was interrupted. That index becomes
-    /// current if `is_committed` returns true for its version, and is deleted otherwise.
+    /// Handles an index that `prepare_index` left behind when recording was interrupted. That index
+    /// becomes current if `is_committed` returns true for its version, and is deleted otherwise.
     pub fn recover_index(&self, is_committed: impl FnOnce(&Frontier) -> bool) -> Result<(), Error> {
         let path = self.state_path(NEXT_INDEX);
         match fs::read_state::<Index>(&path, INDEX_FORMAT) {
@@ -245,7 +251,8 @@ impl Worktree {
         Cursor::new(&self.root).is_ok_and(|mut cursor| cursor.is_locked(path))
     }
 
-    /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false` if in doubt.
+    /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false`
+    /// if in doubt.
     pub fn matches_index(&self, index: &Index, paths: &[&str]) -> bool {
         let Ok(rules) = IgnoreRules::load(self, index) else {
             return false;
@@ -282,8 +289,8 @@ impl Worktree {
         })
     }
 
-    /// Returns a function that tells whether `.hubignore` or a default rule matches a path or one of its
-    /// directories. Its second argument says whether the path is a directory.
+    /// Returns a function that tells whether `.hubignore` or a default rule matches a path or one
+    /// of its directories. Its second argument says whether the path is a directory.
     pub fn ignore_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
         let rules = IgnoreRules::load(self, index)?;
         Ok(move |path: &str, is_directory| rules.ignores_currently(path, is_directory))
@@ -303,34 +310,37 @@ impl Worktree {
         rules.save()
     }
 
-    /// Recovers from [`Error::DamagedIgnoreRules`]. Only `.hubignore` and the default rules apply afterwards.
+    /// Recovers from [`Error::DamagedIgnoreRules`]. Only `.hubignore` and the default rules apply
+    /// afterwards.
     pub fn discard_former_rules(&self) -> Result<(), Error> {
         Ok(fs::remove(&self.state_path(ignore_rules::STATE))?)
     }
 
-    /// Returns the reason why `path` cannot exist in this working tree, or `None` if it can. The names of
-    /// the parent directories are not checked, only the last component and the path's total length and
-    /// depth.
+    /// Returns the reason why `path` cannot exist in this working tree, or `None` if it can. The
+    /// names of the parent directories are not checked, only the last component and the path's
+    /// total length and depth.
     pub fn unusable(&self, path: &str) -> Option<Reason> {
         names::unusable(&self.root, path)
     }
 
-    /// Returns the target of an interrupted checkout, or `None` if no checkout was interrupted. Finish that
-    /// checkout by calling [`Self::checkout`] with the target, before recording changes or checking out
-    /// another version.
+    /// Returns the target of an interrupted checkout, or `None` if no checkout was interrupted.
+    /// Finish that checkout by calling [`Self::checkout`] with the target, before recording changes
+    /// or checking out another version.
     pub fn interrupted_checkout(&self) -> Result<Option<Target>, Error> {
         match fs::read_state(&self.state_path(MARKER), MARKER_FORMAT) {
-            // The marker named the version being checked out. Without that version, the files on disk are
-            // in an unknown state, so the index cannot be trusted.
+            // The marker named the version being checked out. Without that version, the files on
+            // disk are in an unknown state, so the index cannot be trusted.
             Err(StateError::Damaged { .. }) => Err(Error::DamagedIndex),
             result => Ok(result?),
         }
     }
 
-    /// Forgets an interrupted checkout. This is safe only if that checkout changed no path that `index` tracks.
+    /// Forgets an interrupted checkout. This is safe only if that checkout changed no path that
+    /// `index` tracks.
     pub fn abandon_checkout(&self, index: &Index) -> Result<(), Error> {
         if self.interrupted_checkout()?.is_some() {
-            // Without the marker, a `.hubignore` that the checkout wrote would count as the user's edit.
+            // Without the marker, a `.hubignore` that the checkout wrote would count as the user's
+            // edit.
             IgnoreRules::load(self, index)?.save()?;
             self.flush()?;
             fs::remove(&self.state_path(MARKER))?;
@@ -344,13 +354,14 @@ impl Worktree {
         flushed.map_err(Error::io("."))
     }
 
-    /// Updates the files on disk to match `projection`, which must be the file tree of `target`, and saves
-    /// the new index. The files that `omissions` contains are removed like deleted ones.
+    /// Updates the files on disk to match `projection`, which must be the file tree of `target`,
+    /// and saves the new index. The files that `omissions` contains are removed like deleted ones.
     ///
-    /// Unrecorded changes at paths that the checkout does not touch are kept. When an interrupted checkout
-    /// is resumed, changed files that are in its way are renamed. Ignored files, symlinks and special files
-    /// are never changed, but they move with their directory. A path that cannot be updated stays as it is,
-    /// and is [unmaterialized](Index::unmaterialized) until a later checkout succeeds.
+    /// Unrecorded changes at paths that the checkout does not touch are kept. When an interrupted
+    /// checkout is resumed, changed files that are in its way are renamed. Ignored files, symlinks
+    /// and special files are never changed, but they move with their directory. A path that cannot
+    /// be updated stays as it is, and is [unmaterialized](Index::unmaterialized) until a later
+    /// checkout succeeds.
     pub fn checkout(
         &self,
         index: &Index,
@@ -374,8 +385,8 @@ impl Worktree {
         )
     }
 
-    /// Changes the working tree from the state in `index` to the state in `wanted`. Tests simulate an
-    /// interruption by returning an error from `between_steps`.
+    /// Changes the working tree from the state in `index` to the state in `wanted`. Tests simulate
+    /// an interruption by returning an error from `between_steps`.
     fn update(
         &self,
         index: &Index,

@@ -1,10 +1,11 @@
-//! The first phase of a checkout: renames each file and directory that has another path in the target
-//! version.
+//! The first phase of a checkout: renames each file and directory that has another path in the
+//! target version.
 //!
-//! Renaming, unlike rewriting, keeps what hub does not sync: permissions, times, open descriptors and the
-//! ignored files in a directory. The destination paths are visited parents first, so a path is final once
-//! it is renamed, and no directory moves into itself. A resumed checkout repeats the renames, but skips
-//! those whose source path no longer holds the file or directory that the index records.
+//! Renaming, unlike rewriting, keeps what hub does not sync: permissions, times, open descriptors
+//! and the ignored files in a directory. The destination paths are visited parents first, so a path
+//! is final once it is renamed, and no directory moves into itself. A resumed checkout repeats the
+//! renames, but skips those whose source path no longer holds the file or directory that the index
+//! records.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
@@ -27,16 +28,16 @@ pub(super) struct RenamedTree {
     pub(super) index: Index,
     /// The paths at and below which the checkout must change nothing.
     pub(super) blocked: HashMap<String, Reason>,
-    /// The permissions for nodes that the checkout must create again: restored nodes, and nodes that cannot
-    /// be renamed because their destination is on another file system.
+    /// The permissions for nodes that the checkout must create again: restored nodes, and nodes
+    /// that cannot be renamed because their destination is on another file system.
     pub(super) modes: HashMap<NodeId, u32>,
     /// The number of renames.
     pub(super) count: usize,
 }
 
 impl RenamedTree {
-    /// Returns the state before any rename. The files that `projection` no longer tracks are left out of
-    /// the index.
+    /// Returns the state before any rename. The files that `projection` no longer tracks are left
+    /// out of the index.
     pub(super) fn none(index: &Index, projection: &Projection) -> RenamedTree {
         let mut index = index.clone();
         index
@@ -50,7 +51,8 @@ impl RenamedTree {
         }
     }
 
-    /// Moves the entries to their paths in `wanted`. `before_change` runs before each change of the tree.
+    /// Moves the entries to their paths in `wanted`. `before_change` runs before each change of the
+    /// tree.
     pub(super) fn apply(
         mut self,
         worktree: &Worktree,
@@ -127,8 +129,8 @@ impl RenamedTree {
     }
 }
 
-/// Returns the `changed` paths that hold the ignore rules of a nested working directory. A checkout must skip them,
-/// because that working directory would take the change for its user's edit.
+/// Returns the `changed` paths that hold the ignore rules of a nested working directory. A checkout
+/// must skip them, because that working directory would take the change for its user's edit.
 fn nested_ignore_files(cursor: &mut Cursor, changed: &HashSet<&str>) -> Vec<(String, Reason)> {
     let nested = changed.iter().filter(|path| {
         let (parent, name) = split(path);
@@ -141,10 +143,10 @@ fn nested_ignore_files(cursor: &mut Cursor, changed: &HashSet<&str>) -> Vec<(Str
         .collect()
 }
 
-/// Returns the directories at or above the `changed` paths where a file system was mounted or unmounted. A
-/// checkout must skip them, because it would write the updates to the wrong file system. Once the original
-/// file system was back, its old files would look like local edits, and recording them would revert the
-/// updates.
+/// Returns the directories at or above the `changed` paths where a file system was mounted or
+/// unmounted. A checkout must skip them, because it would write the updates to the wrong file
+/// system. Once the original file system was back, its old files would look like local edits, and
+/// recording them would revert the updates.
 fn changed_mounts(
     worktree: &Worktree,
     index: &Index,
@@ -169,9 +171,11 @@ struct Mover<'a, 'w> {
     entries: BTreeMap<String, Entry>,
     paths: HashMap<NodeId, String>,
     folding: Folding,
-    /// The current and former paths of `entries`, by [`Folding::key`]. Empty unless the disk folds names.
+    /// The current and former paths of `entries`, by [`Folding::key`]. Empty unless the disk folds
+    /// names.
     spellings: HashMap<String, String>,
-    /// The wanted nodes, by the [`Folding::key`] of their paths. Only a resumed checkout on such a disk needs them.
+    /// The wanted nodes, by the [`Folding::key`] of their paths. Only a resumed checkout on such a
+    /// disk needs them.
     wanted_spellings: HashMap<String, NodeId>,
     wanted: &'a Index,
     wanted_nodes: HashSet<NodeId>,
@@ -198,8 +202,8 @@ impl Mover<'_, '_> {
             .map_or(Ok(()), Err);
         let occupant = self.occupant(to).map(|entry| entry.node);
         let occupant = occupant.filter(|node| *node != target.node);
-        // A new file needs no rename if its path is free, or holds a file that the target version deletes.
-        // The second phase of the checkout overwrites such a file, as it does for an edit.
+        // A new file needs no rename if its path is free, or holds a file that the target version
+        // deletes. The second phase of the checkout overwrites such a file, as it does for an edit.
         let is_needed =
             from.is_some() || occupant.is_some_and(|node| self.wanted_nodes.contains(&node));
         if !is_needed {
@@ -229,7 +233,8 @@ impl Mover<'_, '_> {
         ancestors(path).find_map(|path| self.moved.blocked.get(path).copied())
     }
 
-    /// Returns the entry that the disk finds at `path`. Its own path may differ in case or Unicode form.
+    /// Returns the entry that the disk finds at `path`. Its own path may differ in case or Unicode
+    /// form.
     fn occupant(&self, path: &str) -> Option<&Entry> {
         self.entries.get(path).or_else(|| {
             let spelling = self.spellings.get(&self.folding.key(path))?;
@@ -237,8 +242,8 @@ impl Mover<'_, '_> {
         })
     }
 
-    /// Frees `path` by giving the tracked file or directory there a temporary name. A later step of the
-    /// checkout moves or removes the renamed file or directory.
+    /// Frees `path` by giving the tracked file or directory there a temporary name. A later step of
+    /// the checkout moves or removes the renamed file or directory.
     fn vacate(&mut self, path: &str) -> Result<Result<(), Reason>, Error> {
         let Some(occupant) = self.occupant(path).cloned() else {
             return Ok(Ok(()));
@@ -304,9 +309,9 @@ impl Mover<'_, '_> {
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
-            // The destination is on another file system, or is a leftover directory. Later steps instead
-            // move a directory's contents one by one, or write a file again. Remember the permissions for
-            // those steps.
+            // The destination is on another file system, or is a leftover directory. Later steps
+            // instead move a directory's contents one by one, or write a file again. Remember the
+            // permissions for those steps.
             Err(error) if error == Errno::XDEV || (error == Errno::EXIST && is_kept) => {
                 let mode = self
                     .cursor
@@ -319,8 +324,9 @@ impl Mover<'_, '_> {
         Ok(Ok(()))
     }
 
-    /// Returns whether the file or directory at `path`, which has `identity`, is the one that the index has there,
-    /// and not one that the interrupted checkout has put there. The disk may have been mounted again since.
+    /// Returns whether the file or directory at `path`, which has `identity`, is the one that the
+    /// index has there, and not one that the interrupted checkout has put there. The disk may have
+    /// been mounted again since.
     fn is_unmoved(&mut self, path: &str, identity: Identity) -> bool {
         let recorded = self.entries[path].stat.identity;
         if identity.has_other_birth_time(recorded) {
@@ -341,8 +347,8 @@ impl Mover<'_, '_> {
         })
     }
 
-    /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed only in
-    /// the index.
+    /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed
+    /// only in the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
         let is_directory = self.entries[from].is_directory();
         let found = self.cursor.metadata(from);
@@ -368,8 +374,9 @@ impl Mover<'_, '_> {
             }
             self.changed.extend([from.to_owned(), to.to_owned()]);
 
-            // A rename changes the file's ctime, and a scan hashes every file whose stat differs from the
-            // cached one. Update the cached stat, so that the next scan need not hash this file.
+            // A rename changes the file's ctime, and a scan hashes every file whose stat differs
+            // from the cached one. Update the cached stat, so that the next scan need not hash this
+            // file.
             if let (Some(entry), Ok(before), Ok(after)) =
                 (self.entries.get_mut(from), found, self.cursor.metadata(to))
                 && entry.stat == Stat::of(&before)

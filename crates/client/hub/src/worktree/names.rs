@@ -6,7 +6,8 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::{Reason, STATE_DIRECTORY};
 
-/// The temporary name of a file being copied to another file system, and of the directory in which names are tried.
+/// The temporary name of a file being copied to another file system, and of the directory in which
+/// names are tried.
 pub(super) const COPY_NAME: &str = ".hub.copy";
 /// `.git` is reserved so that it is never synced. Otherwise another member could sync a git hook or
 /// configuration file into it, and git would run that member's code on this device.
@@ -44,9 +45,9 @@ pub(crate) fn ancestors(path: &str) -> impl Iterator<Item = &str> {
         .take_while(|path| !path.is_empty())
 }
 
-/// Returns the reason why `path` can be neither scanned nor written below `root`, or `None` if the path is
-/// usable. The names of the parent directories are not checked, only the last component and the path's
-/// total length and depth.
+/// Returns the reason why `path` can be neither scanned nor written below `root`, or `None` if the
+/// path is usable. The names of the parent directories are not checked, only the last component and
+/// the path's total length and depth.
 pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
     let name = split(path).1;
     if is_reserved(name) || matches!(name, "" | "." | "..") || name.contains('\0') {
@@ -72,8 +73,8 @@ fn is_reserved(name: &str) -> bool {
         .any(|reserved| folded().eq(reserved.chars()))
 }
 
-/// A case-insensitive directory on Linux disregards Unicode's default-ignorable code points when it compares names.
-/// HFS+ disregards some of them (CVE-2014-9390).
+/// A case-insensitive directory on Linux disregards Unicode's default-ignorable code points when it
+/// compares names. HFS+ disregards some of them (CVE-2014-9390).
 fn is_significant(character: char) -> bool {
     !matches!(
         character,
@@ -97,8 +98,8 @@ fn is_significant(character: char) -> bool {
     )
 }
 
-/// Folds case and Unicode form as broadly as case-insensitive file systems do (hub §1.5). One disk may still
-/// distinguish two paths with equal results, such as `Maße` and `Masse`.
+/// Folds case and Unicode form as broadly as case-insensitive file systems do (hub §1.5). One disk
+/// may still distinguish two paths with equal results, such as `Maße` and `Masse`.
 pub(crate) fn fold_case(path: &str) -> String {
     if path.is_ascii() {
         return path.to_ascii_lowercase();
@@ -110,7 +111,8 @@ pub(crate) fn fold_case(path: &str) -> String {
     upper.flat_map(char::to_lowercase).nfc().collect()
 }
 
-/// The differences between names that a disk is known to disregard. It may have further [aliases](super::aliases).
+/// The differences between names that a disk is known to disregard. It may have further
+/// [aliases](super::aliases).
 #[derive(Clone, Copy)]
 pub(super) struct Folding {
     pub(super) case: bool,

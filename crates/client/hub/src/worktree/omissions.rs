@@ -26,7 +26,8 @@ impl Omissions {
         }
     }
 
-    /// Also omits the paths that the user deleted while they were ignored, if they are still ignored and missing.
+    /// Also omits the paths that the user deleted while they were ignored, if they are still
+    /// ignored and missing.
     pub fn with_ignored_deletions(
         mut self,
         worktree: &Worktree,
@@ -77,8 +78,8 @@ impl Omissions {
         blobs
     }
 
-    /// Calls `build` with the part of `projection` that is not omitted, and lists the other paths in the resulting
-    /// index. An excluded directory is listed without its contents.
+    /// Calls `build` with the part of `projection` that is not omitted, and lists the other paths
+    /// in the resulting index. An excluded directory is listed without its contents.
     pub(super) fn build_index(
         &self,
         projection: &Projection,
@@ -101,8 +102,9 @@ impl Omissions {
 }
 
 impl Worktree {
-    /// Makes former ignore rules hold back the files that the exclusions of the `ending` directories hold back now.
-    /// Call this before the checkout of `projection` that ends those exclusions. Returns the withheld paths.
+    /// Makes former ignore rules hold back the files that the exclusions of the `ending`
+    /// directories hold back now. Call this before the checkout of `projection` that ends those
+    /// exclusions. Returns the withheld paths.
     pub fn withhold_excluded(
         &self,
         index: &Index,
@@ -153,7 +155,8 @@ impl Worktree {
         Ok(withheld)
     }
 
-    /// Returns the paths that the user deleted while they were ignored, and that are still ignored and missing.
+    /// Returns the paths that the user deleted while they were ignored, and that are still ignored
+    /// and missing.
     pub fn ignored_deletions(&self, index: &Index) -> Result<Vec<String>, Error> {
         let listed = index
             .unmaterialized()

@@ -1,8 +1,9 @@
-//! Plans the second phase of a checkout, which writes and removes files after the first phase has renamed
-//! them. Planning reads the index, the disk and the target version, and changes nothing.
+//! Plans the second phase of a checkout, which writes and removes files after the first phase has
+//! renamed them. Planning reads the index, the disk and the target version, and changes nothing.
 //!
-//! Only the paths that differ between the index and the target are examined. A file that already has its
-//! target content needs no write, so planning again after an interruption yields just the remaining steps.
+//! Only the paths that differ between the index and the target are examined. A file that already
+//! has its target content needs no write, so planning again after an interruption yields just the
+//! remaining steps.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
@@ -53,21 +54,22 @@ impl Step {
 pub(super) struct Plan {
     /// The new index. Applying a step fills in its entry's stat.
     pub(super) index: Index,
-    /// The steps in order of execution. Removals come first, with children before their parents. Additions
-    /// follow, with parents before their children.
+    /// The steps in order of execution. Removals come first, with children before their parents.
+    /// Additions follow, with parents before their children.
     pub(super) steps: Vec<Step>,
     pub(super) resumed: bool,
     /// The index before the steps. A path that cannot be updated keeps its entry from this index.
     pub(super) old: Index,
-    /// The paths that the plan does not update. Each keeps its entry from `old`, if it has an entry there.
+    /// The paths that the plan does not update. Each keeps its entry from `old`, if it has an entry
+    /// there.
     pub(super) outdated: Vec<String>,
     /// The permissions for nodes that must be created again. See [`RenamedTree::modes`].
     pub(super) modes: HashMap<NodeId, u32>,
 }
 
 impl Plan {
-    /// Plans the steps that turn `moved`, the tree after the checkout's renames, into `wanted`, which comes
-    /// from [`wanted_index`].
+    /// Plans the steps that turn `moved`, the tree after the checkout's renames, into `wanted`,
+    /// which comes from [`wanted_index`].
     pub(super) fn new(
         worktree: &Worktree,
         rules: &IgnoreRules<'_>,
@@ -130,9 +132,9 @@ impl Plan {
     }
 }
 
-/// Returns the index that a complete checkout of `projection`, the file tree of `target`, would produce.
-/// The entries have no stats yet. Paths that this file system cannot hold get no entry, and are listed as
-/// unmaterialized.
+/// Returns the index that a complete checkout of `projection`, the file tree of `target`, would
+/// produce. The entries have no stats yet. Paths that this file system cannot hold get no entry,
+/// and are listed as unmaterialized.
 pub(super) fn wanted_index(
     root: &Path,
     target: &Target,
@@ -175,8 +177,8 @@ pub(super) fn wanted_index(
     index
 }
 
-/// Returns an index that treats the current contents of all tracked paths as recorded. A checkout that
-/// starts from this index overwrites unrecorded changes.
+/// Returns an index that treats the current contents of all tracked paths as recorded. A checkout
+/// that starts from this index overwrites unrecorded changes.
 fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     let scan = worktree.scan(index)?;
 
@@ -207,8 +209,8 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
     })
 }
 
-/// Builds an index of those paths in `projection` that exist on disk. Its stats are marked as untrusted, so
-/// the next scan compares every file by content.
+/// Builds an index of those paths in `projection` that exist on disk. Its stats are marked as
+/// untrusted, so the next scan compares every file by content.
 pub(super) fn rebuild_index(
     worktree: &Worktree,
     target: &Target,
@@ -222,7 +224,8 @@ pub(super) fn rebuild_index(
     );
 
     let mut rules = IgnoreRules::load(worktree, &index)?;
-    // The caller removes the marker of an interrupted checkout, which may have changed `.hubignore`.
+    // The caller removes the marker of an interrupted checkout, which may have changed
+    // `.hubignore`.
     rules.save()?;
 
     let listing = walk(worktree.root(), &index, &rules)?;
@@ -255,8 +258,8 @@ pub(super) enum Occupant {
 }
 
 impl Occupant {
-    /// Returns what is on disk at `path`. A file is hashed to identify its content, unless its stat equals
-    /// the one cached in the index entry `entry`.
+    /// Returns what is on disk at `path`. A file is hashed to identify its content, unless its stat
+    /// equals the one cached in the index entry `entry`.
     pub(super) fn of(cursor: &mut Cursor, path: &str, entry: Option<&Entry>) -> io::Result<Self> {
         match cursor.file_type(path)? {
             None => return Ok(Self::Missing),
@@ -301,11 +304,12 @@ struct Planner<'a> {
     old: &'a Index,
     cursor: Cursor,
     rules: &'a IgnoreRules<'a>,
-    /// The paths that the last checkout could not write because an ignored or untracked file was in the
-    /// way.
+    /// The paths that the last checkout could not write because an ignored or untracked file was in
+    /// the way.
     obstructed: HashSet<&'a str>,
     blocked: &'a HashMap<String, Reason>,
-    /// The paths of the files and directories that the plan removes, in the form of [`Folding::key`].
+    /// The paths of the files and directories that the plan removes, in the form of
+    /// [`Folding::key`].
     removed: HashSet<String>,
     folding: Folding,
     local_changes: LocalChanges,
@@ -355,7 +359,8 @@ impl Planner<'_> {
 
     fn plan_additions(&mut self, wanted: &Index) {
         let old = self.old;
-        // The directories above a changed path are examined too, since they may have been deleted or replaced.
+        // The directories above a changed path are examined too, since they may have been deleted
+        // or replaced.
         let mut changed = HashSet::new();
         for (entry, _) in wanted
             .paired_with(old)
@@ -393,8 +398,8 @@ impl Planner<'_> {
             let mut entry = entry.clone();
             match action {
                 Action::Keep(stat) => {
-                    // If the user has changed the executable bit, keep the old stat, so that the next scan
-                    // still sees the change.
+                    // If the user has changed the executable bit, keep the old stat, so that the
+                    // next scan still sees the change.
                     entry.stat = tracked
                         .filter(|old| old.stat.executable != stat.executable)
                         .map_or(stat, |old| old.stat);
@@ -441,10 +446,10 @@ impl Planner<'_> {
             .push((path.to_owned(), reason));
     }
 
-    /// Whether this checkout resumes an interrupted one, and `entry` is no longer on disk. This can happen
-    /// even if `entry` is the same in the old and the target version. A forced checkout replaces whatever
-    /// the user has changed at such a path, and may have been interrupted between the removal and the
-    /// write.
+    /// Whether this checkout resumes an interrupted one, and `entry` is no longer on disk. This can
+    /// happen even if `entry` is the same in the old and the target version. A forced checkout
+    /// replaces whatever the user has changed at such a path, and may have been interrupted between
+    /// the removal and the write.
     fn was_removed(&mut self, entry: &Entry) -> bool {
         self.plan.resumed
             && self
@@ -495,11 +500,11 @@ impl Planner<'_> {
         }
     }
 
-    /// Decides whether to rename the file at `path`, which has unrecorded changes, out of the checkout's
-    /// way. If so, adds that step to the plan and returns `true`.
+    /// Decides whether to rename the file at `path`, which has unrecorded changes, out of the
+    /// checkout's way. If so, adds that step to the plan and returns `true`.
     ///
-    /// The file is renamed if the checkout is forced, or continues one that was interrupted. After an
-    /// interruption, hub cannot know whether the user edited the old or the new content.
+    /// The file is renamed if the checkout is forced, or continues one that was interrupted. After
+    /// an interruption, hub cannot know whether the user edited the old or the new content.
     fn set_aside(&mut self, path: &str) -> bool {
         let is_allowed = self.local_changes == LocalChanges::Discard || self.plan.resumed;
         self.plan

@@ -9,7 +9,8 @@ use super::files::is_mount_point;
 use super::names::{Folding, split};
 use super::{INDEX, Index, STATE_DIRECTORY, Worktree};
 
-/// Returns the differences between names that the disk disregards. The caller must hold the repository's lock.
+/// Returns the differences between names that the disk disregards. The caller must hold the
+/// repository's lock.
 pub(super) fn folding(worktree: &Worktree) -> Folding {
     Folding {
         case: folds_case(worktree),
@@ -17,7 +18,8 @@ pub(super) fn folding(worktree: &Worktree) -> Folding {
     }
 }
 
-/// Returns `false` if no file can be created. A checkout then treats a second form as an alias, which is safe.
+/// Returns `false` if no file can be created. A checkout then treats a second form as an alias,
+/// which is safe.
 fn folds_unicode_form(worktree: &Worktree) -> bool {
     if let Some(&known) = worktree.folds_unicode_form.get() {
         return known;
@@ -36,7 +38,8 @@ pub(super) fn folds_case(worktree: &Worktree) -> bool {
     is_alias(worktree.root(), &STATE_DIRECTORY.to_uppercase())
 }
 
-/// Like [`folds_case`], for the file systems that are mounted below the root. Judges each by a tracked name.
+/// Like [`folds_case`], for the file systems that are mounted below the root. Judges each by a
+/// tracked name.
 pub(super) fn any_mount_folds_case(worktree: &Worktree, index: &Index) -> bool {
     let root = worktree.root();
     let folds_name = |path: &str| {
@@ -62,7 +65,8 @@ fn is_alias(directory: &Path, name: &str) -> bool {
     directory.join(name).symlink_metadata().is_ok() && !is_listed()
 }
 
-/// Returns whether a file keeps the executable bit that it is given. Assumes so if no file can be created.
+/// Returns whether a file keeps the executable bit that it is given. Assumes so if no file can be
+/// created.
 pub(super) fn stores_executable_bit(worktree: &Worktree) -> bool {
     // `status` runs without the lock, so each process needs its own file.
     let path = worktree.state_path(&format!("probe-{}", std::process::id()));

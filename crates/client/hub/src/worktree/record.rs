@@ -1,5 +1,5 @@
-//! Records the changes that a scan found: turns them into operations on the repository's file tree (ops),
-//! and builds the next index.
+//! Records the changes that a scan found: turns them into operations on the repository's file tree
+//! (ops), and builds the next index.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -20,11 +20,11 @@ use crate::file_time::FileTime;
 /// The result of [`Scan::record`].
 #[derive(Debug)]
 pub struct RecordOutcome {
-    /// The index to use once the recorded changes are committed. Even if nothing changed, its cached
-    /// metadata may be newer than the old index's.
+    /// The index to use once the recorded changes are committed. Even if nothing changed, its
+    /// cached metadata may be newer than the old index's.
     ///
-    /// The changes may alter the suffixes that distinguish files with the same name. The caller should
-    /// therefore check out this index's version afterwards (hub §1.5).
+    /// The changes may alter the suffixes that distinguish files with the same name. The caller
+    /// should therefore check out this index's version afterwards (hub §1.5).
     pub index: Index,
     /// The paths that could not be recorded, including those that the scan had already skipped.
     pub skipped: Vec<SkippedPath>,
@@ -33,15 +33,16 @@ pub struct RecordOutcome {
 }
 
 impl Scan<'_> {
-    /// Adds the scan's changes to `draft`, which must be based on the same version as the scanned index.
+    /// Adds the scan's changes to `draft`, which must be based on the same version as the scanned
+    /// index.
     ///
-    /// `store` is called once for each new or modified file that is not empty, in path order, with the file
-    /// and its size in bytes. It must read the file to its end, store the content and return the content's
-    /// id. If it fails with [`io::ErrorKind::StorageFull`], that file is skipped and the others are still
-    /// recorded.
+    /// `store` is called once for each new or modified file that is not empty, in path order, with
+    /// the file and its size in bytes. It must read the file to its end, store the content and
+    /// return the content's id. If it fails with [`io::ErrorKind::StorageFull`], that file is
+    /// skipped and the others are still recorded.
     ///
-    /// If a deletion or rename seems to be still in progress, nothing is recorded, and the affected path is
-    /// reported as [`SkipReason::Unstable`].
+    /// If a deletion or rename seems to be still in progress, nothing is recorded, and the affected
+    /// path is reported as [`SkipReason::Unstable`].
     pub fn record(
         &self,
         draft: &mut Draft<'_>,
@@ -80,9 +81,9 @@ impl Scan<'_> {
         let mut entries = Vec::with_capacity(items.len());
         let mut times = Vec::new();
 
-        // Process the items in path order, which puts parents before their children. Each directory is then
-        // in its final place before anything moves into it, so no directory is moved into its own
-        // descendant.
+        // Process the items in path order, which puts parents before their children. Each directory
+        // is then in its final place before anything moves into it, so no directory is moved into
+        // its own descendant.
         let recreated = self.recreated_items(draft.base());
         let mut order: Vec<_> = (0..items.len()).collect();
         order.sort_unstable_by_key(|&item| &items[item].path);
@@ -138,8 +139,8 @@ impl Scan<'_> {
             draft.delete(entry.node).map_err(rejected(&entry.path))?;
         }
 
-        // Flush the changed files before the index is saved. Otherwise a power loss could revert a file,
-        // and its old content would be recorded as a new change.
+        // Flush the changed files before the index is saved. Otherwise a power loss could revert a
+        // file, and its old content would be recorded as a new change.
         let changed: Vec<_> = changes.iter().map(|change| change.path.as_str()).collect();
         cursor.flush(&changed).map_err(Error::io("."))?;
 
@@ -205,8 +206,9 @@ impl Scan<'_> {
         })
     }
 
-    /// Adds the creation or move of the scanned item at `position` to `draft`, if either is needed, and
-    /// returns the item's node id. `old` is the item's index entry, or `None` if the item needs a new node.
+    /// Adds the creation or move of the scanned item at `position` to `draft`, if either is needed,
+    /// and returns the item's node id. `old` is the item's index entry, or `None` if the item needs
+    /// a new node.
     fn place(
         &self,
         draft: &mut Draft<'_>,
@@ -234,11 +236,11 @@ impl Scan<'_> {
         })
     }
 
-    /// Returns the positions of the scanned files and directories that must be recorded as new although
-    /// they have an index entry. This happens if the repository has deleted one, a checkout could not
-    /// remove it from disk, and the user has since changed it or something below it. If the change were
-    /// recorded on the existing entry, it would apply to a deleted file or directory, and nobody would see
-    /// it.
+    /// Returns the positions of the scanned files and directories that must be recorded as new
+    /// although they have an index entry. This happens if the repository has deleted one, a
+    /// checkout could not remove it from disk, and the user has since changed it or something below
+    /// it. If the change were recorded on the existing entry, it would apply to a deleted file or
+    /// directory, and nobody would see it.
     fn recreated_items(&self, base: &Tree) -> HashSet<usize> {
         let mut recreated = HashSet::new();
         let mut has_new_child = HashSet::new();
@@ -296,8 +298,8 @@ fn write_file(
     let Some(blob) = blob else { return Ok(()) };
     let seen = old.and_then(|old| old.blob).unwrap_or(BlobId::EMPTY);
     if blob != seen {
-        // If the file on disk was outdated, the edit replaces only the content that the user saw, not the
-        // newer content that never reached the disk.
+        // If the file on disk was outdated, the edit replaces only the content that the user saw,
+        // not the newer content that never reached the disk.
         let is_outdated = draft
             .base()
             .node(node)
@@ -314,8 +316,8 @@ fn write_file(
     Ok(())
 }
 
-/// Passes the file at `path` to `store`, and returns the content's id and the stat to cache. The inner
-/// error means that this file is skipped. The outer error aborts the whole recording.
+/// Passes the file at `path` to `store`, and returns the content's id and the stat to cache. The
+/// inner error means that this file is skipped. The outer error aborts the whole recording.
 fn read(
     cursor: &mut Cursor,
     path: &str,

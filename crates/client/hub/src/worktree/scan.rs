@@ -62,8 +62,8 @@ pub struct ScannedPath {
     pub is_directory: bool,
 }
 
-/// A path on disk that cannot be recorded. The repository already has several paths that differ from it
-/// only in case, and this case-insensitive file system cannot hold them (hub §1.5).
+/// A path on disk that cannot be recorded. The repository already has several paths that differ
+/// from it only in case, and this case-insensitive file system cannot hold them (hub §1.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockedPath {
     /// The path on disk.
@@ -78,8 +78,8 @@ pub(super) enum Content {
     Same,
     /// Modified or new.
     Different,
-    /// The file is unreadable, or the caller has postponed recording it or the new directory. Its last recorded state
-    /// is kept.
+    /// The file is unreadable, or the caller has postponed recording it or the new directory. Its
+    /// last recorded state is kept.
     Skipped,
 }
 
@@ -117,7 +117,8 @@ pub struct Scan<'a> {
     /// The result of the content comparison for each item of `listing`.
     pub(super) contents: Vec<Content>,
     pub(super) missing: Missing<'a>,
-    /// The nodes that the user has moved into an excluded directory. They keep their recorded place.
+    /// The nodes that the user has moved into an excluded directory. They keep their recorded
+    /// place.
     moved_to_excluded: HashSet<NodeId>,
     /// Whether deletions are left unrecorded.
     withholds_deletions: bool,
@@ -170,9 +171,10 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Finds further moves on a disk whose inode numbers prove nothing: a file that has taken the place of another
-    /// tracked file, and a file that has kept its inode number and only gained lines. `read_recorded` returns a
-    /// recorded content, if this device has it. Call this before the other methods that change the scan.
+    /// Finds further moves on a disk whose inode numbers prove nothing: a file that has taken the
+    /// place of another tracked file, and a file that has kept its inode number and only gained
+    /// lines. `read_recorded` returns a recorded content, if this device has it. Call this before
+    /// the other methods that change the scan.
     pub fn detect_moves_by_content(
         &mut self,
         mut read_recorded: impl FnMut(BlobId) -> Option<Vec<u8>>,
@@ -264,8 +266,9 @@ impl<'a> Scan<'a> {
         changes
     }
 
-    /// Returns the paths on disk that are tracked or new, and the other paths of `base`, such as deleted and excluded
-    /// ones. All paths reflect the unrecorded renames. `base` is the version that is checked out.
+    /// Returns the paths on disk that are tracked or new, and the other paths of `base`, such as
+    /// deleted and excluded ones. All paths reflect the unrecorded renames. `base` is the version
+    /// that is checked out.
     pub fn paths(&self, base: &Tree) -> BTreeMap<String, ScannedPath> {
         let is_live = |node: &NodeId| base.node(*node).is_some_and(|node| node.live);
         let mut paths = BTreeMap::new();
@@ -312,8 +315,9 @@ impl<'a> Scan<'a> {
         self.missing.deleted_files
     }
 
-    /// The paths that the user has deleted since the last recording, and that stay in the folder for `reason`:
-    /// [`Reason::IgnoredAndDeleted`], or [`Reason::Missing`] if the folder has more there than this device had.
+    /// The paths that the user has deleted since the last recording, and that stay in the folder
+    /// for `reason`: [`Reason::IgnoredAndDeleted`], or [`Reason::Missing`] if the folder has more
+    /// there than this device had.
     pub fn spared(&self, reason: Reason) -> Vec<String> {
         let spared = self
             .missing
@@ -325,12 +329,12 @@ impl<'a> Scan<'a> {
             .collect()
     }
 
-    /// Returns the counts of deleted and tracked files if the deletions need the user's confirmation, and
-    /// otherwise `None`. They need it if most files are deleted, a mount point is deleted, or earlier
-    /// deletions are still unconfirmed.
+    /// Returns the counts of deleted and tracked files if the deletions need the user's
+    /// confirmation, and otherwise `None`. They need it if most files are deleted, a mount point is
+    /// deleted, or earlier deletions are still unconfirmed.
     ///
-    /// `recent` is the number of files whose deletion was recorded shortly before this scan. They count
-    /// toward "most files", because the same shell command probably deleted them.
+    /// `recent` is the number of files whose deletion was recorded shortly before this scan. They
+    /// count toward "most files", because the same shell command probably deleted them.
     pub fn mass_deletion(&self, recent: usize) -> Option<MassDeletion> {
         let deleted = self.deleted_files();
         let total = self.index.files().count();
@@ -361,8 +365,8 @@ impl<'a> Scan<'a> {
         self.missing = self.findings().classify(true);
     }
 
-    /// Leaves the new paths and the edits that `is_selected` accepts to a later recording. Renames are still
-    /// recorded, and so is a new directory that a rename needs.
+    /// Leaves the new paths and the edits that `is_selected` accepts to a later recording. Renames
+    /// are still recorded, and so is a new directory that a rename needs.
     pub fn postpone_contents(&mut self, is_selected: impl Fn(&str) -> bool) {
         let items = &self.listing.items;
         let mut has_recorded_child = vec![false; items.len()];
@@ -379,8 +383,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its size in
-    /// bytes and the time since its last change.
+    /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its
+    /// size in bytes and the time since its last change.
     pub fn defer(&mut self, mut is_deferred: impl FnMut(&str, u64, Duration) -> bool) {
         for (item, content) in self.listing.items.iter().zip(&mut self.contents) {
             if *content == Content::Different
@@ -391,8 +395,9 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Returns the index without the entries that are gone from the disk and whose path `is_selected` accepts.
-    /// A checkout from the returned index writes those files again. Also returns their paths.
+    /// Returns the index without the entries that are gone from the disk and whose path
+    /// `is_selected` accepts. A checkout from the returned index writes those files again. Also
+    /// returns their paths.
     pub fn index_without_deleted(
         &self,
         is_selected: impl Fn(&str) -> bool,
@@ -429,8 +434,9 @@ impl<'a> Scan<'a> {
         (index, paths)
     }
 
-    /// Returns the path, node and content of each file on disk that is tracked or would be recorded. The
-    /// node is `None` for a new file, and the content is `None` for a new or modified file.
+    /// Returns the path, node and content of each file on disk that is tracked or would be
+    /// recorded. The node is `None` for a new file, and the content is `None` for a new or modified
+    /// file.
     pub fn files(&self) -> impl Iterator<Item = (&str, Option<NodeId>, Option<BlobId>)> {
         let items = self.listing.items.iter().enumerate();
         let present = items
@@ -452,7 +458,8 @@ impl<'a> Scan<'a> {
         present.chain(unseen.map(|entry| (entry.path.as_str(), Some(entry.node), entry.blob)))
     }
 
-    /// Returns the path and the content of each readable new file whose size in bytes `is_selected` accepts.
+    /// Returns the path and the content of each readable new file whose size in bytes `is_selected`
+    /// accepts.
     pub fn hash_new_files(&self, is_selected: impl Fn(u64) -> bool) -> Vec<(&str, BlobId)> {
         let items = self.listing.items.iter().zip(&self.matching.entry_of);
         let new: Vec<&Item> = items
@@ -479,8 +486,9 @@ impl<'a> Scan<'a> {
         former.map(|ignored| ignored.path.as_str())
     }
 
-    /// The changes of the ignore rules that the user has not accepted, sorted. A tracked file is listed only if it
-    /// has been edited. Another path is listed only if no current rule ignores it.
+    /// The changes of the ignore rules that the user has not accepted, sorted. A tracked file is
+    /// listed only if it has been edited. Another path is listed only if no current rule ignores
+    /// it.
     pub fn relaxations(&self) -> Vec<Relaxation> {
         let edited = self.skipped().iter();
         let edited: HashSet<String> = edited.map(|skipped| format!("/{}", skipped.path)).collect();
@@ -556,10 +564,10 @@ impl<'a> Scan<'a> {
         blocked
     }
 
-    /// Scans the tree again, to confirm the deletions and renames in `changes`. A scan is not atomic, so it
-    /// can miss a file that is being saved or moved, and wrongly report that file as deleted. Returns the
-    /// unconfirmed paths: those on whose deletion or rename the two scans disagree, and those that an
-    /// editor is saving.
+    /// Scans the tree again, to confirm the deletions and renames in `changes`. A scan is not
+    /// atomic, so it can miss a file that is being saved or moved, and wrongly report that file as
+    /// deleted. Returns the unconfirmed paths: those on whose deletion or rename the two scans
+    /// disagree, and those that an editor is saving.
     pub(super) fn unconfirmed(&self, changes: &[Change]) -> Result<BTreeSet<String>, Error> {
         let first = self.departures(changes);
         if first.is_empty() {
@@ -596,13 +604,14 @@ impl<'a> Scan<'a> {
             .collect()
     }
 
-    /// The index entry that is paired with the file or directory at position `item` of the listing. Returns
-    /// `None` if that file or directory is new.
+    /// The index entry that is paired with the file or directory at position `item` of the listing.
+    /// Returns `None` if that file or directory is new.
     pub(super) fn entry(&self, item: usize) -> Option<&'a Entry> {
         self.matching.entry_of[item].map(|entry| &self.index.entries[entry])
     }
 
-    /// Whether the executable bit of a tracked file has changed on disk, and differs from the recorded one.
+    /// Whether the executable bit of a tracked file has changed on disk, and differs from the
+    /// recorded one.
     pub(super) fn is_mode_changed(&self, item: usize) -> bool {
         let executable = self.listing.items[item].stat.executable;
         self.contents[item] != Content::Skipped
@@ -617,14 +626,16 @@ impl<'a> Scan<'a> {
             .get_or_init(|| probes::stores_executable_bit(self.worktree))
     }
 
-    /// The index entries for which the scan found no file or directory on disk, even under another name.
+    /// The index entries for which the scan found no file or directory on disk, even under another
+    /// name.
     fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
         let entries = self.index.entries.iter().zip(&self.matching.item_of);
         entries.filter_map(|(entry, item)| item.is_none().then_some(entry))
     }
 
-    /// Returns each size and modification time that several different files without a birth time share. Some drivers
-    /// number inodes by path, so the metadata does not change if such files exchange their names.
+    /// Returns each size and modification time that several different files without a birth time
+    /// share. Some drivers number inodes by path, so the metadata does not change if such files
+    /// exchange their names.
     fn lookalikes(&self) -> HashSet<(u64, FileTime)> {
         let mut first = HashMap::new();
         let mut shared = HashSet::new();
@@ -639,7 +650,8 @@ impl<'a> Scan<'a> {
         shared
     }
 
-    /// Skips the journals of a database that is in use. They would damage another device's copy of the database.
+    /// Skips the journals of a database that is in use. They would damage another device's copy of
+    /// the database.
     fn skip_open_journals(&mut self) -> Result<(), Error> {
         let mut cursor = Cursor::new(self.worktree.root()).map_err(Error::io("."))?;
         for position in 0..self.listing.items.len() {
@@ -658,7 +670,8 @@ impl<'a> Scan<'a> {
         for (position, item) in self.listing.items.iter().enumerate() {
             let content = match self.entry(position) {
                 _ if item.is_directory => Content::Same,
-                // Different files can have equal metadata, so it vouches only for the file at the entry's path.
+                // Different files can have equal metadata, so it vouches only for the file at the
+                // entry's path.
                 Some(entry)
                     if entry.stat == item.stat
                         && entry.path == item.path

@@ -1,5 +1,5 @@
-//! `.hub/set-aside`, which keeps files that leave the working tree although the history may not have them. Only the
-//! user deletes anything there.
+//! `.hub/set-aside`, which keeps files that leave the working tree although the history may not
+//! have them. Only the user deletes anything there.
 
 use std::fs::{self, File};
 use std::io;
@@ -27,8 +27,8 @@ impl Worktree {
         !probes::has_hard_links(self)
     }
 
-    /// Durably keeps a content under `path` in the subdirectory `label`, unless it is already kept there. `write`
-    /// writes that content, which has the hash `blob`.
+    /// Durably keeps a content under `path` in the subdirectory `label`, unless it is already kept
+    /// there. `write` writes that content, which has the hash `blob`.
     pub fn keep_content(
         &self,
         label: &str,
@@ -48,8 +48,9 @@ impl Worktree {
         })
     }
 
-    /// Durably keeps a copy of each of `files` in the subdirectory `label`, under its path. Skips a file that no
-    /// longer has the given content, or that is already kept. Returns the paths of the newly kept files.
+    /// Durably keeps a copy of each of `files` in the subdirectory `label`, under its path. Skips a
+    /// file that no longer has the given content, or that is already kept. Returns the paths of the
+    /// newly kept files.
     pub fn keep_copies<'a>(
         &self,
         index: &Index,
@@ -103,7 +104,8 @@ impl Worktree {
         Ok(())
     }
 
-    /// Removes the empty, untracked directories above `path`, including those above a missing directory.
+    /// Removes the empty, untracked directories above `path`, including those above a missing
+    /// directory.
     pub fn remove_empty_parents(&self, index: &Index, path: &str) {
         let Ok(mut cursor) = Cursor::guarded(self) else {
             return;
@@ -126,7 +128,8 @@ impl Worktree {
         kept.map(|(path, _)| *path).collect()
     }
 
-    /// Returns the subdirectory `label`, followed by those that take further contents of the same path.
+    /// Returns the subdirectory `label`, followed by those that take further contents of the same
+    /// path.
     fn directories_of(&self, label: &str) -> impl Iterator<Item = PathBuf> {
         (1u64..).map(move |attempt| match attempt {
             1 => self.set_aside_directory().join(label),
@@ -136,7 +139,8 @@ impl Worktree {
         })
     }
 
-    /// Returns a free path for a copy of `path`, and creates its directory. Returns `None` if a copy exists.
+    /// Returns a free path for a copy of `path`, and creates its directory. Returns `None` if a
+    /// copy exists.
     fn free_place(&self, label: &str, path: &str, blob: BlobId) -> io::Result<Option<PathBuf>> {
         // If a file has this name, the loop would find no free path and never end.
         fs::create_dir_all(self.set_aside_directory())?;

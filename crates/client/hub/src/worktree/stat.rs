@@ -13,8 +13,8 @@ use crate::file_time::FileTime;
 
 const SECOND: i64 = 1_000_000_000;
 
-/// The numbers that a file keeps when it is renamed. They identify the file only if there is a birth time: a mount
-/// can renumber inodes, and a new file can reuse the inode of a deleted one.
+/// The numbers that a file keeps when it is renamed. They identify the file only if there is a
+/// birth time: a mount can renumber inodes, and a new file can reuse the inode of a deleted one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Identity {
     inode: u64,
@@ -43,8 +43,8 @@ pub(super) struct Stat {
     /// The permission bits, if they are known.
     pub(super) mode: Option<u32>,
     mtime: i64,
-    /// The time of the last status change. `None` marks the stat as untrusted: it then equals the stat of
-    /// no file on disk, so the next scan hashes the file.
+    /// The time of the last status change. `None` marks the stat as untrusted: it then equals the
+    /// stat of no file on disk, so the next scan hashes the file.
     ctime: Option<i64>,
 }
 
@@ -75,10 +75,10 @@ impl Stat {
 
     /// Returns the stat to cache for a file whose contents were read after `time`.
     ///
-    /// Two writes within one tick of the file system's clock give a file the same timestamps, so the second
-    /// could go unnoticed. If the file was modified around `time`, the result is therefore marked as
-    /// untrusted, which makes the next scan hash the file. If the mtime is a whole second, the tick is
-    /// assumed to be two seconds.
+    /// Two writes within one tick of the file system's clock give a file the same timestamps, so
+    /// the second could go unnoticed. If the file was modified around `time`, the result is
+    /// therefore marked as untrusted, which makes the next scan hash the file. If the mtime is a
+    /// whole second, the tick is assumed to be two seconds.
     pub(super) fn cached_at(self, time: SystemTime) -> Self {
         let tick = if self.mtime % SECOND == 0 {
             2 * SECOND
@@ -90,15 +90,16 @@ impl Stat {
         if racy { self.untrusted() } else { self }
     }
 
-    /// The time since the file last changed. This uses the ctime, because programs that copy files may set an
-    /// old mtime. Returns a very long duration if that time is in the future.
+    /// The time since the file last changed. This uses the ctime, because programs that copy files
+    /// may set an old mtime. Returns a very long duration if that time is in the future.
     pub(super) fn age(&self) -> Duration {
         let changed = self.ctime.unwrap_or(self.mtime);
         let age = nanoseconds(SystemTime::now()).saturating_sub(changed);
         Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
     }
 
-    /// Returns whether the two have the same birth time, size and modification time, whatever their inodes.
+    /// Returns whether the two have the same birth time, size and modification time, whatever their
+    /// inodes.
     pub(super) fn resembles(&self, other: &Stat) -> bool {
         self.identity.birth == other.identity.birth
             && self.size == other.size
@@ -116,10 +117,10 @@ impl Stat {
         }
     }
 
-    /// Returns the stat to cache for a file that was renamed at `time`. `self` is the file's stat before
-    /// the rename, and `after` is its stat afterwards. A rename changes only the ctime, so any other
-    /// difference means that another process changed the file. The result is then marked as untrusted,
-    /// which makes the next scan hash the file.
+    /// Returns the stat to cache for a file that was renamed at `time`. `self` is the file's stat
+    /// before the rename, and `after` is its stat afterwards. A rename changes only the ctime, so
+    /// any other difference means that another process changed the file. The result is then marked
+    /// as untrusted, which makes the next scan hash the file.
     pub(super) fn renamed(self, after: Self, time: SystemTime) -> Self {
         let expected = Self {
             ctime: after.ctime,

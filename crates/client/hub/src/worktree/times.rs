@@ -1,4 +1,5 @@
-//! Decides which files get their recorded modification times, and corrects the times that were estimated.
+//! Decides which files get their recorded modification times, and corrects the times that were
+//! estimated.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,11 +11,12 @@ use super::stat::Stat;
 use super::{Index, Reason, Worktree};
 use crate::file_time::FileTime;
 
-/// Returns the files that `steps` write at paths which are new on this device. `old` and `new` are the
-/// indexes before and after the checkout.
+/// Returns the files that `steps` write at paths which are new on this device. `old` and `new` are
+/// the indexes before and after the checkout.
 ///
-/// A build tool may have seen an earlier file at any other path, and would overlook a replacement with an old
-/// time. That includes a path whose file the checkout moves away, and a missing file that it brings back.
+/// A build tool may have seen an earlier file at any other path, and would overlook a replacement
+/// with an old time. That includes a path whose file the checkout moves away, and a missing file
+/// that it brings back.
 pub(super) fn created_files(steps: &[Step], old: &Index, new: &Index) -> Vec<(NodeId, BlobId)> {
     let mut used_paths: HashSet<&str> = old
         .unmaterialized()
@@ -54,11 +56,11 @@ impl Index {
 }
 
 impl Worktree {
-    /// Sets the modification times of the files in `times` that are unchanged since `index` was saved.
-    /// Estimates in `times` are skipped, and so are files whose time cannot be set.
+    /// Sets the modification times of the files in `times` that are unchanged since `index` was
+    /// saved. Estimates in `times` are skipped, and so are files whose time cannot be set.
     ///
-    /// The index keeps the old metadata, so the next scan compares these files by content. That scan
-    /// therefore also notices an edit that was made just before the time was set.
+    /// The index keeps the old metadata, so the next scan compares these files by content. That
+    /// scan therefore also notices an edit that was made just before the time was set.
     pub fn correct_times(&self, index: &Index, times: &HashMap<NodeId, FileTime>) {
         if times.values().all(|time| time.is_estimate()) {
             return;

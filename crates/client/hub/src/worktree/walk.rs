@@ -58,8 +58,8 @@ pub enum SkipReason {
     NoSpace,
     /// The path is `.hubignore`, and its rules cannot be used, so all untracked paths are ignored.
     UnusableRules,
-    /// The file has changed, but another device added its path to the folder while it was ignored here. Its
-    /// last recorded state is kept.
+    /// The file has changed, but another device added its path to the folder while it was ignored
+    /// here. Its last recorded state is kept.
     Withheld,
     /// The file is the journal of a database that another process has locked.
     InUse,
@@ -117,13 +117,13 @@ pub(super) struct Listing {
     /// The files and directories found. A directory precedes its contents.
     pub(super) items: Vec<Item>,
     pub(super) ignored: Vec<IgnoredPath>,
-    /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count as
-    /// deleted.
+    /// The paths that cannot be recorded. A tracked path at or below a skipped path does not count
+    /// as deleted.
     pub(super) skipped: Vec<SkippedPath>,
     /// The paths that stay ignored although the user has renamed them or their directory.
     pub(super) withheld: Vec<String>,
-    /// The deleted directories that a checkout could not remove, and that still contain nothing to record.
-    /// They are not in `items`.
+    /// The deleted directories that a checkout could not remove, and that still contain nothing to
+    /// record. They are not in `items`.
     pub(super) kept: Vec<String>,
 }
 
@@ -190,7 +190,8 @@ impl Listing {
         self.hide(index, visible);
     }
 
-    /// Removes the items that are not `visible`. The directory of a visible item must be visible too.
+    /// Removes the items that are not `visible`. The directory of a visible item must be visible
+    /// too.
     pub(super) fn hide(&mut self, index: &Index, visible: Vec<bool>) {
         let mut new_positions = Vec::new();
         for (item, visible) in std::mem::take(&mut self.items).into_iter().zip(visible) {
@@ -222,7 +223,8 @@ impl Walker<'_> {
         let children = fs::read_dir(self.root.join(directory_path))?;
         let children: Vec<DirEntry> = children.collect::<io::Result<_>>()?;
 
-        // A tracked marker does not count, or any member could stop the others from syncing a directory.
+        // A tracked marker does not count, or any member could stop the others from syncing a
+        // directory.
         if children.iter().any(|child| child.file_name() == MARKER)
             && self.index.node_at(&join(directory_path, MARKER)).is_none()
         {
@@ -244,14 +246,16 @@ impl Walker<'_> {
         Ok(())
     }
 
-    /// Returns the path that `directory` has in the index, if the directory seems to have been renamed from there.
+    /// Returns the path that `directory` has in the index, if the directory seems to have been
+    /// renamed from there.
     fn old_path(&self, directory: &Item) -> Option<&str> {
         let identity = directory.stat.identity;
         let old = *self.directories.get(&identity)?;
         if old == directory.path {
             return None;
         }
-        // The inode number may have been reassigned, so neither path may still hold its old directory.
+        // The inode number may have been reassigned, so neither path may still hold its old
+        // directory.
         let has_arrived = directory
             .tracked
             .is_none_or(|own| identity.has_other_birth_time(self.index.entries[own].stat.identity));
@@ -264,8 +268,8 @@ impl Walker<'_> {
         (has_arrived && has_left).then_some(old)
     }
 
-    /// Adds one child of `directory` to `listing`. `old_directory` is the result of [`Self::old_path`], and
-    /// `entries` is the range of index entries below `directory`.
+    /// Adds one child of `directory` to `listing`. `old_directory` is the result of
+    /// [`Self::old_path`], and `entries` is the range of index entries below `directory`.
     fn visit(
         &self,
         directory: Option<(usize, &Item)>,

@@ -1,11 +1,11 @@
 //! Chooses between the addresses of one host, and follows a host that has moved.
 //!
-//! An address that answers with a host's key may be a stranger who forwards requests to that host. Only
-//! [`Hosts::move_host`](crate::Hosts::move_host) therefore accepts a new address for a known key. Every other call refuses it with
-//! [`ClientError::KnownHost`].
+//! An address that answers with a host's key may be a stranger who forwards requests to that host.
+//! Only [`Hosts::move_host`](crate::Hosts::move_host) therefore accepts a new address for a known
+//! key. Every other call refuses it with [`ClientError::KnownHost`].
 //!
-//! The registry has one record for each address. Only the user adds or removes one. The exception is a
-//! subscription without any address: a device then restores the one that it already uses.
+//! The registry has one record for each address. Only the user adds or removes one. The exception
+//! is a subscription without any address: a device then restores the one that it already uses.
 
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ impl AddressBook {
             .unwrap_or(registered))
     }
 
-    /// Returns the hosts that carry the account's spaces, by their last known status. A subscription
-    /// with several addresses is listed once.
+    /// Returns the hosts that carry the account's spaces, by their last known status. A
+    /// subscription with several addresses is listed once.
     pub(crate) fn active_hosts(&self) -> Result<Vec<RegisteredHost>> {
         let mut hosts = self.hosts()?;
         hosts.retain(RegisteredHost::is_carrying);
@@ -92,8 +92,8 @@ impl AddressBook {
         })
     }
 
-    /// Removes the addresses that another device has [dropped](AddressBook::drop_addresses). The account's own
-    /// hosts stay, because it may have subscribed since.
+    /// Removes the addresses that another device has [dropped](AddressBook::drop_addresses). The
+    /// account's own hosts stay, because it may have subscribed since.
     pub(crate) fn follow_dropped_addresses(&self) -> Result<()> {
         let dropped = self.spaces.read_registry(dropped_addresses::list)?;
         let hosts = self.hosts()?;
@@ -139,8 +139,8 @@ impl AddressBook {
         Ok(self.hosts()?.iter().any(|host| host.host == key))
     }
 
-    /// Fails if the key of `node` is known at another address. The addresses of the account's own hosts
-    /// decide. For any other key, those of `spaces` do.
+    /// Fails if the key of `node` is known at another address. The addresses of the account's own
+    /// hosts decide. For any other key, those of `spaces` do.
     pub(crate) fn check_address(&self, node: &str, spaces: &[SpaceEntry]) -> Result<()> {
         let mut own = Vec::new();
         for host in self.hosts()? {
@@ -155,7 +155,8 @@ impl AddressBook {
         known.map_or(Ok(()), |known| Err(known_host_error(known, node)))
     }
 
-    /// Keeps one of `hosts` for each subscription, preferably at the address that this device syncs with.
+    /// Keeps one of `hosts` for each subscription, preferably at the address that this device syncs
+    /// with.
     pub(crate) fn one_per_subscription(&self, hosts: Vec<RegisteredHost>) -> Vec<RegisteredHost> {
         let rank = |host: &RegisteredHost| {
             let is_dialed = self.endpoint(host).ok() == host.node();
@@ -186,8 +187,8 @@ impl AddressBook {
         Ok(())
     }
 
-    /// Adds the carry space of the host `did` to a recovered device if the subscription has no address. The next
-    /// sync then restores the address with `origin` and `node`.
+    /// Adds the carry space of the host `did` to a recovered device if the subscription has no
+    /// address. The next sync then restores the address with `origin` and `node`.
     pub(crate) fn add_carry_space_without_address(
         &self,
         did: Did,

@@ -1,4 +1,5 @@
-//! The account's spaces on this device: their entries, their replicas, the registry and the hosts' addresses.
+//! The account's spaces on this device: their entries, their replicas, the registry and the hosts'
+//! addresses.
 
 mod addresses;
 mod open_spaces;

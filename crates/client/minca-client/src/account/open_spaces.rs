@@ -23,7 +23,8 @@ use crate::reports::{ChangedKeys, ClientError, Event, Result, Subscribers, Watch
 /// How long the background task waits for a replica before it turns to the other spaces.
 const BACKGROUND_WAIT: Duration = Duration::from_millis(20);
 
-/// A space, if it is open, with the number of its [`SharedReplica`]s. It is locked while the space opens or closes.
+/// A space, if it is open, with the number of its [`SharedReplica`]s. It is locked while the space
+/// opens or closes.
 type Slot = Mutex<Option<(Arc<OpenSpace>, usize)>>;
 
 /// The open spaces of one client. A space closes when its last [`SharedReplica`] is dropped.
@@ -140,8 +141,8 @@ impl OpenSpace {
     }
 }
 
-/// Keeps a space open, and lends its replica to closures. A closure's result is returned only if none of its queries
-/// has failed, so no caller can take a failure for an absence.
+/// Keeps a space open, and lends its replica to closures. A closure's result is returned only if
+/// none of its queries has failed, so no caller can take a failure for an absence.
 ///
 /// # Panics
 /// If a closure uses its own space again, which would otherwise deadlock.
@@ -168,8 +169,8 @@ impl SharedReplica {
             .run(|replica| write(replica).map_err(Into::into))
     }
 
-    /// Like [`write`](SharedReplica::write), for the background task. Returns `None` if another user keeps the replica,
-    /// and wakes the task once that user is done.
+    /// Like [`write`](SharedReplica::write), for the background task. Returns `None` if another
+    /// user keeps the replica, and wakes the task once that user is done.
     pub(crate) fn try_write<T>(
         &self,
         write: impl FnOnce(&mut Replica) -> Result<T>,
@@ -200,8 +201,8 @@ impl SharedReplica {
         self.space.revision.load(Ordering::SeqCst)
     }
 
-    /// Fails while the account leaves the space, because a new write would be deleted with it. Call this in the
-    /// closure that writes.
+    /// Fails while the account leaves the space, because a new write would be deleted with it. Call
+    /// this in the closure that writes.
     pub(crate) fn check_writable(&self) -> Result<()> {
         if self.space.is_leaving.load(Ordering::SeqCst) {
             return Err(ClientError::Leaving);
@@ -242,8 +243,8 @@ impl SharedReplica {
         claim
     }
 
-    /// Returns whether a call needs the connection. `waker` is woken when that may have changed, and
-    /// after each change of the replica.
+    /// Returns whether a call needs the connection. `waker` is woken when that may have changed,
+    /// and after each change of the replica.
     pub(crate) fn is_claimed(&self, waker: &Waker) -> bool {
         self.space.background.register(waker);
         self.space.claims.load(Ordering::SeqCst) > 0

@@ -33,8 +33,9 @@ pub(crate) fn record_membership(
     )?)
 }
 
-/// Brings the registry in the account's mirrors up to date with this device's spaces and keys. Does nothing on a
-/// device without such a mirror. A failure is a warning, and the next call makes up for it.
+/// Brings the registry in the account's mirrors up to date with this device's spaces and keys. Does
+/// nothing on a device without such a mirror. A failure is a warning, and the next call makes up
+/// for it.
 ///
 /// The caller must not have locked a replica.
 pub(crate) fn mirror_registry(spaces: &Spaces) {

@@ -16,7 +16,8 @@ use crate::network::hosting::{account_spaces, dropped_addresses};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Notice, Result, Subscribers};
 
-/// How far the time of a write may be ahead of the clock. A larger difference means that the clock was set back.
+/// How far the time of a write may be ahead of the clock. A larger difference means that the clock
+/// was set back.
 const MAX_LEAD_MS: u64 = 60_000;
 
 /// The spaces in one account's folder, and the device key with which they are written.
@@ -61,7 +62,8 @@ impl Spaces {
         notices.into_iter().for_each(|notice| self.notify(notice));
     }
 
-    /// Returns the time for a new version. Each result is later than the last, so that quick writes keep their order.
+    /// Returns the time for a new version. Each result is later than the last, so that quick writes
+    /// keep their order.
     pub(crate) fn write_time(&self) -> UnixTime {
         let now = UnixTime::now().milliseconds();
         let mut last = self.last_write.lock();
@@ -146,7 +148,8 @@ impl Spaces {
         Ok(self.folder.update_space(space, change)?)
     }
 
-    /// Lets `space` use `nodes` again, if the account has dropped them. Call this when the user adds an address.
+    /// Lets `space` use `nodes` again, if the account has dropped them. Call this when the user
+    /// adds an address.
     pub(crate) fn allow_addresses(&self, space: ContentId, nodes: &[String]) -> Result<()> {
         let now = UnixTime::now();
         self.update_registry(|registry| Ok(dropped_addresses::remove(registry, space, nodes, now)?))
@@ -192,7 +195,8 @@ impl Spaces {
         Ok(entry)
     }
 
-    /// Applies `edit` to every space except carry spaces, and saves those for which it returns true.
+    /// Applies `edit` to every space except carry spaces, and saves those for which it returns
+    /// true.
     pub(crate) fn edit_entries(&self, mut edit: impl FnMut(&mut SpaceEntry) -> bool) -> Result<()> {
         let _lock = self.entry_lock.lock();
         for mut entry in self.folder.spaces()? {
@@ -243,7 +247,8 @@ impl Spaces {
         Ok(false)
     }
 
-    /// Opens the account registry. It exists once the device has used a host or a mirror, or created a link.
+    /// Opens the account registry. It exists once the device has used a host or a mirror, or
+    /// created a link.
     pub(crate) fn registry(&self) -> Result<Option<SharedReplica>> {
         if self.folder.has_account_mirror()? {
             return self.open_registry().map(Some);

@@ -21,16 +21,17 @@ pub struct ExclusiveFiles {
     pub entry: SpaceEntry,
     /// The files. There is at least one.
     pub files: Vec<FileRef>,
-    /// Whether the account [is a guest](is_guest_at) in the space at that host, and has no subscription there. Any
-    /// subscriber may be the only payer.
+    /// Whether the account [is a guest](is_guest_at) in the space at that host, and has no
+    /// subscription there. Any subscriber may be the only payer.
     pub is_guest: bool,
 }
 
 impl Hosts<'_> {
-    /// Returns the files of the [carried spaces](Hosts::carried_spaces) that neither this device nor
-    /// another host has, except those that the host at `url` reports as missing too. A host that
-    /// does not answer counts as having every file if it is that one, and as having none otherwise. A space to which
-    /// the account has lost access at that host is skipped, because its subscription no longer hosts that space.
+    /// Returns the files of the [carried spaces](Hosts::carried_spaces) that neither this device
+    /// nor another host has, except those that the host at `url` reports as missing too. A host
+    /// that does not answer counts as having every file if it is that one, and as having none
+    /// otherwise. A space to which the account has lost access at that host is skipped, because its
+    /// subscription no longer hosts that space.
     ///
     /// # Errors
     /// [`ClientError::UnknownHost`], or a local failure.
@@ -124,8 +125,8 @@ impl Hosts<'_> {
     }
 }
 
-/// Returns whether the account was invited to a space at this host. The inviter's subscription then normally keeps
-/// the space there.
+/// Returns whether the account was invited to a space at this host. The inviter's subscription then
+/// normally keeps the space there.
 pub fn is_guest_at(entry: &SpaceEntry, replica: &Replica, node: &str) -> bool {
     let account = replica.device().account().did().to_string();
     let state = replica.gatekeeper().history().current();

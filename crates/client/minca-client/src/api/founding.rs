@@ -9,7 +9,8 @@ use minca_record::json::{Object, Value};
 use crate::model::space::{Space, Visibility};
 use crate::replica::Role;
 
-/// The input to [`Client::found_with`](crate::Client::found_with). It can express every constitution (03 §1.1).
+/// The input to [`Client::found_with`](crate::Client::found_with). It can express every
+/// constitution (03 §1.1).
 ///
 /// A constitution is not encrypted, so hosts can read all of it, including the space's name.
 #[derive(Clone, Debug)]
@@ -36,8 +37,9 @@ impl ConstitutionDraft {
         }
     }
 
-    /// Adds one of at most 16 founders. A founder may do everything, and no other member can remove a founder.
-    /// **Founders cannot be added later.** Without founders, members can only ever do what their roles grant.
+    /// Adds one of at most 16 founders. A founder may do everything, and no other member can remove
+    /// a founder. **Founders cannot be added later.** Without founders, members can only ever do
+    /// what their roles grant.
     pub fn founder(mut self, account: Did) -> ConstitutionDraft {
         self.founders.insert(account);
         self
@@ -49,7 +51,8 @@ impl ConstitutionDraft {
         self
     }
 
-    /// Assigns one of the constitution's roles to an account. At most 64 accounts can have 16 roles each.
+    /// Assigns one of the constitution's roles to an account. At most 64 accounts can have 16 roles
+    /// each.
     pub fn assign(mut self, account: Did, role: &str) -> ConstitutionDraft {
         self.assigned
             .entry(account)
@@ -58,8 +61,8 @@ impl ConstitutionDraft {
         self
     }
 
-    /// Names the space that this one replaces. No records are copied. The claim counts once that space
-    /// [names this one](crate::access::succeed) (03 §2.7).
+    /// Names the space that this one replaces. No records are copied. The claim counts once that
+    /// space [names this one](crate::access::succeed) (03 §2.7).
     pub fn succeeds(mut self, predecessor: ContentId) -> ConstitutionDraft {
         self.predecessor = Some(predecessor);
         self

@@ -23,13 +23,15 @@ use crate::storage::files::{OpenError, SealedFile, chunks_for_range, content_len
 use crate::sync::driver::SyncState;
 use crate::sync::space::{FileRequest, Reduced, explain_failure, needs_download};
 
-/// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the client open.
+/// One space of a [`Client`](crate::Client). All handles of a space share one state, and keep the
+/// client open.
 ///
-/// Reads and writes use only the disk, and never wait for a host. A write is on disk when it returns, and is
-/// sent at once if the space is connected.
+/// Reads and writes use only the disk, and never wait for a host. A write is on disk when it
+/// returns, and is sent at once if the space is connected.
 ///
-/// Every call can fail with a *local failure*: [`ClientError::Folder`] if the account has left the space or the
-/// space cannot be read, or an error of the database if the disk is full. The next call tries again.
+/// Every call can fail with a *local failure*: [`ClientError::Folder`] if the account has left the
+/// space or the space cannot be read, or an error of the database if the disk is full. The next
+/// call tries again.
 #[derive(Clone)]
 pub struct SpaceHandle {
     id: ContentId,
@@ -62,11 +64,12 @@ impl SpaceHandle {
         self.inspect(|replica| replica.space().clone())
     }
 
-    /// Returns whether this account may perform `action`, by the access changes that this device has received.
-    /// Use it to enable buttons. The answer is `false` if the record, member or role to act on does not exist.
+    /// Returns whether this account may perform `action`, by the access changes that this device
+    /// has received. Use it to enable buttons. The answer is `false` if the record, member or role
+    /// to act on does not exist.
     ///
-    /// A permitted write can still fail because of its body or its collection's definition. Of a definition,
-    /// this call considers only the rule `final`.
+    /// A permitted write can still fail because of its body or its collection's definition. Of a
+    /// definition, this call considers only the rule `final`.
     ///
     /// # Errors
     /// [`ClientError::Write`] for a malformed name, [`ClientError::Leaving`], or a local failure.
@@ -74,8 +77,8 @@ impl SpaceHandle {
         self.change(|replica, now| action.is_permitted(replica, now))
     }
 
-    /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys do not
-    /// follow the order of writing; sort by [`Record::created_at`] for that.
+    /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys
+    /// do not follow the order of writing; sort by [`Record::created_at`] for that.
     ///
     /// # Errors
     /// A local failure.
@@ -91,8 +94,8 @@ impl SpaceHandle {
         self.inspect(|replica| replica.record(key))
     }
 
-    /// Creates a record, and attaches the [added](SpaceHandle::add_file) files whose keys are in `body`.
-    /// [`Version::key`] is the record's generated key.
+    /// Creates a record, and attaches the [added](SpaceHandle::add_file) files whose keys are in
+    /// `body`. [`Version::key`] is the record's generated key.
     ///
     /// # Errors
     /// The errors of [`write`](SpaceHandle::write).
@@ -100,9 +103,10 @@ impl SpaceHandle {
         self.change(|replica, now| replica.create(collection, body.clone(), now))
     }
 
-    /// Like [`create`](SpaceHandle::create) for each of `bodies`, with one disk sync, and returns each record's result.
-    /// **This is no transaction**: a refused record does not stop the others, and a crash can keep some of them.
-    /// Other calls on the space wait meanwhile, so import a large set in parts of about 1,000.
+    /// Like [`create`](SpaceHandle::create) for each of `bodies`, with one disk sync, and returns
+    /// each record's result. **This is no transaction**: a refused record does not stop the others,
+    /// and a crash can keep some of them. Other calls on the space wait meanwhile, so import a
+    /// large set in parts of about 1,000.
     ///
     /// # Errors
     /// [`ClientError::Leaving`], or a local failure.
@@ -116,8 +120,8 @@ impl SpaceHandle {
         })
     }
 
-    /// Changes the parts of a record that `edit` names. A [`Value`] replaces only the body, and keeps the record's
-    /// files, links and tags.
+    /// Changes the parts of a record that `edit` names. A [`Value`] replaces only the body, and
+    /// keeps the record's files, links and tags.
     ///
     /// # Errors
     /// [`WriteError::NoRecord`], or the errors of [`write`](SpaceHandle::write).
@@ -134,7 +138,8 @@ impl SpaceHandle {
         self.change(|replica, now| replica.delete(key, now))
     }
 
-    /// Defines a collection's schema and rules for later writes (02 §6.1). A collection works without a definition.
+    /// Defines a collection's schema and rules for later writes (02 §6.1). A collection works
+    /// without a definition.
     ///
     /// | Member of `definition` | Value |
     /// | --- | --- |
@@ -147,9 +152,10 @@ impl SpaceHandle {
     /// | `rules.fixed` | A list of the fields that no edit may change |
     /// | `rules.onePer` | A list of what identifies a record: `"@author"`, `"link:ROLE"` or fields |
     ///
-    /// A schema may use `type`, `const`, `enum`, `oneOf` with constants, `properties`, `required`, a boolean
-    /// `additionalProperties`, `items`, `minItems`, `maxItems`, `minLength`, `maxLength`, `minimum`, `maximum`,
-    /// `title` and `description`. Only the writer checks the schema, so readers must expect any body.
+    /// A schema may use `type`, `const`, `enum`, `oneOf` with constants, `properties`, `required`,
+    /// a boolean `additionalProperties`, `items`, `minItems`, `maxItems`, `minLength`, `maxLength`,
+    /// `minimum`, `maximum`, `title` and `description`. Only the writer checks the schema, so
+    /// readers must expect any body.
     ///
     /// ```json
     /// {"name": "app.vote", "version": 1, "schema": {"required": ["choice"]}, "rules": {"onePer": ["@author"]}}
@@ -161,9 +167,9 @@ impl SpaceHandle {
         self.write(access::define_collection(definition))
     }
 
-    /// Writes a whole version, such as a record with links and files, or a change from [`access`]. To change
-    /// part of a record, use [`edit`](SpaceHandle::edit). To take access away, use [`Members`](crate::Members), because this call
-    /// does not download first.
+    /// Writes a whole version, such as a record with links and files, or a change from [`access`].
+    /// To change part of a record, use [`edit`](SpaceHandle::edit). To take access away, use
+    /// [`Members`](crate::Members), because this call does not download first.
     ///
     /// # Errors
     /// [`ClientError::Write`] if the version is invalid or the account may not write it,
@@ -172,8 +178,9 @@ impl SpaceHandle {
         self.change(|replica, now| replica.write(write.clone(), now))
     }
 
-    /// Encrypts and stores a file, for a version to reference. Keep this handle until that write, which
-    /// otherwise fails with [`WriteError::NoFile`]. No other call waits while `content` is read.
+    /// Encrypts and stores a file, for a version to reference. Keep this handle until that write,
+    /// which otherwise fails with [`WriteError::NoFile`]. No other call waits while `content` is
+    /// read.
     ///
     /// # Errors
     /// [`ClientError::AddFile`], or a local failure.
@@ -182,8 +189,8 @@ impl SpaceHandle {
         seal_into(add, content, &mut SystemRandomness).map_err(ClientError::AddFile)
     }
 
-    /// Creates a record with an attached file. The body has the fields `name` and `file`, and the latter
-    /// contains the decryption key.
+    /// Creates a record with an attached file. The body has the fields `name` and `file`, and the
+    /// latter contains the decryption key.
     ///
     /// # Errors
     /// The errors of [`add_file`](SpaceHandle::add_file) and [`write`](SpaceHandle::write).
@@ -234,16 +241,18 @@ impl SpaceHandle {
         self.inspect(|replica| replica.files().absent_files())
     }
 
-    /// Downloads and verifies an attached file, unless this device has it. After a failure or a cancellation,
-    /// the next call resumes the download. The [`files`](crate::files) module has an example.
+    /// Downloads and verifies an attached file, unless this device has it. After a failure or a
+    /// cancellation, the next call resumes the download. The [`files`](crate::files) module has an
+    /// example.
     ///
-    /// A record can arrive before its file has reached a host. A client that syncs in the background therefore
-    /// keeps asking the space's hosts until its [timeout](crate::Client::set_timeout). Any other client asks each
-    /// host once.
+    /// A record can arrive before its file has reached a host. A client that syncs in the
+    /// background therefore keeps asking the space's hosts until its
+    /// [timeout](crate::Client::set_timeout). Any other client asks each host once.
     ///
     /// # Errors
     /// [`ClientError::FileUnavailable`], [`ClientError::FileLost`], [`ClientError::NoHost`],
-    /// [`ClientError::Transfer`] if no record references the file or it cannot be stored, or a local failure.
+    /// [`ClientError::Transfer`] if no record references the file or it cannot be stored, or a
+    /// local failure.
     pub async fn download_file(&self, file: FileRef) -> Result<()> {
         self.download(file, None, |_| {}).await
     }
@@ -296,8 +305,9 @@ impl SpaceHandle {
         })
     }
 
-    /// Like [`download_file`](SpaceHandle::download_file) for a byte range. `on_progress` receives the number of
-    /// chunks that have arrived. A background sync serves shorter ranges first, over its own connection.
+    /// Like [`download_file`](SpaceHandle::download_file) for a byte range. `on_progress` receives
+    /// the number of chunks that have arrived. A background sync serves shorter ranges first, over
+    /// its own connection.
     ///
     /// # Errors
     /// The errors of `download_file`.
@@ -310,13 +320,16 @@ impl SpaceHandle {
         self.download(file, Some(content), on_progress).await
     }
 
-    /// Exchanges records with one of the space's [hosts](SpaceHandle::hosts), and waits until it has `file`. Unlike a
-    /// sync, this does not wait for other files. `on_progress` receives the number of chunks that the host has fetched.
+    /// Exchanges records with one of the space's [hosts](SpaceHandle::hosts), and waits until it
+    /// has `file`. Unlike a sync, this does not wait for other files. `on_progress` receives the
+    /// number of chunks that the host has fetched.
     ///
-    /// A background sync uses its own connection, and keeps trying until its [timeout](crate::Client::set_timeout).
+    /// A background sync uses its own connection, and keeps trying until its
+    /// [timeout](crate::Client::set_timeout).
     ///
     /// # Errors
-    /// A sync error, [`ClientError::Transfer`] if the file's record is deleted or withdrawn, or a local failure.
+    /// A sync error, [`ClientError::Transfer`] if the file's record is deleted or withdrawn, or a
+    /// local failure.
     pub async fn upload_file(
         &self,
         file: FileRef,
@@ -341,7 +354,8 @@ impl SpaceHandle {
     /// Returns a file's whole content in memory, and downloads the file first if necessary.
     ///
     /// # Errors
-    /// The errors of [`download_file`](SpaceHandle::download_file) and [`read_file`](SpaceHandle::read_file).
+    /// The errors of [`download_file`](SpaceHandle::download_file) and
+    /// [`read_file`](SpaceHandle::read_file).
     pub async fn load_file(&self, file: &SealedFile) -> Result<Vec<u8>> {
         self.download_file(file.reference).await?;
         let mut content = Vec::new();
@@ -353,8 +367,8 @@ impl SpaceHandle {
         Ok(content)
     }
 
-    /// Decrypts a byte range of a [downloaded](SpaceHandle::download_file) file into `out`. Other calls on the
-    /// space wait only for one chunk at a time, and never for `out`.
+    /// Decrypts a byte range of a [downloaded](SpaceHandle::download_file) file into `out`. Other
+    /// calls on the space wait only for one chunk at a time, and never for `out`.
     ///
     /// # Errors
     /// [`ClientError::ReadFile`], possibly after part of the range was written, or a local failure.
@@ -388,23 +402,23 @@ impl SpaceHandle {
 
     /// Syncs the account's list of spaces, and then this space with each of its hosts.
     ///
-    /// A sync succeeds once the host has the versions and files that this device had at the call, and the device has
-    /// the host's versions. It does not wait for later writes. It also completes a pending join,
-    /// changes the space key when that is due, shares it with new members, proves forks and closes
-    /// expired links.
+    /// A sync succeeds once the host has the versions and files that this device had at the call,
+    /// and the device has the host's versions. It does not wait for later writes. It also completes
+    /// a pending join, changes the space key when that is due, shares it with new members, proves
+    /// forks and closes expired links.
     ///
     /// # Errors
-    /// [`SyncFailed`](crate::ClientError::SyncFailed) if the sync completed with none of the hosts, or a local failure.
-    /// Lost access and the lack of a host appear only in the outcomes, whereas they fail
-    /// [`until_synced`](SpaceHandle::until_synced).
+    /// [`SyncFailed`](crate::ClientError::SyncFailed) if the sync completed with none of the hosts,
+    /// or a local failure. Lost access and the lack of a host appear only in the outcomes, whereas
+    /// they fail [`until_synced`](SpaceHandle::until_synced).
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync(self.id, &[])).await
     }
 
     /// Returns once a host has the writes and files that the space had at the call.
     ///
-    /// If the space syncs in the background, this waits for as long as the device is offline or the host
-    /// refuses, so give it a timeout. Otherwise it [syncs](SpaceHandle::sync) once.
+    /// If the space syncs in the background, this waits for as long as the device is offline or the
+    /// host refuses, so give it a timeout. Otherwise it [syncs](SpaceHandle::sync) once.
     ///
     /// # Errors
     /// A host's error if that single sync reaches none, or a local failure.
@@ -421,7 +435,8 @@ impl SpaceHandle {
         Box::pin(self.parts.syncer.sync_with_any_host(self.id)).await
     }
 
-    /// Returns the state of the space's background connection. Read it again after each [`Event`](crate::Event).
+    /// Returns the state of the space's background connection. Read it again after each
+    /// [`Event`](crate::Event).
     pub fn sync_state(&self) -> SyncState {
         let revision = self.replica().map_or(0, |replica| replica.revision());
         self.parts.background.state(self.id, revision)
@@ -435,8 +450,8 @@ impl SpaceHandle {
         self.inspect(|replica| replica.unconfirmed_writes())
     }
 
-    /// Exchanges versions with the data folder and the mirrors, without the network. Every sync does this, and
-    /// so does dropping the space's last handle.
+    /// Exchanges versions with the data folder and the mirrors, without the network. Every sync
+    /// does this, and so does dropping the space's last handle.
     ///
     /// # Errors
     /// [`ClientError::Folder`]. The writes stay in the state directory for the next attempt.
@@ -444,11 +459,12 @@ impl SpaceHandle {
         self.replica()?.write(Replica::sync_mirrors).map(drop)
     }
 
-    /// Leaves the space: uploads this device's writes and the account's removal, deletes the local copy and
-    /// keys, and has the account's other devices and hosts drop the space.
+    /// Leaves the space: uploads this device's writes and the account's removal, deletes the local
+    /// copy and keys, and has the account's other devices and hosts drop the space.
     ///
-    /// This takes the path that [`ReduceOptions`](crate::ReduceOptions) describes. `force` overrides the obstacles, and drops
-    /// the space even if no host confirms the removal. The space's lost edits are deleted with it.
+    /// This takes the path that [`ReduceOptions`](crate::ReduceOptions) describes. `force`
+    /// overrides the obstacles, and drops the space even if no host confirms the removal. The
+    /// space's lost edits are deleted with it.
     ///
     /// # Errors
     /// [`ClientError::Obstructed`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.
@@ -456,8 +472,8 @@ impl SpaceHandle {
         Box::pin(self.parts.reductions.leave(self.id, force)).await
     }
 
-    /// Calls `read` with the space's replica, for [advanced use](crate::advanced). Other calls on the space wait
-    /// meanwhile, so `read` must not use the client or its handles.
+    /// Calls `read` with the space's replica, for [advanced use](crate::advanced). Other calls on
+    /// the space wait meanwhile, so `read` must not use the client or its handles.
     ///
     /// # Errors
     /// A local failure.
@@ -478,7 +494,8 @@ impl SpaceHandle {
         })
     }
 
-    /// Calls `write` with usable keys. If it stores a version, this also [rescues](Replica::rescue_new_records) new records.
+    /// Calls `write` with usable keys. If it stores a version, this also
+    /// [rescues](Replica::rescue_new_records) new records.
     pub(super) fn change<T>(
         &self,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
@@ -502,7 +519,8 @@ impl SpaceHandle {
         Ok(value)
     }
 
-    /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before this returns.
+    /// Calls `write` with usable keys. A key change reaches the mirrors and their registry before
+    /// this returns.
     pub(super) fn change_without_rescue<T>(
         &self,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,
@@ -524,7 +542,8 @@ impl SpaceHandle {
         result
     }
 
-    /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write` again.
+    /// Calls `write` with a usable device key. If a key change is due, makes it and calls `write`
+    /// again.
     fn with_usable_keys<T>(
         &self,
         mut write: impl FnMut(&mut Replica, UnixTime) -> Result<T, WriteError>,

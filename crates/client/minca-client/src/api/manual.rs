@@ -1,4 +1,5 @@
-//! [`Manual`], the single steps of a client, for a program that owns a replica and drives its connection.
+//! [`Manual`], the single steps of a client, for a program that owns a replica and drives its
+//! connection.
 
 use std::collections::HashSet;
 use std::future::poll_fn;
@@ -33,11 +34,12 @@ impl Client {
 }
 
 impl Session {
-    /// Connects or handles a message, whichever is due. The session makes progress only during this call,
-    /// which is cancel-safe. Without hosts, it never returns.
+    /// Connects or handles a message, whichever is due. The session makes progress only during this
+    /// call, which is cancel-safe. Without hosts, it never returns.
     ///
     /// # Errors
-    /// [`ClientError`](crate::ClientError) for a local failure, after which the replica must be opened again.
+    /// [`ClientError`](crate::ClientError) for a local failure, after which the replica must be
+    /// opened again.
     pub async fn next(&mut self, client: &Client, replica: &mut Replica) -> Result<SessionEvent> {
         poll_fn(|context| {
             client
@@ -50,18 +52,21 @@ impl Session {
 }
 
 impl<'a> Manual<'a> {
-    /// Opens a space for the caller alone. Until the replica is dropped, the client's calls on that space fail.
+    /// Opens a space for the caller alone. Until the replica is dropped, the client's calls on that
+    /// space fail.
     ///
     /// # Errors
-    /// [`FolderError::SpaceInUse`](crate::error::FolderError::SpaceInUse) if the space has a handle, a replica or
-    /// a background connection, or another error if it is unknown or cannot be read.
+    /// [`FolderError::SpaceInUse`](crate::error::FolderError::SpaceInUse) if the space has a
+    /// handle, a replica or a background connection, or another error if it is unknown or cannot be
+    /// read.
     pub fn replica(self, space: ContentId) -> Result<Replica> {
         self.parts.spaces.open_exclusively(space)
     }
 
-    /// Adds a space, such as the result of [`resolve_invite`](crate::advanced::resolve_invite), without using the network. If the
-    /// device has the space, its keys, hosts and invite secret are merged. A new address for a known
-    /// host is left out, with a notice. Returns whether the space is new.
+    /// Adds a space, such as the result of [`resolve_invite`](crate::advanced::resolve_invite),
+    /// without using the network. If the device has the space, its keys, hosts and invite secret
+    /// are merged. A new address for a known host is left out, with a notice. Returns whether the
+    /// space is new.
     ///
     /// # Errors
     /// [`ClientError::AccountSpace`](crate::ClientError::AccountSpace), or a local failure.
@@ -69,8 +74,9 @@ impl<'a> Manual<'a> {
         self.parts.joining.add_space(entry)
     }
 
-    /// Like [`SpaceHandle::sync`](crate::SpaceHandle::sync), and also with `new_nodes`. Those are remembered once
-    /// they have been reached, and must not have the key of a host that the space reaches at another address.
+    /// Like [`SpaceHandle::sync`](crate::SpaceHandle::sync), and also with `new_nodes`. Those are
+    /// remembered once they have been reached, and must not have the key of a host that the space
+    /// reaches at another address.
     ///
     /// # Errors
     /// An invalid URL, or the errors of [`SpaceHandle::sync`](crate::SpaceHandle::sync).
@@ -78,13 +84,15 @@ impl<'a> Manual<'a> {
         Box::pin(self.parts.syncer.sync(space, new_nodes)).await
     }
 
-    /// Declares that the caller knows which files it needs. A sync then does not look for files that this
-    /// device lacks, and does not wait for the host to store the `unawaited` ones. It still serves them.
+    /// Declares that the caller knows which files it needs. A sync then does not look for files
+    /// that this device lacks, and does not wait for the host to store the `unawaited` ones. It
+    /// still serves them.
     pub fn manage_files(self, unawaited: HashSet<FileId>) {
         self.parts.single.manage_files(unawaited);
     }
 
-    /// Connects to a node. If the space's entry lists it without a pin, its DID is pinned (trust on first use).
+    /// Connects to a node. If the space's entry lists it without a pin, its DID is pinned (trust on
+    /// first use).
     ///
     /// # Errors
     /// An invalid URL, a failed or refused connection, or a local failure.
@@ -105,8 +113,8 @@ impl<'a> Manual<'a> {
         }
     }
 
-    /// Makes the writes that a replica's new versions call for, and returns them. Call this whenever the replica
-    /// has become level with a host.
+    /// Makes the writes that a replica's new versions call for, and returns them. Call this
+    /// whenever the replica has become level with a host.
     ///
     /// # Errors
     /// A local failure. Refused writes become notices.
@@ -117,8 +125,8 @@ impl<'a> Manual<'a> {
     /// Serves `files` until the host has them.
     ///
     /// # Errors
-    /// [`ConnectionError::TimedOut`] if the host has no room or requests nothing for the timeout, or
-    /// another error of the connection.
+    /// [`ConnectionError::TimedOut`] if the host has no room or requests nothing for the timeout,
+    /// or another error of the connection.
     pub async fn upload_files(
         self,
         connection: &mut Connection,
@@ -131,8 +139,8 @@ impl<'a> Manual<'a> {
             .await
     }
 
-    /// Switches to a new device key if a copy of this device, such as a restored backup, may have signed
-    /// with the current one. The switch ends the replica's connection.
+    /// Switches to a new device key if a copy of this device, such as a restored backup, may have
+    /// signed with the current one. The switch ends the replica's connection.
     ///
     /// # Errors
     /// A local failure.
@@ -140,8 +148,8 @@ impl<'a> Manual<'a> {
         self.parts.spaces.replace_reused_key(replica)
     }
 
-    /// Switches to a new device key, for example because the current one was revoked. The switch ends the
-    /// replica's connection.
+    /// Switches to a new device key, for example because the current one was revoked. The switch
+    /// ends the replica's connection.
     ///
     /// # Errors
     /// A local failure.

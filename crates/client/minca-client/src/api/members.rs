@@ -14,8 +14,9 @@ use crate::replica::{Member, OpenInvite, Profile, Role, access};
 use crate::reports::Result;
 use crate::sync::space::{ReduceOptions, Reduced, Reducer};
 
-/// The members of one space, from [`SpaceHandle::members`]. A change that takes access away is uploaded at
-/// once, as [`ReduceOptions`] describes. Any other change reaches the others with the next sync.
+/// The members of one space, from [`SpaceHandle::members`]. A change that takes access away is
+/// uploaded at once, as [`ReduceOptions`] describes. Any other change reaches the others with the
+/// next sync.
 #[derive(Clone, Copy, Debug)]
 pub struct Members<'a> {
     space: &'a SpaceHandle,
@@ -41,8 +42,8 @@ impl Members<'_> {
         self.space.inspect(|replica| replica.roster().members())
     }
 
-    /// Returns the space's roles, ordered by name. If members have defined a role concurrently, the role has what
-    /// their definitions have in common.
+    /// Returns the space's roles, ordered by name. If members have defined a role concurrently, the
+    /// role has what their definitions have in common.
     ///
     /// # Errors
     /// A local failure.
@@ -50,8 +51,8 @@ impl Members<'_> {
         self.space.inspect(|replica| replica.roster().roles())
     }
 
-    /// Returns all members' open invites and links to roles. An expired link is listed until its creator syncs.
-    /// View-only invites are not listed, because the space has no record of them.
+    /// Returns all members' open invites and links to roles. An expired link is listed until its
+    /// creator syncs. View-only invites are not listed, because the space has no record of them.
     ///
     /// # Errors
     /// A local failure.
@@ -60,13 +61,15 @@ impl Members<'_> {
             .inspect(|replica| replica.roster().open_invites())
     }
 
-    /// Defines a role, or replaces its definition for all members who have it. Their existing records stay.
+    /// Defines a role, or replaces its definition for all members who have it. Their existing
+    /// records stay.
     ///
-    /// **Fewer grants do not bind those members** (03 §4.3). Only [`unassign`](Members::unassign) or
-    /// [`remove`](Members::remove) takes a permission away.
+    /// **Fewer grants do not bind those members** (03 §4.3). Only [`unassign`](Members::unassign)
+    /// or [`remove`](Members::remove) takes a permission away.
     ///
     /// # Errors
-    /// The errors of [`SpaceHandle::write`], also if the role exceeds the limits that [`Role`] states.
+    /// The errors of [`SpaceHandle::write`], also if the role exceeds the limits that [`Role`]
+    /// states.
     pub fn define_role(self, role: &Role) -> Result<Version> {
         let issuer = self.parts.spaces.folder().account().did();
         self.space.change(|replica, now| {
@@ -75,13 +78,15 @@ impl Members<'_> {
         })
     }
 
-    /// Gives an account a role, in addition to those that it has. An account that lacks the space also needs a
-    /// view-only [link](Members::invite_link).
+    /// Gives an account a role, in addition to those that it has. An account that lacks the space
+    /// also needs a view-only [link](Members::invite_link).
     ///
-    /// To replace a role, assign the new one first. An account that loses its last role is no longer a member.
+    /// To replace a role, assign the new one first. An account that loses its last role is no
+    /// longer a member.
     ///
     /// # Errors
-    /// The errors of [`SpaceHandle::write`], also if the role is undefined or the account is another founder.
+    /// The errors of [`SpaceHandle::write`], also if the role is undefined or the account is
+    /// another founder.
     pub fn assign(self, account: &Did, role: &str) -> Result<Version> {
         self.space.write(access::assign(&account.to_string(), role))
     }
@@ -109,7 +114,8 @@ impl Members<'_> {
     /// The invite lists the space's hosts, so sync a new space once before this call.
     ///
     /// # Errors
-    /// [`ClientError::Write`](crate::ClientError::Write) if the account may not assign the role or lacks the current key.
+    /// [`ClientError::Write`](crate::ClientError::Write) if the account may not assign the role or
+    /// lacks the current key.
     pub fn invite(self, role: Option<&str>) -> Result<CreatedInvite> {
         self.parts.invites.invite(self.space.id(), role)
     }
@@ -117,13 +123,15 @@ impl Members<'_> {
     /// Creates a short link for `role`, or a view-only one, and syncs so that it works while this
     /// device is offline. It ends after `lifetime` or at the next key change.
     ///
-    /// For a viewer, pass `None`. A viewer gets the space's key but is not a member: it cannot write, and has no
-    /// profile. Viewers cannot be removed one by one. **Every [key change](Members::change_key), including the
-    /// one after a member's removal, ends all viewers' access**, and they then need a new link.
+    /// For a viewer, pass `None`. A viewer gets the space's key but is not a member: it cannot
+    /// write, and has no profile. Viewers cannot be removed one by one. **Every
+    /// [key change](Members::change_key), including the one after a member's removal, ends all
+    /// viewers' access**, and they then need a new link.
     ///
     /// # Errors
-    /// The errors of [`invite`](Members::invite), a sync error, or [`ClientError::NoMailbox`](crate::ClientError::NoMailbox) if none
-    /// of the space's hosts and relays stores the link.
+    /// The errors of [`invite`](Members::invite), a sync error, or
+    /// [`ClientError::NoMailbox`](crate::ClientError::NoMailbox) if none of the space's hosts and
+    /// relays stores the link.
     pub async fn invite_link(
         self,
         role: Option<&str>,
@@ -137,8 +145,8 @@ impl Members<'_> {
         .await
     }
 
-    /// Closes an invite, given as its text, its short link or its key. The accounts that have joined with it stay
-    /// members, unless only a place that was not read has their join (03 §4.3).
+    /// Closes an invite, given as its text, its short link or its key. The accounts that have
+    /// joined with it stay members, unless only a place that was not read has their join (03 §4.3).
     ///
     /// # Errors
     /// The errors of [`remove`](Members::remove), or an error about `invite`.
@@ -154,24 +162,26 @@ impl Members<'_> {
         Box::pin(self.parts.reductions.reduce(space, None, options, close)).await
     }
 
-    /// Removes an account, closes the invites that it joined with, and changes a private space's key.
+    /// Removes an account, closes the invites that it joined with, and changes a private space's
+    /// key.
     ///
-    /// The member's records stay. Its writes that have not reached this device are withdrawn, and become
-    /// [lost edits](crate::LostEdit) on the devices of their account.
+    /// The member's records stay. Its writes that have not reached this device are withdrawn, and
+    /// become [lost edits](crate::LostEdit) on the devices of their account.
     ///
     /// # Errors
-    /// [`ClientError::Obstructed`](crate::ClientError::Obstructed), or the errors of [`SpaceHandle::write`]. Nothing is
-    /// changed. **A failed upload is no error**, and is listed in [`Reduced::unconfirmed_by`].
+    /// [`ClientError::Obstructed`](crate::ClientError::Obstructed), or the errors of
+    /// [`SpaceHandle::write`]. Nothing is changed. **A failed upload is no error**, and is listed
+    /// in [`Reduced::unconfirmed_by`].
     pub async fn remove(self, account: &Did, options: ReduceOptions) -> Result<Reduced> {
         self.reduce(Reduction::Remove(*account), options).await
     }
 
-    /// Takes a role from an account, which may be this one. If the account stays a member, its devices write their
-    /// withdrawn writes again as far as its other roles allow.
+    /// Takes a role from an account, which may be this one. If the account stays a member, its
+    /// devices write their withdrawn writes again as far as its other roles allow.
     ///
-    /// The call also [closes](Reduced::closed_invites) each invite that another account joined with, if that account
-    /// loses a grant of the invite's role. An invite that this account may not close
-    /// [stays open](Members::open_invites).
+    /// The call also [closes](Reduced::closed_invites) each invite that another account joined
+    /// with, if that account loses a grant of the invite's role. An invite that this account may
+    /// not close [stays open](Members::open_invites).
     ///
     /// # Errors
     /// The errors of [`remove`](Members::remove).
@@ -185,7 +195,8 @@ impl Members<'_> {
             .await
     }
 
-    /// Ends this account's founder status for good. The account stays a member only if it has a role.
+    /// Ends this account's founder status for good. The account stays a member only if it has a
+    /// role.
     ///
     /// # Errors
     /// The errors of [`remove`](Members::remove).
@@ -193,8 +204,8 @@ impl Members<'_> {
         self.reduce(Reduction::StepDown, options).await
     }
 
-    /// Revokes one of this account's device keys in this space. If it is this device's key, the device takes a new
-    /// one. A holder of the account's seed can authorize another key.
+    /// Revokes one of this account's device keys in this space. If it is this device's key, the
+    /// device takes a new one. A holder of the account's seed can authorize another key.
     ///
     /// # Errors
     /// The errors of [`remove`](Members::remove).
@@ -202,7 +213,8 @@ impl Members<'_> {
         self.reduce(Reduction::Revoke(*key), options).await
     }
 
-    /// Changes a private space's key, which ends all viewers' access. The next sync closes this account's short links.
+    /// Changes a private space's key, which ends all viewers' access. The next sync closes this
+    /// account's short links.
     ///
     /// # Errors
     /// The errors of [`SpaceHandle::write`].

@@ -1,4 +1,5 @@
-//! Restores an account from a directory in the standard blob store layout (05 §16.2), without a host.
+//! Restores an account from a directory in the standard blob store layout (05 §16.2), without a
+//! host.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -33,11 +34,13 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Looks for `account` in `directory`, and writes nothing. Call this before you create a data folder, because
-    /// a mistyped recovery code gives another account. The directory needs no marker file.
+    /// Looks for `account` in `directory`, and writes nothing. Call this before you create a data
+    /// folder, because a mistyped recovery code gives another account. The directory needs no
+    /// marker file.
     ///
     /// # Errors
-    /// [`ClientError::AccountNotInBackup`], or [`ClientError::Folder`] if the directory cannot be listed.
+    /// [`ClientError::AccountNotInBackup`], or [`ClientError::Folder`] if the directory cannot be
+    /// listed.
     pub fn open(directory: impl AsRef<Path>, account: &Account) -> Result<Backup> {
         let directory = directory.as_ref();
         let registry = account_spaces::registry(account)?.id();
@@ -67,7 +70,8 @@ impl Backup {
 #[non_exhaustive]
 #[must_use = "a restore can be incomplete"]
 pub struct RestoreReport {
-    /// The problems of the account registry. If there are any, `spaces` may omit some of the account's spaces.
+    /// The problems of the account registry. If there are any, `spaces` may omit some of the
+    /// account's spaces.
     pub registry_problems: Vec<RestoreProblem>,
     /// The account's spaces, sorted by id.
     pub spaces: Vec<RestoredSpace>,
@@ -80,12 +84,14 @@ pub struct RestoreReport {
 pub enum SkipReason {
     /// The account has left the space, or a successor has replaced it.
     Ended,
-    /// Neither the registry nor an intact card has a key for the space. It may belong to another account.
+    /// Neither the registry nor an intact card has a key for the space. It may belong to another
+    /// account.
     NoKey,
 }
 
 impl RestoreReport {
-    /// Returns whether no problem was found. A backup that lacks only the newest writes looks complete.
+    /// Returns whether no problem was found. A backup that lacks only the newest writes looks
+    /// complete.
     pub fn is_complete(&self) -> bool {
         self.registry_problems.is_empty()
             && self.spaces.iter().all(|space| space.problems.is_empty())
@@ -104,17 +110,17 @@ pub struct RestoredSpace {
     pub files: usize,
     /// Empty if the space is complete.
     pub problems: Vec<RestoreProblem>,
-    /// What the device that wrote the backup lacked too, at its last verification, and any files without a record.
-    /// The space still counts as complete.
+    /// What the device that wrote the backup lacked too, at its last verification, and any files
+    /// without a record. The space still counts as complete.
     pub known_problems: Vec<RestoreProblem>,
 }
 
 impl Client {
-    /// Copies the account's spaces, keys and files from `backup` to this device. This needs no network, and does not
-    /// write to the backup. Versions are validated like those from a host.
+    /// Copies the account's spaces, keys and files from `backup` to this device. This needs no
+    /// network, and does not write to the backup. Versions are validated like those from a host.
     ///
-    /// The call merges, so it can be repeated after a crash, or with another backup. It blocks the thread until
-    /// everything is copied.
+    /// The call merges, so it can be repeated after a crash, or with another backup. It blocks the
+    /// thread until everything is copied.
     ///
     /// ```no_run
     /// use minca_client::restore::Backup;
@@ -172,7 +178,8 @@ impl Client {
     }
 }
 
-/// Returns the spaces to restore, except those that the account has left or retired. A space may occur twice.
+/// Returns the spaces to restore, except those that the account has left or retired. A space may
+/// occur twice.
 fn list_spaces(spaces: &Spaces, backup: &Backup) -> Result<Vec<SpaceEntry>> {
     let opened = backup.opened.iter().cloned();
     let mut entries: Vec<SpaceEntry> = opened

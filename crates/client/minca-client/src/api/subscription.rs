@@ -1,7 +1,7 @@
 //! Subscribes to hosts, and recovers an account from one (08 §4).
 //!
-//! Each step checks the saved state first and saves its result before the next one starts, so a call
-//! can resume after an interruption. A subscription's seed is saved before it is first used.
+//! Each step checks the saved state first and saves its result before the next one starts, so a
+//! call can resume after an interruption. A subscription's seed is saved before it is first used.
 
 use clock::UnixTime;
 use minca_hosting::description::MAX_HOST_NAME_LENGTH;
@@ -136,7 +136,8 @@ impl Hosts<'_> {
         self.parts.addresses.hosts()
     }
 
-    /// Returns one record for each subscription that carries the account's spaces, by its last known status.
+    /// Returns one record for each subscription that carries the account's spaces, by its last
+    /// known status.
     ///
     /// # Errors
     /// [`ClientError::Folder`] if the registry cannot be read.
@@ -161,24 +162,26 @@ impl Hosts<'_> {
         self.parts.account.host_status(&self.get(&host.url)?).await
     }
 
-    /// If the subscription at `node` has files that wait for room and is not slowed, returns the size in bytes
-    /// above which no file fits. Returns `None` otherwise, also if the host does not answer.
+    /// If the subscription at `node` has files that wait for room and is not slowed, returns the
+    /// size in bytes above which no file fits. Returns `None` otherwise, also if the host does not
+    /// answer.
     pub async fn remaining_room(self, node: Did) -> Option<u64> {
         self.parts.transfers.warnings().remaining_room(node).await
     }
 
-    /// Declares that the host at `old` has moved to `new`, and syncs every space through the new address.
-    /// Each is a host's URL or a node URL, and `old` need not answer.
+    /// Declares that the host at `old` has moved to `new`, and syncs every space through the new
+    /// address. Each is a host's URL or a node URL, and `old` need not answer.
     ///
-    /// Call this only on the user's word, and take `new` only from the host's operator: a stranger who
-    /// forwards requests to the host passes every check, and can then discard writes.
+    /// Call this only on the user's word, and take `new` only from the host's operator: a stranger
+    /// who forwards requests to the host passes every check, and can then discard writes.
     ///
     /// A subscription continues at both addresses. The account's other devices follow once it
     /// [leaves](Hosts::unsubscribe) the old one.
     ///
     /// # Errors
-    /// [`ClientError::UnknownHost`], [`ClientError::DifferentHost`] or [`ClientError::UnprovenKey`], which
-    /// change nothing, or an error of [`subscribe`](Hosts::subscribe).
+    /// [`ClientError::UnknownHost`], [`ClientError::DifferentHost`] or
+    /// [`ClientError::UnprovenKey`], which change nothing, or an error of
+    /// [`subscribe`](Hosts::subscribe).
     pub async fn move_host(self, old: &str, new: &str) -> Result<Vec<SyncOutcome>> {
         self.check_may_subscribe()?;
         let old = origin_of_either(old)?;
@@ -262,7 +265,8 @@ impl Hosts<'_> {
         self.parts.syncer.sync_user_spaces(PassAge::New).await
     }
 
-    /// Fails for an in-memory client, which would record the simulated host's address in a real subscription.
+    /// Fails for an in-memory client, which would record the simulated host's address in a real
+    /// subscription.
     fn check_may_subscribe(self) -> Result<()> {
         if self.parts.spaces.folder().is_in_memory() {
             return Err(FolderError::InMemory.into());
@@ -297,8 +301,9 @@ impl Hosts<'_> {
             .edit_entries(|entry| entry.add_or_repin_node(&node))
     }
 
-    /// Downloads the account's registry from a host that it subscribes to, and then every space that
-    /// the registry lists. Files must be [downloaded](crate::SpaceHandle::download_file) separately.
+    /// Downloads the account's registry from a host that it subscribes to, and then every space
+    /// that the registry lists. Files must be [downloaded](crate::SpaceHandle::download_file)
+    /// separately.
     ///
     /// A mistyped code is another account, which only the host can detect. Use a new directory,
     /// because [`open_or_create`](crate::Client::open_or_create) cannot open one with two accounts.
@@ -323,9 +328,10 @@ impl Hosts<'_> {
     /// ```
     ///
     /// # Errors
-    /// [`ClientError::AccountNotFound`] or a sync error. After [`ClientError::KnownHost`], which means that the
-    /// registry lists the host at another address, [`move_host`](Hosts::move_host) completes the recovery. After
-    /// [`ClientError::SyncFailed`], the device keeps what it has downloaded, and the call can be repeated.
+    /// [`ClientError::AccountNotFound`] or a sync error. After [`ClientError::KnownHost`], which
+    /// means that the registry lists the host at another address, [`move_host`](Hosts::move_host)
+    /// completes the recovery. After [`ClientError::SyncFailed`], the device keeps what it has
+    /// downloaded, and the call can be repeated.
     pub async fn recover(self, info: &HostInfo) -> Result<Vec<SyncOutcome>> {
         let lock = self.parts.account.lock().await;
         let node = info.node();
@@ -390,8 +396,8 @@ impl Hosts<'_> {
         Err(ClientError::NotCarried)
     }
 
-    /// Has a host store one space under the space's own subscription, independent of any account (08
-    /// §19). The next sync uploads the space.
+    /// Has a host store one space under the space's own subscription, independent of any account
+    /// (08 §19). The next sync uploads the space.
     ///
     /// # Errors
     /// [`ClientError::Call`] if the host refuses, for example until it is paid, or
@@ -436,9 +442,9 @@ impl Hosts<'_> {
         Ok(status)
     }
 
-    /// Returns the fewest bytes that any of the account's subscriptions has left of its quota. The result is
-    /// negative if the quota is exceeded, and `None` if no host states a quota. Hosts measure usage about once
-    /// a minute.
+    /// Returns the fewest bytes that any of the account's subscriptions has left of its quota. The
+    /// result is negative if the quota is exceeded, and `None` if no host states a quota. Hosts
+    /// measure usage about once a minute.
     ///
     /// # Errors
     /// [`ClientError`] if the account's registry cannot be read.
@@ -454,7 +460,8 @@ impl Hosts<'_> {
         Ok(unused.into_iter().min())
     }
 
-    /// Returns whether any of the account's hosts states that it refuses writes or files at its storage ceiling.
+    /// Returns whether any of the account's hosts states that it refuses writes or files at its
+    /// storage ceiling.
     ///
     /// # Errors
     /// [`ClientError`] if the account's registry cannot be read.

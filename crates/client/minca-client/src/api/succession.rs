@@ -15,8 +15,9 @@ use crate::replica::{Replica, mirrors};
 use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{fetch_access_history, offline_error};
 
-/// The search for a successor ends after this many spaces in a row of which no host or mirror knows. A host
-/// may have forgotten a space that it deleted, so one such space does not prove that the chain ends there.
+/// The search for a successor ends after this many spaces in a row of which no host or mirror
+/// knows. A host may have forgotten a space that it deleted, so one such space does not prove that
+/// the chain ends there.
 const MAX_UNKNOWN_SPACES: usize = 4;
 
 /// The search ends after this many spaces in any case, whatever a host claims about them.
@@ -59,12 +60,12 @@ impl<'a> Succession<'a> {
         Succession { parts }
     }
 
-    /// Founds the successor of `old` with the same members and roles, or completes an interrupted attempt. This
-    /// needs no network. All devices of the founder found the same space.
+    /// Founds the successor of `old` with the same members and roles, or completes an interrupted
+    /// attempt. This needs no network. All devices of the founder found the same space.
     ///
     /// # Errors
-    /// [`ClientError::Write`] if the account is not a founder or the old space's key must be changed first, or
-    /// a local failure.
+    /// [`ClientError::Write`] if the account is not a founder or the old space's key must be
+    /// changed first, or a local failure.
     pub fn found_successor(self, old: &Replica) -> Result<Replica> {
         let entry = self.successor_entry(old, successor_of(old.space())?)?;
         let id = entry.space.id();
@@ -75,9 +76,10 @@ impl<'a> Succession<'a> {
         Ok(replica)
     }
 
-    /// Looks for the newest successor of `old` that this account can reach. Writes nothing, and asks the hosts
-    /// only if there is a sign that the space was replaced. A space counts only if it has a version that the
-    /// founder has signed, because former members can derive its id. Its contents may be incomplete.
+    /// Looks for the newest successor of `old` that this account can reach. Writes nothing, and
+    /// asks the hosts only if there is a sign that the space was replaced. A space counts only if
+    /// it has a version that the founder has signed, because former members can derive its id. Its
+    /// contents may be incomplete.
     ///
     /// # Errors
     /// A local failure. An unreachable host is skipped.
@@ -168,8 +170,8 @@ impl<'a> Succession<'a> {
         Ok(found)
     }
 
-    /// Adds a successor to the account, syncs it with the hosts that serve it, and opens it. The replica may
-    /// lack records or the current key, so the caller must check its contents.
+    /// Adds a successor to the account, syncs it with the hosts that serve it, and opens it. The
+    /// replica may lack records or the current key, so the caller must check its contents.
     ///
     /// # Errors
     /// A local failure.
@@ -192,9 +194,9 @@ impl<'a> Succession<'a> {
         Ok(replica)
     }
 
-    /// Ends the hosting of a space for this account, and hides the space from the account's lists. Unlike
-    /// [`leave`](crate::SpaceHandle::leave), this deletes nothing on any device. The next sync tells the hosts, which then
-    /// retain the space for their usual period (08 §11.2).
+    /// Ends the hosting of a space for this account, and hides the space from the account's lists.
+    /// Unlike [`leave`](crate::SpaceHandle::leave), this deletes nothing on any device. The next
+    /// sync tells the hosts, which then retain the space for their usual period (08 §11.2).
     ///
     /// # Errors
     /// A local failure.

@@ -51,21 +51,22 @@ pub struct Unsubscribed {
     /// Whether a subscription should have ended, but the host has not confirmed that it did. Its
     /// monthly payment may continue.
     pub is_unconfirmed: bool,
-    /// The spaces that still sync at the host, because another subscription may keep them there: their own, or that
-    /// of the member whose invite names only this host. Leaving the host again drops them too.
+    /// The spaces that still sync at the host, because another subscription may keep them there:
+    /// their own, or that of the member whose invite names only this host. Leaving the host again
+    /// drops them too.
     pub remaining_spaces: Vec<ContentId>,
 }
 
 impl Hosts<'_> {
-    /// Leaves the address `url`. Unless [other addresses remain](Hosts::remaining_addresses), this ends
-    /// the subscription: the host cancels any monthly payment, and deletes the spaces that it carried
-    /// only for this account on a date that becomes a notice.
+    /// Leaves the address `url`. Unless [other addresses remain](Hosts::remaining_addresses), this
+    /// ends the subscription: the host cancels any monthly payment, and deletes the spaces that it
+    /// carried only for this account on a date that becomes a notice.
     ///
-    /// If the account does not subscribe at `url`, its devices stop dialing that address, which came from an invite or
-    /// was added to a single space.
+    /// If the account does not subscribe at `url`, its devices stop dialing that address, which
+    /// came from an invite or was added to a single space.
     ///
-    /// Sync first, to learn of the addresses that other devices have added. **This call copies no file**, so also
-    /// download the [files that only this host has](Hosts::exclusive_files).
+    /// Sync first, to learn of the addresses that other devices have added. **This call copies no
+    /// file**, so also download the [files that only this host has](Hosts::exclusive_files).
     ///
     /// # Errors
     /// [`ClientError::UnknownHost`], [`ClientError::NoOtherAddressAnswers`],
@@ -132,7 +133,8 @@ impl Hosts<'_> {
         let mut is_unconfirmed = false;
         for subscription in &ending {
             match Box::pin(self.detach(&client, subscription)).await {
-                // The notice about deletion does not apply while another subscription hosts the spaces.
+                // The notice about deletion does not apply while another subscription hosts the
+                // spaces.
                 Ok(_) if successor.is_some() => {}
                 Ok(status) => self
                     .parts
@@ -156,8 +158,8 @@ impl Hosts<'_> {
                 remaining_spaces = self.drop_other_uses(&host, is_unconfirmed)?;
                 self.leave_host(&host, &leaving, reached)?;
                 if !is_unconfirmed {
-                    // If two devices subscribed concurrently, the carry space may also be attached to a
-                    // second subscription.
+                    // If two devices subscribed concurrently, the carry space may also be attached
+                    // to a second subscription.
                     Box::pin(self.parts.account.close_unused_carry_spaces()).await?;
                 }
                 mirror_registry(&self.parts.spaces);
@@ -170,9 +172,9 @@ impl Hosts<'_> {
         })
     }
 
-    /// Returns the addresses at which the host at `url` would still carry the account's spaces after
-    /// [leaving](Hosts::unsubscribe). An address counts only if its record has a status that the host
-    /// signed, because anyone can claim a host's key.
+    /// Returns the addresses at which the host at `url` would still carry the account's spaces
+    /// after [leaving](Hosts::unsubscribe). An address counts only if its record has a status that
+    /// the host signed, because anyone can claim a host's key.
     ///
     /// # Errors
     /// [`ClientError::InvalidHostUrl`] or [`ClientError::UnknownHost`].
@@ -194,8 +196,9 @@ impl Hosts<'_> {
     }
 
     /// Returns the host's node URL, and the spaces that [leaving](Hosts::unsubscribe) it would stop
-    /// syncing there. A space that has its own subscription at the host is not among them, and there
-    /// are none if another address remains. Without a subscription at `url`, they are all that dial it.
+    /// syncing there. A space that has its own subscription at the host is not among them, and
+    /// there are none if another address remains. Without a subscription at `url`, they are all
+    /// that dial it.
     ///
     /// # Errors
     /// [`ClientError::UnknownHost`] or [`ClientError::NoSyncEndpoint`].
@@ -247,7 +250,8 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Returns a node URL at the origin of `url`, and the spaces that dial that origin. Fails if there are none.
+    /// Returns a node URL at the origin of `url`, and the spaces that dial that origin. Fails if
+    /// there are none.
     fn spaces_dialing(self, url: &str) -> Result<(String, Vec<SpaceEntry>)> {
         let origin = origin_of_either(url)?;
         let mut spaces = self.parts.spaces.user_spaces()?;
@@ -257,9 +261,9 @@ impl Hosts<'_> {
         Ok((node.ok_or(ClientError::UnknownHost(origin))?, spaces))
     }
 
-    /// Drops `host` from the spaces that reach it other than through the account's subscription. Returns those that keep
-    /// it, because they may still be served there. A space with its own subscription keeps even a host that `is_gone`, so
-    /// that the user learns of its payment.
+    /// Drops `host` from the spaces that reach it other than through the account's subscription.
+    /// Returns those that keep it, because they may still be served there. A space with its own
+    /// subscription keeps even a host that `is_gone`, so that the user learns of its payment.
     fn drop_other_uses(self, host: &RegisteredHost, is_gone: bool) -> Result<Vec<ContentId>> {
         let own = host.node();
         let mut kept = Vec::new();
@@ -344,7 +348,8 @@ impl Hosts<'_> {
         let account = self.parts.spaces.folder().account();
         let carry = account_spaces::carry_space(account, &host.host, host.generation)?.id();
         self.parts.spaces.open_registry()?.write(|registry| {
-            // Another device may be removing the successor's record, which has the only other copy of the seed.
+            // Another device may be removing the successor's record, which has the only other copy
+            // of the seed.
             keep_seed(registry, &carry, successor, now)?;
             remove_host(registry, &host.url, now)
         })?;
@@ -352,8 +357,8 @@ impl Hosts<'_> {
         Ok(())
     }
 
-    /// Closes the carry space of `host` on this device, and removes the records of its `addresses`. The
-    /// next sync cleans up a leftover carry space, at the address of `reached`.
+    /// Closes the carry space of `host` on this device, and removes the records of its `addresses`.
+    /// The next sync cleans up a leftover carry space, at the address of `reached`.
     fn leave_host(
         self,
         host: &RegisteredHost,
@@ -385,7 +390,8 @@ impl Hosts<'_> {
     }
 }
 
-/// Returns the space's node URLs, including an invite's, that are at `origin` or have the key of the node URL `pinned`.
+/// Returns the space's node URLs, including an invite's, that are at `origin` or have the key of
+/// the node URL `pinned`.
 fn nodes_at(entry: &SpaceEntry, origin: &str, pinned: Option<&str>) -> Vec<String> {
     let mut nodes = [&entry.nodes[..], &entry.invited_nodes].concat();
     nodes.retain(|node| {

@@ -53,8 +53,8 @@ impl DataFolder {
         })
     }
 
-    /// Returns `$HOLDFAST_MEMBER`, or else `holdfast/member` in `$XDG_DATA_HOME` or `~/.local/share`.
-    /// Returns `None` if the user has no home directory.
+    /// Returns `$HOLDFAST_MEMBER`, or else `holdfast/member` in `$XDG_DATA_HOME` or
+    /// `~/.local/share`. Returns `None` if the user has no home directory.
     pub fn default_path() -> Option<PathBuf> {
         let configured = std::env::var_os("HOLDFAST_MEMBER").filter(|path| !path.is_empty());
         let standard =
@@ -80,18 +80,20 @@ impl DataFolder {
         self
     }
 
-    /// Limits the extra mirrors to one space. Their failures then cause no warnings, so the caller must
-    /// report the replica's [`mirror_statuses`](crate::replica::Replica::mirror_statuses).
+    /// Limits the extra mirrors to one space. Their failures then cause no warnings, so the caller
+    /// must report the replica's [`mirror_statuses`](crate::replica::Replica::mirror_statuses).
     ///
-    /// Such a mirror gets a sealed card of the space in place of the registry. With `None`, it gets nothing.
+    /// Such a mirror gets a sealed card of the space in place of the registry. With `None`, it gets
+    /// nothing.
     pub fn manage_mirrors(mut self, space: Option<ContentId>) -> DataFolder {
         self.manages_mirrors = true;
         self.mirrored_space = space;
         self
     }
 
-    /// Leaves the collections whose names start with `prefix` out of the [rescue](crate::MaintenanceEvent::Rescued).
-    /// An app whose records refer to version ids needs its own rescue, because a repeated version has a new id.
+    /// Leaves the collections whose names start with `prefix` out of the
+    /// [rescue](crate::MaintenanceEvent::Rescued). An app whose records refer to version ids needs
+    /// its own rescue, because a repeated version has a new id.
     pub fn exclude_from_rescue(mut self, prefix: &'static str) -> DataFolder {
         self.unrescued_prefix = Some(prefix);
         self
@@ -138,7 +140,8 @@ impl DataFolder {
         Ok(selected.clone())
     }
 
-    /// Lists this device's mirrors for an account. This works while another process has opened the account.
+    /// Lists this device's mirrors for an account. This works while another process has opened the
+    /// account.
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the list cannot be read.
@@ -146,8 +149,8 @@ impl DataFolder {
         Ok(mirror_list::load(&self.state_of(summary))?)
     }
 
-    /// Returns the size in bytes of the files in a mirror that this device never erases. Other devices wrote them, or
-    /// they belong to spaces that the account has left.
+    /// Returns the size in bytes of the files in a mirror that this device never erases. Other
+    /// devices wrote them, or they belong to spaces that the account has left.
     pub fn foreign_bytes(&self, summary: &AccountSummary, mirror: &Path) -> u64 {
         mirror_list::foreign_bytes(&self.state_of(summary), mirror)
     }

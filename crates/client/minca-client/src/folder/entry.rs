@@ -98,8 +98,8 @@ impl SpaceEntry {
         is_new
     }
 
-    /// Returns the address at which the space reaches the host of `node`, unless that is `node`'s own.
-    /// A node of an invite counts only if the space has no node of its own with that key.
+    /// Returns the address at which the space reaches the host of `node`, unless that is `node`'s
+    /// own. A node of an invite counts only if the space has no node of its own with that key.
     pub(crate) fn other_address(&self, node: &str) -> Option<&String> {
         let has_own = self.nodes.iter().any(|known| has_same_pin(known, node));
         let nodes = if has_own {
@@ -134,8 +134,8 @@ impl SpaceEntry {
         self.add_node(node)
     }
 
-    /// Removes the nodes with the key of `node`. Returns whether there were any. The address does not
-    /// count, because a host can advertise another host's address as its own.
+    /// Removes the nodes with the key of `node`. Returns whether there were any. The address does
+    /// not count, because a host can advertise another host's address as its own.
     pub(crate) fn remove_host(&mut self, node: &str) -> bool {
         let before = self.nodes.len();
         self.nodes.retain(|known| !has_same_pin(known, node));
@@ -193,7 +193,8 @@ pub(crate) fn has_same_pin(a: &str, b: &str) -> bool {
     pin(a).is_some() && pin(a) == pin(b)
 }
 
-/// Returns one of `nodes` that has the key of `node`, unless they also list that key at `node`'s address.
+/// Returns one of `nodes` that has the key of `node`, unless they also list that key at `node`'s
+/// address.
 pub(crate) fn other_address<'a>(nodes: &'a [String], node: &str) -> Option<&'a String> {
     let address = |node: &str| {
         NodeUrl::parse(node)

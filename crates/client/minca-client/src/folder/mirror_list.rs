@@ -24,7 +24,8 @@ pub struct ListedMirror {
     pub path: PathBuf,
     /// The latest time of which the mirror is known to have every version and file of every space.
     pub complete_at: Option<UnixTime>,
-    /// The same for each space, including the account registry. A space that has never been complete has `None`.
+    /// The same for each space, including the account registry. A space that has never been
+    /// complete has `None`.
     pub spaces: BTreeMap<ContentId, Option<UnixTime>>,
 }
 
@@ -54,7 +55,8 @@ impl ListedMirror {
     }
 }
 
-/// Checks that a mirror's path is not a URL or an rclone remote. The prefix `./` allows a name with a colon.
+/// Checks that a mirror's path is not a URL or an rclone remote. The prefix `./` allows a name with
+/// a colon.
 ///
 /// # Errors
 /// [`FolderError::RemoteMirror`] if the path's first component contains a colon.
@@ -66,7 +68,8 @@ pub fn check_mirror_is_local(path: &Path) -> Result<(), FolderError> {
     Ok(())
 }
 
-/// Reads the list in an account's state directory. This needs no lock, because the file is replaced atomically.
+/// Reads the list in an account's state directory. This needs no lock, because the file is replaced
+/// atomically.
 pub(super) fn load(state: &Path) -> Result<Vec<ListedMirror>, StorageError> {
     let remedy = "delete it and add the mirrors again";
     let list = read_parsed(&state.join(FILE_NAME), remedy, parse_object)?.unwrap_or_default();
@@ -116,8 +119,8 @@ fn format_time(time: Option<UnixTime>) -> Value {
     time.map_or(Value::Null, |time| time.milliseconds().to_string().into())
 }
 
-/// Adds up the files in the mirror at `path` that the device with the state directory `state` has not written under its
-/// current store writer ids. A directory that cannot be read counts as empty.
+/// Adds up the files in the mirror at `path` that the device with the state directory `state` has
+/// not written under its current store writer ids. A directory that cannot be read counts as empty.
 pub(super) fn foreign_bytes(state: &Path, path: &Path) -> u64 {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let mut total = 0;

@@ -103,7 +103,8 @@ pub enum FolderError {
         /// The account's directory in the other data folder.
         other: PathBuf,
     },
-    /// The state directory belongs to an account that the data folder lacks, as during an unfinished restore.
+    /// The state directory belongs to an account that the data folder lacks, as during an
+    /// unfinished restore.
     #[error(
         "{state} belongs to an account that {folder} lacks: restore that folder, or move the state directory away \
          to create a new account"
@@ -128,7 +129,8 @@ pub enum FolderError {
     /// A directory cannot be used as a mirror.
     #[error("{0}: a mirror must be outside the data folder, and its path must be valid UTF-8")]
     InvalidMirror(PathBuf),
-    /// A mirror's path is a URL or an rclone remote. The error omits it, because it may contain a password.
+    /// A mirror's path is a URL or an rclone remote. The error omits it, because it may contain a
+    /// password.
     #[error(
         "a mirror must be a local directory, not a URL or an rclone remote: to copy a mirror to a bucket, see \
          the guide \"Keep your own copy\" (docs/own-copy.md)"
@@ -150,7 +152,8 @@ pub enum FolderError {
     /// The space is not in the folder.
     #[error("this member has not joined the space {0}")]
     NoSpace(ContentId),
-    /// This process has the space open, and a second replica would overwrite the first one's writes.
+    /// This process has the space open, and a second replica would overwrite the first one's
+    /// writes.
     #[error("the space {0} is already open: drop its replica or its handles first")]
     SpaceInUse(ContentId),
     /// The space is already in the folder.
@@ -255,7 +258,8 @@ impl MemberFolder {
         self.disk.as_ref().ok_or(FolderError::InMemory)
     }
 
-    /// Creates a space's replica for an account in memory. The caller must keep it until the space is removed.
+    /// Creates a space's replica for an account in memory. The caller must keep it until the space
+    /// is removed.
     pub(crate) fn empty_replica(&self, entry: &SpaceEntry) -> Result<Replica, FolderError> {
         let space = self.space(entry.space.id())?.space;
         Ok(self.new_replica(space, LocalStore::in_memory()))
@@ -329,7 +333,8 @@ impl MemberFolder {
     }
 
     /// Lets this device unlock an account that has no passphrase. Returns `false` and changes
-    /// nothing if the vault has one, or is missing: a new vault would replace one that is only late.
+    /// nothing if the vault has one, or is missing: a new vault would replace one that is only
+    /// late.
     ///
     /// # Errors
     /// [`FolderError`] if the vault or the state directory cannot be read or written.
@@ -383,7 +388,8 @@ impl MemberFolder {
         Ok(spaces::save(&self.registry, entry)?)
     }
 
-    /// Returns all spaces that are not retired, sorted by id. A damaged space is left out with a warning.
+    /// Returns all spaces that are not retired, sorted by id. A damaged space is left out with a
+    /// warning.
     ///
     /// # Errors
     /// [`FolderError::Storage`] if the registry cannot be listed.
@@ -452,8 +458,8 @@ impl MemberFolder {
         Ok(self.disk()?.state.remove_space(id, device)?)
     }
 
-    /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to the space `id`, which is its
-    /// successor or predecessor. Each call replaces the previous one.
+    /// Extends mirrors that are [limited to one space](DataFolder::manage_mirrors) to the space
+    /// `id`, which is its successor or predecessor. Each call replaces the previous one.
     pub fn extend_mirrors(&self, id: ContentId) {
         *self.second_mirrored_space.lock() = Some(id);
     }
@@ -467,10 +473,10 @@ impl MemberFolder {
         Ok(self.registry.contains(spaces::RETIRED, id)?)
     }
 
-    /// Deletes a space's records and this device's files from the folder and from this device. Unlike
-    /// [`remove_space`](MemberFolder::remove_space), this keeps the space's keys and the other writers' files, so
-    /// the folder's other clients keep their own copies and can still read them. Returns the directory of
-    /// those files, which exists only if there are any.
+    /// Deletes a space's records and this device's files from the folder and from this device.
+    /// Unlike [`remove_space`](MemberFolder::remove_space), this keeps the space's keys and the
+    /// other writers' files, so the folder's other clients keep their own copies and can still read
+    /// them. Returns the directory of those files, which exists only if there are any.
     ///
     /// # Errors
     /// [`FolderError::SpaceInUse`] or [`FolderError::Storage`].
@@ -511,8 +517,8 @@ impl MemberFolder {
         Ok(())
     }
 
-    /// Opens the local replica of a space, and [syncs](Replica::sync_mirrors) it with the folder and
-    /// the extra mirrors. A folder that cannot be written only causes a warning.
+    /// Opens the local replica of a space, and [syncs](Replica::sync_mirrors) it with the folder
+    /// and the extra mirrors. A folder that cannot be written only causes a warning.
     ///
     /// # Errors
     /// [`FolderError::NoSpace`] or [`FolderError::Storage`].
@@ -591,7 +597,8 @@ impl MemberFolder {
         }
     }
 
-    /// Returns whether `path` is one of this device's extra mirrors, whether or not it is connected.
+    /// Returns whether `path` is one of this device's extra mirrors, whether or not it is
+    /// connected.
     ///
     /// # Errors
     /// [`FolderError`] if the list cannot be read.
@@ -600,8 +607,9 @@ impl MemberFolder {
     }
 
     /// Adds a mirror for the replicas that this device opens from now on, and creates its directory
-    /// with a marker file. The mirror is skipped while that file is missing. Each sync then downloads every
-    /// file, or reports [`Notice::MirrorIncomplete`](crate::Notice::MirrorIncomplete).
+    /// with a marker file. The mirror is skipped while that file is missing. Each sync then
+    /// downloads every file, or reports
+    /// [`Notice::MirrorIncomplete`](crate::Notice::MirrorIncomplete).
     ///
     /// # Errors
     /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
@@ -609,9 +617,9 @@ impl MemberFolder {
         self.add_mirror_with_access(path, Access::Owner)
     }
 
-    /// Like [`add_mirror`](Self::add_mirror), but every Unix user who can enter a new mirror can read it and
-    /// add to it. This suits a drive that moves between machines, where user ids differ. An existing
-    /// mirror keeps its permissions.
+    /// Like [`add_mirror`](Self::add_mirror), but every Unix user who can enter a new mirror can
+    /// read it and add to it. This suits a drive that moves between machines, where user ids
+    /// differ. An existing mirror keeps its permissions.
     ///
     /// # Errors
     /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
@@ -650,7 +658,8 @@ impl MemberFolder {
         Ok(was_used)
     }
 
-    /// Returns when a sync last left the mirror at `path` with every version and file of every space.
+    /// Returns when a sync last left the mirror at `path` with every version and file of every
+    /// space.
     ///
     /// # Errors
     /// [`FolderError`] if the list cannot be read.
@@ -661,7 +670,8 @@ impl MemberFolder {
         Ok(mirror.and_then(|mirror| mirror.complete_at))
     }
 
-    /// Returns the mirrors that the client keeps complete, which excludes [managed](DataFolder::manage_mirrors) ones.
+    /// Returns the mirrors that the client keeps complete, which excludes
+    /// [managed](DataFolder::manage_mirrors) ones.
     pub(crate) fn account_mirrors(&self) -> Result<Vec<PathBuf>, FolderError> {
         match &self.disk {
             Some(disk) if !disk.data.manages_mirrors => self.mirrors(),

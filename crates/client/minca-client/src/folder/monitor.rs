@@ -1,5 +1,5 @@
-//! Tells a long-running client when to [sync a replica](crate::replica::Replica::sync_mirrors) with the data
-//! folder and the mirrors.
+//! Tells a long-running client when to [sync a replica](crate::replica::Replica::sync_mirrors) with
+//! the data folder and the mirrors.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -19,8 +19,8 @@ const BATCH_DELAY: Duration = Duration::from_millis(250);
 /// The interval between syncs if the system provides no file system events.
 const FALLBACK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Network and removable drives may send no events. A sync is therefore also due when the task wakes for
-/// another reason, such as a hello, this long after the last sync.
+/// Network and removable drives may send no events. A sync is therefore also due when the task
+/// wakes for another reason, such as a hello, this long after the last sync.
 const RECHECK_AFTER: Duration = Duration::from_secs(25);
 
 /// Waits for other clients' writes. See [`MemberFolder::monitor`](super::MemberFolder::monitor).
@@ -41,7 +41,8 @@ impl FolderMonitor {
         FolderMonitor {
             _watcher: account.and_then(|account| start_watcher(account, mirrors, sender).ok()),
             changes,
-            // The folder may have changed between the opening of a replica and the start of the events.
+            // The folder may have changed between the opening of a replica and the start of the
+            // events.
             due_at: Some(now + BATCH_DELAY),
             last_due_at: now,
             alarm: Alarm::default(),

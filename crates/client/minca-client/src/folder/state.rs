@@ -53,7 +53,8 @@ const DATABASE: &str = "database";
 const DAMAGED_DATABASE: &str = "database.damaged";
 const FILE_CACHE: &str = "cache";
 const ORIGIN: &str = "origin";
-/// A space's versions in releases 0.1.0 and 0.2.0. Release 0.3.0 converts every journal when it opens the account.
+/// A space's versions in releases 0.1.0 and 0.2.0. Release 0.3.0 converts every journal when it
+/// opens the account.
 const JOURNAL: &str = "versions.jsonl";
 /// The entry name that the sealed device key is bound to.
 const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";
@@ -78,7 +79,8 @@ pub(super) struct SpaceState {
 }
 
 impl DeviceState {
-    /// Locks the directory, creating it if necessary. A copied or restored directory loses its device key.
+    /// Locks the directory, creating it if necessary. A copied or restored directory loses its
+    /// device key.
     pub(super) fn open(
         path: PathBuf,
         key: LocalKey,
@@ -98,8 +100,8 @@ impl DeviceState {
         if space_directories(&path)?.into_iter().any(has_journal) {
             return Err(FolderError::NeedsIntermediateRelease(path));
         }
-        // Any other database may lack versions that the key has signed, so the next write could fork its
-        // line (02 §4.10). The key must be gone before the database gets a new stamp.
+        // Any other database may lack versions that the key has signed, so the next write could
+        // fork its line (02 §4.10). The key must be gone before the database gets a new stamp.
         if !DatabaseFiles::new(&path.join(DATABASE)).are_unchanged() {
             discard_device_key(&path, &key)?;
         }
@@ -112,7 +114,8 @@ impl DeviceState {
         })
     }
 
-    /// Returns whether the state directory at `path` was ever [bound](DeviceState::bind) to an account.
+    /// Returns whether the state directory at `path` was ever [bound](DeviceState::bind) to an
+    /// account.
     pub(super) fn is_bound(path: &Path) -> bool {
         path.join(FOLDER).exists()
     }
@@ -269,7 +272,8 @@ impl DeviceState {
         Ok(spaces.find(|(other, _)| *other == id).map(|(_, time)| time))
     }
 
-    /// Returns whether the database was replaced while it was open, and may lack versions by `device`.
+    /// Returns whether the database was replaced while it was open, and may lack versions by
+    /// `device`.
     fn is_suspect(&self, device: Did) -> bool {
         self.database.was_replaced() && *self.suspect_key.get_or_init(|| device) == device
     }
@@ -286,8 +290,8 @@ fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> 
     let identity = format!("{} {}\n", lock.ino(), born.unwrap_or_default().as_nanos()).into_bytes();
     let saved_identity = read(&origin)?;
     if let Some(key) = DeviceState::device_key_at(state, key)? {
-        // A copy needs its own store writer ids. After an upgrade, a crash or a `chmod` the device keeps
-        // them, because only a segment's writer compacts it.
+        // A copy needs its own store writer ids. After an upgrade, a crash or a `chmod` the device
+        // keeps them, because only a segment's writer compacts it.
         if saved_identity
             .as_ref()
             .is_some_and(|saved| *saved != identity)
@@ -306,7 +310,8 @@ fn discard_device_key(state: &Path, key: &LocalKey) -> Result<(), StorageError> 
     Ok(())
 }
 
-/// Opens the database. A damaged one is set aside, and its readable versions are copied to a new one.
+/// Opens the database. A damaged one is set aside, and its readable versions are copied to a new
+/// one.
 fn open_database(
     state: &Path,
     key: &LocalKey,

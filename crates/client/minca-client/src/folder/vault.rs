@@ -1,5 +1,5 @@
-//! An account's vault: copies of its seed, each encrypted under a passphrase or under a key that one
-//! device keeps (01 §11).
+//! An account's vault: copies of its seed, each encrypted under a passphrase or under a key that
+//! one device keeps (01 §11).
 
 use std::io;
 use std::num::NonZeroU32;

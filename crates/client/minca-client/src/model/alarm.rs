@@ -12,7 +12,8 @@ pub(crate) struct Alarm {
 }
 
 impl Alarm {
-    /// Is ready if `deadline` has passed. Otherwise wakes the task then, instead of at the previous deadline.
+    /// Is ready if `deadline` has passed. Otherwise wakes the task then, instead of at the previous
+    /// deadline.
     pub(crate) fn poll_until(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         if Instant::now() >= deadline {
             return Poll::Ready(());

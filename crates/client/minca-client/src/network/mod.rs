@@ -1,4 +1,5 @@
-//! Talks to one host: the WebSocket connection, the hosting API, and the simulated host of in-memory clients.
+//! Talks to one host: the WebSocket connection, the hosting API, and the simulated host of
+//! in-memory clients.
 
 pub(crate) mod connection;
 pub(crate) mod hosting;

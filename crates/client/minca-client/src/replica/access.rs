@@ -109,7 +109,8 @@ pub fn define_role(
 ///
 /// `name`, `version` and `schema` are required, as in
 /// `{"name": "app.note", "version": 1, "schema": {"type": "object"}, "rules": {"final": true}}`.
-/// Writing an invalid definition fails with [`WriteError::InvalidDefinition`] or [`WriteError::InvalidSchema`].
+/// Writing an invalid definition fails with [`WriteError::InvalidDefinition`] or
+/// [`WriteError::InvalidSchema`].
 pub fn define_collection(definition: Object) -> Write {
     let name = definition.str_member("name").unwrap_or_default();
     let key = format!("{DEFINITION_KEY_PREFIX}{name}");

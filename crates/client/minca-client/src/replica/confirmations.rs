@@ -10,7 +10,8 @@ use crate::replica::protocol::gatekeeper::parse_did;
 const DEFAULT_COPIES: u8 = 2;
 
 impl Replica {
-    /// Returns the versions that this device wrote, with any of its keys, and that have too few confirmations, sorted.
+    /// Returns the versions that this device wrote, with any of its keys, and that have too few
+    /// confirmations, sorted.
     ///
     /// If the space names keepers, only they count, and a write needs `copies` of them (2 by
     /// default) or all if there are fewer. Otherwise one confirmation by any peer is enough.

@@ -14,7 +14,8 @@ use super::Replica;
 /// keys and each collection, it lists the last position up to which the line is stored without
 /// gaps.
 ///
-/// The result is never empty, because an empty cutoff tells the account's devices not to restore their writes.
+/// The result is never empty, because an empty cutoff tells the account's devices not to restore
+/// their writes.
 pub fn for_account(replica: &Replica, account: &Did) -> Object {
     let mut cutoff = for_keys(replica, &replica.keys().signing_keys(account));
     if cutoff.is_empty() {

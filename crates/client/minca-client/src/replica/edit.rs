@@ -33,14 +33,15 @@ impl Edit {
     /// Replaces the body.
     ///
     /// A file's key is in the body ([`SealedFile::to_body_json`]). If the new body lacks the key of
-    /// a file that stays attached, the edit fails with [`WriteError::FileKeyMissing`]. If it gains the
-    /// key of another file, the edit attaches that file, or fails with [`WriteError::NoFile`].
+    /// a file that stays attached, the edit fails with [`WriteError::FileKeyMissing`]. If it gains
+    /// the key of another file, the edit attaches that file, or fails with [`WriteError::NoFile`].
     pub fn body(mut self, body: impl Into<Value>) -> Edit {
         self.body = Some(body.into());
         self
     }
 
-    /// Replaces all links. A record has at most 32, each of the form `{"rel": ROLE, "to": KEY}` (02 §5).
+    /// Replaces all links. A record has at most 32, each of the form `{"rel": ROLE, "to": KEY}`
+    /// (02 §5).
     pub fn links(mut self, links: impl IntoIterator<Item = Value>) -> Edit {
         self.links = Some(links.into_iter().collect());
         self
@@ -195,7 +196,8 @@ impl FileChange<'_> {
     }
 }
 
-/// Returns the entry of `files` for a file. An existing entry keeps the members that other apps added.
+/// Returns the entry of `files` for a file. An existing entry keeps the members that other apps
+/// added.
 fn entry_for(file: &FileRef, old_entries: &[Value]) -> Value {
     let hash = file.id.to_string();
     let mut old_entries = old_entries.iter().filter_map(Value::as_object);

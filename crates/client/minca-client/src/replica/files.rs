@@ -60,8 +60,8 @@ impl Files<'_> {
         self.standing_among(self.replica.store.file_references().all(), false)
     }
 
-    /// Returns those of `files` to ask `peer` about before this device is in sync. That includes a file which
-    /// this device added and then lost before any peer had it.
+    /// Returns those of `files` to ask `peer` about before this device is in sync. That includes a
+    /// file which this device added and then lost before any peer had it.
     pub(crate) fn awaited_among(self, mut files: Vec<FileId>, peer: &Did) -> Vec<FileRef> {
         let store = &self.replica.store;
         files.retain(|file| {
@@ -78,7 +78,8 @@ impl Files<'_> {
         self.standing_references(files)
     }
 
-    /// Returns those of `files` that a standing version references, and that this device has or else lacks.
+    /// Returns those of `files` that a standing version references, and that this device has or
+    /// else lacks.
     pub(crate) fn standing_among(self, mut files: Vec<FileId>, is_complete: bool) -> Vec<FileRef> {
         files.retain(|file| self.replica.sync.files().is_complete(file) == is_complete);
         self.standing_references(files)

@@ -23,7 +23,8 @@ pub(super) struct DetectedFork {
     pub(super) proof: Write,
 }
 
-/// The proven forks of the keys that this device has or had. Revoked keys are left out, because a thief may have them.
+/// The proven forks of the keys that this device has or had. Revoked keys are left out, because a
+/// thief may have them.
 pub(super) struct OwnForks {
     /// The key, collection and first withdrawn position of each fork.
     lines: Vec<(Text, Text, u64)>,

@@ -1,4 +1,5 @@
-//! The versions of a record other than the visible one: retained versions, and this device's lost edits.
+//! The versions of a record other than the visible one: retained versions, and this device's lost
+//! edits.
 
 use std::collections::HashSet;
 
@@ -22,11 +23,11 @@ use crate::storage::local_store::DatabaseError;
 pub enum LossCause {
     /// This device's write lost to a concurrent one (02 §4.3).
     Conflict,
-    /// An access change or a fork withdrew this account's write (03 §5.1). The change may have been meant to stop
-    /// the write, so only the user should restore it.
+    /// An access change or a fork withdrew this account's write (03 §5.1). The change may have been
+    /// meant to stop the write, so only the user should restore it.
     Withdrawn,
-    /// A withdrawn edit has replaced this content, which **another account may have written**. Restoring it makes
-    /// this account its author, so only the user should do that.
+    /// A withdrawn edit has replaced this content, which **another account may have written**.
+    /// Restoring it makes this account its author, so only the user should do that.
     Hidden,
 }
 
@@ -99,7 +100,8 @@ impl Replica {
         files
     }
 
-    /// Adds the account's withdrawn writes to the lost edits: for each record, the latest of each device.
+    /// Adds the account's withdrawn writes to the lost edits: for each record, the latest of each
+    /// device.
     ///
     /// A reduction displaces no body, so this can wait until somebody needs the lost edits.
     pub(crate) fn collect_withdrawn_writes(&self) {

@@ -74,8 +74,8 @@ impl<'a> Keys<'a> {
         keys
     }
 
-    /// Returns the keys whose changes were allowed but are now struck. Members may have written with
-    /// them in the meantime.
+    /// Returns the keys whose changes were allowed but are now struck. Members may have written
+    /// with them in the meantime.
     pub(super) fn struck_keys(self, state: &State) -> Vec<ListedKey> {
         let changes = self.replica.store.resident_in("sys.key").filter(|change| {
             let status = self.replica.gatekeeper().history().status(&change.id());
@@ -386,8 +386,8 @@ impl KeyWriter<'_> {
     }
 
     /// Writes a key box with the current key for every reader that has a member key but no box yet
-    /// (03 §9.4), and likewise with any key that lost to it. Does nothing unless this account has the
-    /// current key and may change it. Returns the new boxes.
+    /// (03 §9.4), and likewise with any key that lost to it. Does nothing unless this account has
+    /// the current key and may change it. Returns the new boxes.
     ///
     /// # Errors
     /// [`WriteError`] if a version is not permitted or cannot be stored.

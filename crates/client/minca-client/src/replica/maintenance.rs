@@ -40,20 +40,20 @@ pub enum MaintenanceEvent {
     },
     /// A fork was found, but its proof could not be written.
     ForkNotProven(WriteError),
-    /// This device wrote its account's content of these records again, because a fork or an access change had
-    /// withdrawn or hidden it.
+    /// This device wrote its account's content of these records again, because a fork or an access
+    /// change had withdrawn or hidden it.
     Rescued {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// This device's writes to these records are [withdrawn](crate::LossCause::Withdrawn), and stay as lost edits
-    /// until the user restores or dismisses them. This is reported once.
+    /// This device's writes to these records are [withdrawn](crate::LossCause::Withdrawn), and stay
+    /// as lost edits until the user restores or dismisses them. This is reported once.
     WritesWithdrawn {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// Writes by another device of this account are [withdrawn](crate::LossCause::Withdrawn). This device keeps them
-    /// as lost edits, and never restores them by itself. This is reported once.
+    /// Writes by another device of this account are [withdrawn](crate::LossCause::Withdrawn). This
+    /// device keeps them as lost edits, and never restores them by itself. This is reported once.
     OtherDeviceWritesWithdrawn {
         /// The DID of the key that signed the writes.
         device_key: String,
@@ -62,18 +62,20 @@ pub enum MaintenanceEvent {
         /// The attached files that this device lacks.
         missing_files: Vec<FileRef>,
     },
-    /// The content of these records is [hidden](crate::LossCause::Hidden), and this device keeps it as a lost edit.
-    /// This is reported once.
+    /// The content of these records is [hidden](crate::LossCause::Hidden), and this device keeps it
+    /// as a lost edit. This is reported once.
     ContentKept {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// A withdrawn edit has replaced the content of these records, and this device has no copy. This is reported once.
+    /// A withdrawn edit has replaced the content of these records, and this device has no copy.
+    /// This is reported once.
     ContentMissing {
         /// The record keys, sorted.
         keys: Vec<String>,
     },
-    /// An access change by this device no longer counts, and only the user can repeat it. This is reported once.
+    /// An access change by this device no longer counts, and only the user can repeat it. This is
+    /// reported once.
     AccessChangeWithdrawn {
         /// The change's collection, such as `sys.remove`.
         collection: Box<str>,
@@ -179,13 +181,15 @@ impl Maintenance {
 }
 
 impl Replica {
-    /// Does a member's upkeep, as far as the account is allowed to: publishes the member key, proves
-    /// forks (03 §6.5), changes an [exposed](crate::replica::KeyExposure::is_key_exposed) or malformed space key (03
-    /// §9.3), shares the key with readers that lack it, and [rescues](MaintenanceEvent::Rescued) records.
-    /// Call this whenever the replica is level with a host.
+    /// Does a member's upkeep, as far as the account is allowed to: publishes the member key,
+    /// proves forks (03 §6.5), changes an [exposed](crate::replica::KeyExposure::is_key_exposed) or
+    /// malformed space key (03 §9.3), shares the key with readers that lack it, and
+    /// [rescues](MaintenanceEvent::Rescued) records. Call this whenever the replica is level with a
+    /// host.
     ///
-    /// The call stops early if the device key has forked. [`needs_key_rotation`](Replica::needs_key_rotation)
-    /// is then true: replace the key, and call this again.
+    /// The call stops early if the device key has forked.
+    /// [`needs_key_rotation`](Replica::needs_key_rotation) is then true: replace the key, and call
+    /// this again.
     ///
     /// # Errors
     /// [`DatabaseError`]. Other failures are reported as events, since a later call retries them.

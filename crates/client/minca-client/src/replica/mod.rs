@@ -86,7 +86,8 @@ pub struct Replica {
     maintained_key_inputs: Option<KeyInputs>,
     /// A reused key that the state directory does not yet record as retired.
     key_to_retire: Option<Did>,
-    /// The versions that this device has written while it was connected. `None` unless changes are tracked.
+    /// The versions that this device has written while it was connected. `None` unless changes are
+    /// tracked.
     unsent: Option<Vec<ContentId>>,
     /// Whether a mirror has added versions since the peers were last told.
     has_unannounced: bool,
@@ -200,7 +201,8 @@ impl Replica {
     /// Takes the ids of the versions that were stored since the last call, in order.
     ///
     /// # Errors
-    /// [`DatabaseError`] if a write has failed. Those versions are not on disk, so they must not reach a peer.
+    /// [`DatabaseError`] if a write has failed. Those versions are not on disk, so they must not
+    /// reach a peer.
     pub(crate) fn take_changes(&mut self) -> Result<Vec<ContentId>, DatabaseError> {
         self.store.commit()?;
         Ok(self.store.take_changes())

@@ -1,4 +1,5 @@
-//! Decides whether a replica's account may perform an [`Action`], by the rules that judge its writes.
+//! Decides whether a replica's account may perform an [`Action`], by the rules that judge its
+//! writes.
 
 use clock::UnixTime;
 use minca_access::history::{Body, Record, RecordInvocation, Verdict};

@@ -30,7 +30,8 @@ impl Replica {
     /// Returns the access history heads for the `seen` field of a new version in `collection`.
     ///
     /// If there are more than 64, it first chooses heads that descend from the changes that matter
-    /// most. The rest are the newest by timestamp, since the history does not order heads (03 §3.2).
+    /// most. The rest are the newest by timestamp, since the history does not order heads
+    /// (03 §3.2).
     pub fn heads(&self, collection: &str) -> Vec<ContentId> {
         self.heads_for(&Write::new(collection, None, None))
     }
@@ -122,7 +123,8 @@ impl Drafter<'_> {
         self.sign_if_allowed(write, now)
     }
 
-    /// Signs a version and checks it as a peer would, without the checks that apply only to local writes.
+    /// Signs a version and checks it as a peer would, without the checks that apply only to local
+    /// writes.
     pub(super) fn sign_if_allowed(
         &mut self,
         write: Write,
@@ -170,8 +172,8 @@ impl Drafter<'_> {
             None => new_record_key(&root, &mut *replica.randomness)?,
         };
 
-        // Peers would not accept a successor of a version in another collection or a refused chain. A final
-        // record has no successors, so one that was withdrawn is created again.
+        // Peers would not accept a successor of a version in another collection or a refused chain.
+        // A final record has no successors, so one that was withdrawn is created again.
         let is_final = rules::is_final(&status);
         let previous = replica.latest_version(collection, &key, |version| {
             !gatekeeper.is_chain_refused(version, store) && (!is_final || replica.stands(version))

@@ -75,8 +75,8 @@ impl Replica {
         self.write(write, now)
     }
 
-    /// Returns the account's latest version of its profile that stands. Any member can write at that
-    /// record key, so versions by other accounts are skipped.
+    /// Returns the account's latest version of its profile that stands. Any member can write at
+    /// that record key, so versions by other accounts are skipped.
     fn profile_version(&self, account: &Did) -> Option<Arc<Version>> {
         self.latest_version(PROFILES, &record_key(account), |version| {
             author_account(version) == Some(*account) && self.stands(version)

@@ -31,12 +31,13 @@ pub struct Record {
     pub collection: String,
     /// The version's sequence number, 0 for the first.
     pub seq: u64,
-    /// The account that signed the current version, on any of its devices. After an edit this is the editor, who
-    /// need not be the creator. [`Replica::profiles`] has the display names.
+    /// The account that signed the current version, on any of its devices. After an edit this is
+    /// the editor, who need not be the creator. [`Replica::profiles`] has the display names.
     pub author: Did,
     /// The account that signed the record's first version.
     pub creator: Did,
-    /// When the first version was written, by its author's clock. A malformed time counts as the start of 1970.
+    /// When the first version was written, by its author's clock. A malformed time counts as the
+    /// start of 1970.
     pub created_at: UnixTime,
     /// Like `created_at`, for the current version.
     pub updated_at: UnixTime,
@@ -46,8 +47,9 @@ pub struct Record {
     pub links: Vec<Value>,
     /// The attached files whose keys are in the body.
     pub files: Vec<SealedFile>,
-    /// Whether the version was written under a contract, which this library cannot evaluate, or under
-    /// a definition that this device cannot read. Other apps may not count such a record (02 §6.1).
+    /// Whether the version was written under a contract, which this library cannot evaluate, or
+    /// under a definition that this device cannot read. Other apps may not count such a record
+    /// (02 §6.1).
     pub is_unchecked: bool,
 }
 
@@ -83,8 +85,9 @@ impl Record {
 }
 
 impl Replica {
-    /// Returns some of the [`records`](Replica::records) of an app's collection. The cost does not depend on the
-    /// number of other records, except that the first read after an access change or a new key judges them all.
+    /// Returns some of the [`records`](Replica::records) of an app's collection. The cost does not
+    /// depend on the number of other records, except that the first read after an access change or
+    /// a new key judges them all.
     pub fn records_in(&self, collection: &str, range: RecordRange<'_>) -> Vec<Record> {
         self.update_record_index();
         let mut records: Vec<Record> = Vec::new();
@@ -166,7 +169,8 @@ impl Replica {
         ))
     }
 
-    /// Judges the records that may have changed since the last call. The caller must then save the store's caches.
+    /// Judges the records that may have changed since the last call. The caller must then save the
+    /// store's caches.
     pub(super) fn update_record_index(&self) {
         let inputs = self.gatekeeper().verdict_inputs();
         let conditions = match self.unrescued_prefix {
@@ -199,12 +203,14 @@ impl Replica {
         watermark.set(self.store.revision());
     }
 
-    /// The library reads the system collections after each access change, which must not judge the app's records.
+    /// The library reads the system collections after each access change, which must not judge the
+    /// app's records.
     fn is_indexed(&self, collection: &str) -> bool {
         !is_system(collection) && !self.is_rescued_by_app(collection)
     }
 
-    /// Returns the version that readers see in place of a record's `current` one, unless that is a delete.
+    /// Returns the version that readers see in place of a record's `current` one, unless that is a
+    /// delete.
     fn resolve(&self, current: Arc<Version>) -> Option<Arc<Version>> {
         let visible = if !current.is_stub() && self.stands(&current) {
             current

@@ -38,8 +38,8 @@ pub enum Reduction {
     Remove(Did),
     /// Removes this account.
     Leave,
-    /// Takes a role from an account, which may be this one. This closes the invites that another account joined with,
-    /// if that account loses a grant of the invite's role.
+    /// Takes a role from an account, which may be this one. This closes the invites that another
+    /// account joined with, if that account loses a grant of the invite's role.
     Unassign(Did, String),
     /// Ends this account's founder status.
     StepDown,
@@ -134,8 +134,8 @@ impl Replica {
     }
 }
 
-/// Writes the changes that take access away, with the key changes that they need. These calls neither download nor
-/// upload, unlike those of [`Members`](crate::Members).
+/// Writes the changes that take access away, with the key changes that they need. These calls
+/// neither download nor upload, unlike those of [`Members`](crate::Members).
 #[derive(Debug)]
 pub struct Reductions<'a> {
     replica: &'a mut Replica,
@@ -300,8 +300,9 @@ impl Reductions<'_> {
         }
     }
 
-    /// If the access is already gone, returns the changes that took it away. Returns `None` if the access exists or never
-    /// existed, or if `reduction` would withdraw more than those changes did.
+    /// If the access is already gone, returns the changes that took it away. Returns `None` if the
+    /// access exists or never existed, or if `reduction` would withdraw more than those changes
+    /// did.
     pub(crate) fn earlier_changes(
         &mut self,
         reduction: &Reduction,
@@ -350,7 +351,8 @@ impl Reductions<'_> {
         Some(events)
     }
 
-    /// Returns the latest applied changes that took away the role, founder status or membership that `reduction` ends.
+    /// Returns the latest applied changes that took away the role, founder status or membership
+    /// that `reduction` ends.
     fn earlier_membership_changes(&self, reduction: &Reduction) -> Option<Vec<Event>> {
         let account = reduction.account(self.replica.device.account().did())?;
         let has_access = |state: &State| {
@@ -393,7 +395,8 @@ impl Reductions<'_> {
         Ok(written)
     }
 
-    /// Returns this device's standing membership changes, revocations and key changes that `node` has not confirmed.
+    /// Returns this device's standing membership changes, revocations and key changes that `node`
+    /// has not confirmed.
     pub(crate) fn unconfirmed_at(&self, node: &Did) -> Vec<Version> {
         let store = &self.replica.store;
         COLLECTIONS
@@ -405,7 +408,8 @@ impl Reductions<'_> {
             .collect()
     }
 
-    /// Returns the writes that close the open invites that the account has joined with, and that would undo `reduction`.
+    /// Returns the writes that close the open invites that the account has joined with, and that
+    /// would undo `reduction`.
     fn invite_closings(&self, reduction: &Reduction) -> Vec<Write> {
         let roster = self.replica.roster();
         let own = self.replica.device.account().did();

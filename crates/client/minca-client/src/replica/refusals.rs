@@ -4,7 +4,8 @@ use super::Replica;
 use crate::storage::local_store::Watermark;
 
 impl Replica {
-    /// Records whether the host at the node URL `url` stores the space, but does not let this account read it.
+    /// Records whether the host at the node URL `url` stores the space, but does not let this
+    /// account read it.
     pub(crate) fn set_refused(&self, url: &str, is_refused: bool) {
         let value = u64::from(is_refused);
         let refusal = self.refusal(url);
@@ -14,7 +15,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether the account is a former member, or the host at one of `urls` has refused this device for good.
+    /// Returns whether the account is a former member, or the host at one of `urls` has refused
+    /// this device for good.
     pub(crate) fn has_lost_access(&self, urls: &[String]) -> bool {
         let account = self.device.account().did();
         self.gatekeeper().history().is_former_member(&account)

@@ -1,7 +1,9 @@
-//! The rescue: restores the lost edits that need no decision by the user, and reports the others (decision 0053).
+//! The rescue: restores the lost edits that need no decision by the user, and reports the others
+//! (decision 0053).
 //!
-//! The rescue signs only content that this device's account wrote. A rescued version keeps its `createdAt`. Readers
-//! then see the record's source, so a rescue that was interrupted or completed can always run again.
+//! The rescue signs only content that this device's account wrote. A rescued version keeps its
+//! `createdAt`. Readers then see the record's source, so a rescue that was interrupted or completed
+//! can always run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,9 +41,9 @@ impl Replica {
 
     /// Returns whether this device may restore a withdrawn version without asking the user.
     ///
-    /// That requires that this device signed the version, that the key is not revoked, and that the account could
-    /// have made the write ever since. It is never allowed after a removal or a change without a cutoff, or if the
-    /// version's permission was struck.
+    /// That requires that this device signed the version, that the key is not revoked, and that the
+    /// account could have made the write ever since. It is never allowed after a removal or a
+    /// change without a cutoff, or if the version's permission was struck.
     pub fn may_restore_unasked(&self, version: &Version) -> bool {
         let account = self.device.account().did();
         let key = version.author().as_str();
@@ -56,13 +58,14 @@ impl Replica {
             && self.was_permitted_throughout(version)
     }
 
-    /// Returns whether this state directory signed a version. That includes the other branch of a fork, which the
-    /// directory may have signed before a rollback.
+    /// Returns whether this state directory signed a version. That includes the other branch of a
+    /// fork, which the directory may have signed before a rollback.
     pub fn is_signed_here(&self, version: &Version) -> bool {
         self.store.is_own(&version.id()) || OwnForks::new(self).reaches(version)
     }
 
-    /// Returns whether the account could write `version` before and after each access change that it has not seen.
+    /// Returns whether the account could write `version` before and after each access change that
+    /// it has not seen.
     fn was_permitted_throughout(&self, version: &Version) -> bool {
         let account = self.device.account().did();
         let gatekeeper = self.gatekeeper();
@@ -91,7 +94,8 @@ impl Replica {
             self.stands(change) && !version.seen().iter().any(|head| includes(head, change))
         });
         let keeps_permission = |change: &&Version| {
-            // Concurrent changes can end a permission together, so assume that all of them came first.
+            // Concurrent changes can end a permission together, so assume that all of them came
+            // first.
             let mut earlier: Vec<ContentId> = unseen.iter().map(|other| other.id()).collect();
             earlier.retain(|other| !includes(other, change));
             !forbids_restore(change)
@@ -101,7 +105,8 @@ impl Replica {
         is_permitted_after(&[]) && unseen.iter().all(keeps_permission)
     }
 
-    /// Only an access change withdraws this device's writes, so one rescue after each change suffices.
+    /// Only an access change withdraws this device's writes, so one rescue after each change
+    /// suffices.
     pub(crate) fn may_have_new_records_to_rescue(&self) -> bool {
         self.gatekeeper().has_reductions()
             && self
@@ -111,8 +116,9 @@ impl Replica {
                 == 0
     }
 
-    /// Does the part of the rescue that needs no sync: restores the withdrawn records that only this device has
-    /// written. A device that leaves syncing to a watch is never level, so it calls this after a write.
+    /// Does the part of the rescue that needs no sync: restores the withdrawn records that only
+    /// this device has written. A device that leaves syncing to a watch is never level, so it calls
+    /// this after a write.
     ///
     /// # Errors
     /// [`DatabaseError`], after which the replica must be opened again.
@@ -147,8 +153,8 @@ impl Replica {
         Ok(outcome)
     }
 
-    /// Records that the user has been told about withdrawn versions, for an app that rescues its versions itself.
-    /// Returns whether any of them is new to the user.
+    /// Records that the user has been told about withdrawn versions, for an app that rescues its
+    /// versions itself. Returns whether any of them is new to the user.
     ///
     /// # Errors
     /// [`DatabaseError`], after which the replica must be opened again.
@@ -162,7 +168,8 @@ impl Replica {
     }
 }
 
-/// Returns whether a change to a membership or a role is a removal, or a reduction without a cutoff.
+/// Returns whether a change to a membership or a role is a removal, or a reduction without a
+/// cutoff.
 fn forbids_restore(change: &Version) -> bool {
     let field = |name| change.body()?.as_object()?.get(name);
     match change.collection() {
@@ -261,7 +268,8 @@ fn edit_to_restore(replica: &Replica, forks: &OwnForks, current: &Version) -> Op
 }
 
 impl Findings {
-    /// Restores a lost edit in the record of `current`, if one needs no decision. Returns the new version.
+    /// Restores a lost edit in the record of `current`, if one needs no decision. Returns the new
+    /// version.
     fn restore(
         &mut self,
         replica: &mut Replica,
@@ -286,7 +294,8 @@ impl Findings {
         }
     }
 
-    /// Adds what the user must decide or know about the record of `version`, unless an earlier run has reported it.
+    /// Adds what the user must decide or know about the record of `version`, unless an earlier run
+    /// has reported it.
     fn add_unreported(&mut self, replica: &Replica, version: &Version) {
         let record = RecordVersions::of(version, replica.gatekeeper(), &replica.store);
         let lost_edits = replica.store.lost_edits();
@@ -348,7 +357,8 @@ impl Findings {
     }
 }
 
-/// Adds an event for each access change of this device that no longer counts, unless an earlier run has reported it.
+/// Adds an event for each access change of this device that no longer counts, unless an earlier run
+/// has reported it.
 fn report_access_changes(replica: &Replica, forks: &OwnForks, events: &mut Vec<MaintenanceEvent>) {
     let store = &replica.store;
     let changes = ACCESS_COLLECTIONS

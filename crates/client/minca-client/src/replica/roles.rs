@@ -21,13 +21,15 @@ use crate::storage::registry::parse_object;
 /// | `/member/remove` | Removing a member | `self`, `roles` |
 /// | `/key/change` | Changing the space's key, which ends a removed member's ability to decrypt | |
 ///
-/// A command includes those below it, so `/record` permits writing and deleting. `byCreator` is true if the
-/// account created the record. `self` is true if the account is the target, and `roles` are the target's roles.
+/// A command includes those below it, so `/record` permits writing and deleting. `byCreator` is
+/// true if the account created the record. `self` is true if the account is the target, and `roles`
+/// are the target's roles.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grant {
     /// The command's path.
     pub command: String,
-    /// The statements that the arguments must all satisfy, such as `["==", ".collection", "app.note"]` (03 §2.2).
+    /// The statements that the arguments must all satisfy, such as
+    /// `["==", ".collection", "app.note"]` (03 §2.2).
     pub policy: Vec<Value>,
 }
 
@@ -52,7 +54,8 @@ impl Grant {
         self
     }
 
-    /// Returns whether this grant permits all that `other` does. Statements are compared literally, so a doubt gives `false`.
+    /// Returns whether this grant permits all that `other` does. Statements are compared literally,
+    /// so a doubt gives `false`.
     fn includes(&self, other: &Grant) -> bool {
         covers(&Text::from(self.command.as_str()), &other.command)
             && self
@@ -77,7 +80,8 @@ impl Grant {
     }
 }
 
-/// A named set of permissions. Every member can read the whole space, even with a role that has no grants.
+/// A named set of permissions. Every member can read the whole space, even with a role that has no
+/// grants.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Role {
     /// 1 to 40 characters of `a-z`, `0-9`, `.`, `_` and `-`. The first is a letter or a digit.
@@ -140,7 +144,8 @@ impl Role {
     }
 }
 
-/// Returns whether the roles with the names `held` make an account a member, and include every grant of `role`.
+/// Returns whether the roles with the names `held` make an account a member, and include every
+/// grant of `role`.
 pub(super) fn includes_role<'a>(roles: &'a [Role], held: Vec<&'a str>, role: &'a str) -> bool {
     let is_member = !held.is_empty();
     let kept = grants_of(roles, held);

@@ -29,7 +29,8 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenInvite {
-    /// The invite's public key, which [`Members::close_invite`](crate::Members::close_invite) accepts.
+    /// The invite's public key, which [`Members::close_invite`](crate::Members::close_invite)
+    /// accepts.
     pub key: String,
     /// The role that the invite assigns.
     pub role: String,
@@ -126,7 +127,8 @@ impl Roster<'_> {
         used.map(|invite| invite.to_string()).collect()
     }
 
-    /// Returns whether the account has all that the role `invited` gives while it has `role`, but not without `role`.
+    /// Returns whether the account has all that the role `invited` gives while it has `role`, but
+    /// not without `role`.
     pub(super) fn loses_with(self, account: &Did, role: &str, invited: &str) -> bool {
         let state = self.replica.gatekeeper().history().current();
         let assigned = state.assigned.get(&Text::from(account.to_string()));
@@ -152,7 +154,8 @@ impl Roster<'_> {
             .access_events(changes.filter(|change| self.replica.stands(change)))
     }
 
-    /// Returns whether this account joined with an invite, and its inviters and a founder are among the other members.
+    /// Returns whether this account joined with an invite, and its inviters and a founder are among
+    /// the other members.
     pub(crate) fn has_inviter_and_founder(self) -> bool {
         let own = self.replica.device.account().did();
         let used = self.invites_used_by(&own);

@@ -65,7 +65,8 @@ impl<'a> KeyExposure<'a> {
         })
     }
 
-    /// Returns the stored assignments, removals and stepdowns, each with the account that it affects.
+    /// Returns the stored assignments, removals and stepdowns, each with the account that it
+    /// affects.
     pub(super) fn membership_changes(self) -> impl Iterator<Item = (&'a Text, &'a Version)> {
         let changes = MEMBERSHIP_COLLECTIONS.iter();
         let changes = changes.flat_map(|collection| self.replica.store.resident_in(collection));
@@ -75,8 +76,8 @@ impl<'a> KeyExposure<'a> {
         })
     }
 
-    /// Returns whether `key_change` has not seen an applied change to a non-reader that may have its
-    /// key. The next key change sees all of them.
+    /// Returns whether `key_change` has not seen an applied change to a non-reader that may have
+    /// its key. The next key change sees all of them.
     fn has_unseen_departure(self, state: &State, key_change: ContentId) -> bool {
         let change = self.replica.store.get(&key_change);
         let seen = change.as_deref().map(Version::seen);

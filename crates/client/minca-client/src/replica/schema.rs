@@ -8,8 +8,8 @@ use thiserror::Error;
 #[error("the content at {path:?} breaks the schema's rule `{keyword}`")]
 #[non_exhaustive]
 pub struct SchemaViolation {
-    /// A JSON Pointer to the wrong, missing or surplus value, such as `/items/0/price`. It is empty for
-    /// the whole body.
+    /// A JSON Pointer to the wrong, missing or surplus value, such as `/items/0/price`. It is empty
+    /// for the whole body.
     pub path: String,
     /// The schema's keyword, such as `type` or `required`.
     pub keyword: String,

@@ -1,10 +1,11 @@
 //! Carries a private space's roles and read access over to its successor (03 §2.7).
 //!
-//! A host stops serving a space that nobody pays for, so members must be able to find the successor without
-//! reading the old space. The successor's constitution and first key are therefore derived from those of the
-//! old space. Former members can derive them too, so the founder at once changes the key to one that is
-//! derived from the old space's *current* key. A member who missed a change of that key is admitted on the
-//! first key, and finds the new key in a *welcome* record, sealed to its member key of the old space.
+//! A host stops serving a space that nobody pays for, so members must be able to find the successor
+//! without reading the old space. The successor's constitution and first key are therefore derived
+//! from those of the old space. Former members can derive them too, so the founder at once changes
+//! the key to one that is derived from the old space's *current* key. A member who missed a change
+//! of that key is admitted on the first key, and finds the new key in a *welcome* record, sealed to
+//! its member key of the old space.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,8 @@ pub(crate) fn successor_key(key: &SpaceKey) -> SpaceKey {
     SpaceKey::new(hkdf(key.bytes(), "holdfast/successor/key/v1"))
 }
 
-/// Returns the successor of a private space, with only its first key. Every device derives the same space.
+/// Returns the successor of a private space, with only its first key. Every device derives the same
+/// space.
 ///
 /// # Errors
 /// [`SpaceError::Key`] if this device lacks the first key of `space`.
@@ -106,8 +108,8 @@ pub struct Inheritance<'a> {
 }
 
 impl Inheritance<'_> {
-    /// Names the successor that [`found_successor`](crate::api::Succession::found_successor) creates, unless it
-    /// is already named.
+    /// Names the successor that [`found_successor`](crate::api::Succession::found_successor)
+    /// creates, unless it is already named.
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a founder, or the version cannot be stored.
@@ -121,7 +123,8 @@ impl Inheritance<'_> {
         Ok(())
     }
 
-    /// Gives this space the roles, members and readers of its predecessor `old`. Writes only what is missing.
+    /// Gives this space the roles, members and readers of its predecessor `old`. Writes only what
+    /// is missing.
     pub(crate) fn inherit_access(
         &mut self,
         old: &Replica,
@@ -153,8 +156,8 @@ impl Inheritance<'_> {
         self.inherit_removals(old, now)
     }
 
-    /// Removes the accounts that a founder carried over to this space, but that have since been removed from
-    /// its predecessor `old`. An account that joined this space with an invite stays.
+    /// Removes the accounts that a founder carried over to this space, but that have since been
+    /// removed from its predecessor `old`. An account that joined this space with an invite stays.
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a founder, or a version cannot be stored.
@@ -180,8 +183,9 @@ impl Inheritance<'_> {
         Ok(())
     }
 
-    /// Revokes the keys that this account has revoked in the predecessor `old`. No other account can do that.
-    /// What such a key has already written here stays, because it may include the founding of this space.
+    /// Revokes the keys that this account has revoked in the predecessor `old`. No other account
+    /// can do that. What such a key has already written here stays, because it may include the
+    /// founding of this space.
     ///
     /// # Errors
     /// [`WriteError`] if the account is not a member, or a version cannot be stored.
@@ -203,8 +207,8 @@ impl Inheritance<'_> {
         Ok(())
     }
 
-    /// Learns the key that the founder derived from the predecessor: from `derived` if the history lists that
-    /// key, and from this account's welcome.
+    /// Learns the key that the founder derived from the predecessor: from `derived` if the history
+    /// lists that key, and from this account's welcome.
     pub(crate) fn learn_inherited_key(&mut self, derived: Option<&SpaceKey>) {
         let account = self.replica.device.account().did();
         let account_key = derive::account_key(self.replica.device.account().seed());
@@ -220,8 +224,8 @@ impl Inheritance<'_> {
         self.replica.key_writer().add_keys(keys);
     }
 
-    /// Repeats the role definitions that members wrote in the predecessor. The founding roles are in the
-    /// constitution.
+    /// Repeats the role definitions that members wrote in the predecessor. The founding roles are
+    /// in the constitution.
     fn inherit_roles(&mut self, old: &State, now: UnixTime) -> Result<(), WriteError> {
         let state = self.replica.gatekeeper().history().current();
         for (name, definitions) in &old.roles {
@@ -241,8 +245,8 @@ impl Inheritance<'_> {
         Ok(())
     }
 
-    /// Seals `key` to each member of `old` that has no welcome yet. A member who never synced `old` has
-    /// published no member key there, so the member key of its earlier welcome is used again.
+    /// Seals `key` to each member of `old` that has no welcome yet. A member who never synced `old`
+    /// has published no member key there, so the member key of its earlier welcome is used again.
     fn welcome_members(
         &mut self,
         old: &Replica,
@@ -278,8 +282,8 @@ impl Inheritance<'_> {
     }
 }
 
-/// Returns the welcomes that founders have written, by recipient. Only first versions count, because a founder's
-/// edit can carry the content of another member's record.
+/// Returns the welcomes that founders have written, by recipient. Only first versions count,
+/// because a founder's edit can carry the content of another member's record.
 fn welcomes(replica: &Replica) -> BTreeMap<Did, Welcome> {
     let versions = replica.store.versions_in(WELCOMES).filter(|version| {
         version.seq() == 0

@@ -1,5 +1,5 @@
-//! Checks that apply only to local writes. Peers store a version that fails them (05 §8), but readers
-//! could not use it as its writer intended.
+//! Checks that apply only to local writes. Peers store a version that fails them (05 §8), but
+//! readers could not use it as its writer intended.
 
 use minca_access::BOXES;
 use minca_record::content_id::ContentId;
@@ -58,7 +58,8 @@ pub(super) fn check_write(replica: &Replica, write: &Write) -> Result<(), WriteE
     Ok(())
 }
 
-/// Returns whether a version is under a contract, or under an unreadable definition that may have one.
+/// Returns whether a version is under a contract, or under an unreadable definition that may have
+/// one.
 pub(super) fn is_unchecked(replica: &Replica, version: &Version) -> bool {
     has_rules(version.collection())
         && match definition_body(replica, version.collection(), version.seen()) {
@@ -87,7 +88,8 @@ fn check_value(value: &Value, levels_left: usize) -> Result<(), BodyError> {
     }
 }
 
-/// Keys are unique in a space, so one of two records with the same key would hide the other (02 §4.1).
+/// Keys are unique in a space, so one of two records with the same key would hide the other
+/// (02 §4.1).
 fn check_key_is_free(replica: &Replica, write: &Write) -> Result<(), WriteError> {
     let key = write.key.as_deref().filter(|key| owner_part(key).is_some());
     match key.and_then(|key| replica.store.current(key)) {

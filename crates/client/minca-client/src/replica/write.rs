@@ -50,11 +50,12 @@ pub enum WriteError {
     /// definition's key, or define the collection again.
     #[error("this device cannot read the collection's definition")]
     DefinitionUnreadable,
-    /// The edit would have to keep a body or links that this device cannot read. Sync to obtain them, or
-    /// name both the body and the links.
+    /// The edit would have to keep a body or links that this device cannot read. Sync to obtain
+    /// them, or name both the body and the links.
     #[error("this device cannot read the record, so the edit would lose a part of it")]
     ContentUnavailable,
-    /// The body lacks the key of this attached file. Put the key in the body, or use [`Edit::detach`].
+    /// The body lacks the key of this attached file. Put the key in the body, or use
+    /// [`Edit::detach`].
     #[error("the content lacks the key of an attached file, which would become unreadable")]
     FileKeyMissing(FileRef),
     /// The file to attach was erased, or belongs to another space. Add it again.
@@ -102,8 +103,8 @@ pub enum WriteError {
         /// The collection.
         collection: String,
     },
-    /// The version would be withdrawn immediately. After a fork, the next sync replaces the key. After a
-    /// revocation, recover the account in a new directory.
+    /// The version would be withdrawn immediately. After a fork, the next sync replaces the key.
+    /// After a revocation, recover the account in a new directory.
     #[error("this device's key can no longer write: it was revoked or its line has forked")]
     Withdrawn,
     /// The version breaks a rule of the definition in force (02 §7).
@@ -144,8 +145,8 @@ pub enum WriteError {
     Database(#[from] DatabaseError),
 }
 
-/// The input to [`Replica::write`]: a complete version, which inherits nothing from the previous one.
-/// Use an [`Edit`] to change a part of a record.
+/// The input to [`Replica::write`]: a complete version, which inherits nothing from the previous
+/// one. Use an [`Edit`] to change a part of a record.
 #[derive(Clone, Debug, Default)]
 pub struct Write {
     /// The collection.
@@ -179,8 +180,8 @@ impl Write {
 }
 
 impl Replica {
-    /// Creates a record with a generated key, and attaches the files whose keys are in `body`. If the
-    /// collection's `onePer` rule yields the key of an existing record, this edits that record.
+    /// Creates a record with a generated key, and attaches the files whose keys are in `body`. If
+    /// the collection's `onePer` rule yields the key of an existing record, this edits that record.
     ///
     /// # Errors
     /// [`WriteError`] if the record is invalid, the account may not write it, or it cannot be
@@ -200,7 +201,8 @@ impl Replica {
     ///
     /// # Errors
     /// [`WriteError::NoRecord`] if `key` is unknown, [`WriteError::FileKeyMissing`] or
-    /// [`WriteError::ContentUnavailable`] if a part would be lost, or the errors of [`write`](Replica::write).
+    /// [`WriteError::ContentUnavailable`] if a part would be lost, or the errors of
+    /// [`write`](Replica::write).
     pub fn edit(
         &mut self,
         key: &str,
@@ -266,8 +268,8 @@ impl Replica {
         Ok(version)
     }
 
-    /// Like [`create`](Replica::create) for each of `bodies`, with one disk sync. A refused record does not stop the
-    /// others. `now` returns the time of each write.
+    /// Like [`create`](Replica::create) for each of `bodies`, with one disk sync. A refused record
+    /// does not stop the others. `now` returns the time of each write.
     pub(crate) fn create_all(
         &mut self,
         collection: &str,

@@ -31,7 +31,8 @@ use crate::storage::local_store::DatabaseError;
 
 pub(crate) type Result<T, E = ClientError> = std::result::Result<T, E>;
 
-/// An error of a [`Client`](crate::Client) call. Its [`kind`](ClientError::kind) says what an app should do.
+/// An error of a [`Client`](crate::Client) call. Its [`kind`](ClientError::kind) says what an app
+/// should do.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -83,11 +84,13 @@ pub enum ClientError {
     /// The space has no node to sync with.
     #[error("this space has no host")]
     NoHost,
-    /// The account subscribes to a host, but has not reached it since the space was added. A notice has the cause.
+    /// The account subscribes to a host, but has not reached it since the space was added. A notice
+    /// has the cause.
     #[error("the account's host has not received this space yet")]
     NotYetHosted,
-    /// A space could not be opened, or completed its sync with none of its hosts. The field has the outcomes of all
-    /// spaces. The call has kept its progress, and can be repeated. The error has the kind of the first failure.
+    /// A space could not be opened, or completed its sync with none of its hosts. The field has the
+    /// outcomes of all spaces. The call has kept its progress, and can be repeated. The error has
+    /// the kind of the first failure.
     #[error("{}", describe_failed_sync(.0))]
     SyncFailed(Vec<SyncOutcome>),
     /// Connecting or the handshake failed.
@@ -134,7 +137,8 @@ pub enum ClientError {
     /// background download lists only the hosts that it could ask.
     #[error("cannot download the file{}", describe_downloads(.0))]
     FileUnavailable(Vec<(String, ClientError)>),
-    /// This device added a file and has no intact copy, and the space has no host or its hosts lack the file.
+    /// This device added a file and has no intact copy, and the space has no host or its hosts lack
+    /// the file.
     #[error(
         "this device added the file but no longer has it, and no host provides it: restore the file from a backup \
          or a mirror, or attach it again"
@@ -177,14 +181,16 @@ pub enum ClientError {
     /// The host at this origin has a new key, which makes it a different host (08 §2.3).
     #[error("the host at {0} has a different key than the one this account knows")]
     HostKeyChanged(String),
-    /// The server at this origin claims the key of a host that the account knows, but cannot sign with it.
+    /// The server at this origin claims the key of a host that the account knows, but cannot sign
+    /// with it.
     #[error(
         "the server at {0} claims the key of a host that this account knows, but cannot prove it. The \
          address was not added: check it with the host's operator"
     )]
     UnprovenKey(String),
-    /// An address has the key of a host that is known at another address, and was not accepted. If the
-    /// user confirms that the host has moved, pass both to [`move_host`](crate::Hosts::move_host).
+    /// An address has the key of a host that is known at another address, and was not accepted. If
+    /// the user confirms that the host has moved, pass both to
+    /// [`move_host`](crate::Hosts::move_host).
     #[error(
         "{new} was not accepted, because it claims the key of the host at {known}. Either that host has \
          moved, or someone is impersonating it and could discard your changes"
@@ -203,8 +209,8 @@ pub enum ClientError {
         /// The origin of the other host.
         new: String,
     },
-    /// The host at this origin confirms that it does not carry the account's spaces, or the carry space
-    /// is closed.
+    /// The host at this origin confirms that it does not carry the account's spaces, or the carry
+    /// space is closed.
     #[error("the subscription at {0} has ended, or this account has left the host")]
     SubscriptionEnded(String),
     /// The host accepted several carry spaces without attaching any.
@@ -216,8 +222,8 @@ pub enum ClientError {
     /// The status request that precedes unsubscribing failed.
     #[error("could not check whether the subscription has paid time left: {0}")]
     PaidTimeUnknown(#[source] Box<ClientError>),
-    /// Leaving an address would leave the subscription only with addresses that do not answer, such as
-    /// this one.
+    /// Leaving an address would leave the subscription only with addresses that do not answer, such
+    /// as this one.
     #[error(
         "the host would continue to carry this account's spaces at {0}, but does not answer there"
     )]
@@ -286,7 +292,8 @@ pub enum ClientError {
     DepartureUnconfirmed(#[source] Box<ClientError>),
 }
 
-/// A reason why a change that takes access away could lose something. See [`ReduceOptions::force`](crate::ReduceOptions::force).
+/// A reason why a change that takes access away could lose something. See
+/// [`ReduceOptions::force`](crate::ReduceOptions::force).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -297,16 +304,19 @@ pub enum Obstacle {
         /// Why the sync failed.
         cause: ClientError,
     },
-    /// This mirror is unplugged or unreadable, and may have writes and joins that this device lacks.
+    /// This mirror is unplugged or unreadable, and may have writes and joins that this device
+    /// lacks.
     MirrorNotRead(PathBuf),
-    /// The change withdraws versions of the records with these keys. It has no cutoff, or the cutoff cannot cover
-    /// them, because it lists at most 1,024 lines and ends at a gap (03 §6.3).
+    /// The change withdraws versions of the records with these keys. It has no cutoff, or the
+    /// cutoff cannot cover them, because it lists at most 1,024 lines and ends at a gap (03 §6.3).
     Records(Vec<String>),
-    /// The change takes roles from these other accounts, because it undoes their joins or assignments.
+    /// The change takes roles from these other accounts, because it undoes their joins or
+    /// assignments.
     Members(Vec<Did>),
     /// The change undoes this many access changes, which can include removals.
     AccessChanges(usize),
-    /// The account would no longer be a member, and its subscriptions may be the only ones that host the space.
+    /// The account would no longer be a member, and its subscriptions may be the only ones that
+    /// host the space.
     LastHost,
     /// The account is the last founder, and none can be added.
     LastFounder,
@@ -401,8 +411,8 @@ impl ClientError {
         self.disconnect_reason() == Some(DisconnectReason::Closed(Close::NotAReader.code()))
     }
 
-    /// Returns whether a host does not keep the space's records for this device: it denied admission, or it
-    /// syncs only some collections.
+    /// Returns whether a host does not keep the space's records for this device: it denied
+    /// admission, or it syncs only some collections.
     pub fn is_not_served(&self) -> bool {
         let is_not_held = matches!(
             self,
@@ -414,8 +424,9 @@ impl ClientError {
         is_not_held || self.is_admission_denied()
     }
 
-    /// Returns whether the error can be the result of a full quota: the host has taken the space offline for
-    /// its size, or leaves versions unconfirmed as it does at a storage ceiling (08 §17).
+    /// Returns whether the error can be the result of a full quota: the host has taken the space
+    /// offline for its size, or leaves versions unconfirmed as it does at a storage ceiling
+    /// (08 §17).
     pub fn suggests_full_quota(&self) -> bool {
         match self {
             ClientError::Offline { notice, .. } => notice.cause == retention::Cause::Quota,

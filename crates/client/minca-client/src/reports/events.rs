@@ -13,16 +13,17 @@ use super::notice::Notice;
 /// The number of distinct unread notices that are kept. The oldest is dropped first.
 pub(super) const MAX_NOTICES: usize = 256;
 
-/// A change or a connection state, from [`Events::next`](crate::Events::next). A `url` is a host's node URL.
+/// A change or a connection state, from [`Events::next`](crate::Events::next). A `url` is a host's
+/// node URL.
 ///
-/// A slow reader loses no change. The unread `Changed` events of a space merge into one. Of each other kind,
-/// only a space's latest event is kept. Only spaces that sync in the background have events other than `Changed`
-/// and `EditsLost`.
+/// A slow reader loses no change. The unread `Changed` events of a space merge into one. Of each
+/// other kind, only a space's latest event is kept. Only spaces that sync in the background have
+/// events other than `Changed` and `EditsLost`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// Records may have been created, edited or deleted, by anyone including this app. When a space starts
-    /// to sync in the background, this is its first event, with [`ChangedKeys::All`].
+    /// Records may have been created, edited or deleted, by anyone including this app. When a space
+    /// starts to sync in the background, this is its first event, with [`ChangedKeys::All`].
     #[non_exhaustive]
     Changed {
         /// The space.
@@ -30,8 +31,9 @@ pub enum Event {
         /// The keys of those records, except for system collections.
         keys: ChangedKeys,
     },
-    /// The device has new [lost edits](crate::LostEdit). [`Collection::lost_edits`](crate::Collection::lost_edits)
-    /// returns them. While any are kept, this is repeated when the space starts to sync in the background.
+    /// The device has new [lost edits](crate::LostEdit).
+    /// [`Collection::lost_edits`](crate::Collection::lost_edits) returns them. While any are kept,
+    /// this is repeated when the space starts to sync in the background.
     #[non_exhaustive]
     EditsLost {
         /// The space.
@@ -45,7 +47,8 @@ pub enum Event {
         /// The host.
         url: String,
     },
-    /// The host has all of this device's writes and files, and this device has all of the host's records.
+    /// The host has all of this device's writes and files, and this device has all of the host's
+    /// records.
     #[non_exhaustive]
     Synced {
         /// The space.
@@ -53,8 +56,9 @@ pub enum Event {
         /// The host.
         url: String,
     },
-    /// The sync has made no progress for 15 s. The host may have a fault, or the account may be over its quota or
-    /// an allowance. The writes are kept and retried. A `Notice` follows if the host states a cause.
+    /// The sync has made no progress for 15 s. The host may have a fault, or the account may be
+    /// over its quota or an allowance. The writes are kept and retried. A `Notice` follows if the
+    /// host states a cause.
     #[non_exhaustive]
     Stalled {
         /// The space.
@@ -66,8 +70,9 @@ pub enum Event {
         /// The number of files that the host is known to lack.
         files: usize,
     },
-    /// The host has not answered for 10 s, so the device is probably offline. `Connected` or `Disconnected`
-    /// follows within a minute. [`Client::reconnect`](crate::Client::reconnect) ends the wait.
+    /// The host has not answered for 10 s, so the device is probably offline. `Connected` or
+    /// `Disconnected` follows within a minute. [`Client::reconnect`](crate::Client::reconnect) ends
+    /// the wait.
     #[non_exhaustive]
     Unresponsive {
         /// The space.
@@ -87,9 +92,10 @@ pub enum Event {
         /// The time until the next attempt, which may be to another host.
         retry_in: Duration,
     },
-    /// A host denies access, although the account's passes are up to date: the account was removed from the space,
-    /// or the host does not serve the space. The records stay readable, and the client keeps trying. Writes may
-    /// still succeed locally, but this host does not get them, so an app should disable its input.
+    /// A host denies access, although the account's passes are up to date: the account was removed
+    /// from the space, or the host does not serve the space. The records stay readable, and the
+    /// client keeps trying. Writes may still succeed locally, but this host does not get them, so
+    /// an app should disable its input.
     #[non_exhaustive]
     AccessDenied {
         /// The space.
@@ -109,8 +115,8 @@ pub enum Event {
         /// The space.
         space: ContentId,
     },
-    /// The space cannot be read or written on this device, for example because the disk is full. It is closed,
-    /// and opened again every 10 s.
+    /// The space cannot be read or written on this device, for example because the disk is full. It
+    /// is closed, and opened again every 10 s.
     #[non_exhaustive]
     Failed {
         /// The space.
@@ -207,7 +213,8 @@ impl EventQueue {
 /// The records that an [`Event::Changed`] covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangedKeys {
-    /// Any record may have changed. A change of members, roles or keys can withdraw or reveal each of them.
+    /// Any record may have changed. A change of members, roles or keys can withdraw or reveal each
+    /// of them.
     All,
     /// The records with these keys.
     Only(BTreeSet<String>),

@@ -24,7 +24,8 @@ pub struct IncompleteMirror {
     pub failure: Option<MirrorFailure>,
     /// The number of missing versions. It is 0 for an absent mirror.
     pub versions: usize,
-    /// Each missing file, with the key of a record that references it. It is empty for an absent mirror.
+    /// Each missing file, with the key of a record that references it. It is empty for an absent
+    /// mirror.
     pub files: Vec<(FileId, String)>,
 }
 

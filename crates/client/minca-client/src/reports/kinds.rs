@@ -29,7 +29,8 @@ pub enum ErrorKind {
     Untrusted,
     /// Ask for the passphrase or the recovery code.
     Locked,
-    /// Have the user check this device. Its disk is full or damaged, or another process uses the directory.
+    /// Have the user check this device. Its disk is full or damaged, or another process uses the
+    /// directory.
     Device,
 }
 

@@ -12,10 +12,12 @@ use crate::replica::{MaintenanceEvent, Replica, WriteError};
 use crate::storage::local_store::Gap;
 
 /// An event for the user, from [`Client::take_notices`](crate::Client::take_notices). Its `Display`
-/// form is a sentence that may quote untrusted text. Its [`kind`](Notice::kind) says what an app should do.
+/// form is a sentence that may quote untrusted text. Its [`kind`](Notice::kind) says what an app
+/// should do.
 #[derive(Debug)]
 pub enum Notice {
-    /// The device's key was revoked, or had signed versions that the device lacked, so it switched to a new key.
+    /// The device's key was revoked, or had signed versions that the device lacked, so it switched
+    /// to a new key.
     DeviceKeyReplaced,
     /// The account joined a space with this role.
     Joined(String),
@@ -31,8 +33,8 @@ pub enum Notice {
     InviteWithoutHost,
     /// A short link expired or its key was replaced, so it was closed.
     LinkEnded,
-    /// A short link expired or its key was replaced, but its invite stays open, because a closing could undo a join.
-    /// Each sync tries again.
+    /// A short link expired or its key was replaced, but its invite stays open, because a closing
+    /// could undo a join. Each sync tries again.
     LinkStillOpen(Vec<Obstacle>),
     /// Another device of the account created or joined this space.
     SpaceAdded(ContentId),
@@ -41,13 +43,14 @@ pub enum Notice {
     /// Leaving that space deleted this many of this device's writes, which no host had confirmed or
     /// which were withdrawn.
     WritesDiscarded(ContentId, usize),
-    /// The account is no longer a member of this space, so its subscriptions stop hosting it. The inviter probably
-    /// subscribes too, but no host confirms that.
+    /// The account is no longer a member of this space, so its subscriptions stop hosting it. The
+    /// inviter probably subscribes too, but no host confirms that.
     SubscriberLeft(ContentId),
     /// A space that the account has left still has a monthly payment at the host with this URL.
     SpaceRenews(String),
-    /// Devices concurrently left all addresses of the host at this URL, but none left the host itself. To
-    /// keep the host, subscribe at the URL. To end the subscription, unsubscribe from it.
+    /// Devices concurrently left all addresses of the host at this URL, but none left the host
+    /// itself. To keep the host, subscribe at the URL. To end the subscription, unsubscribe from
+    /// it.
     AllAddressesLeft(String),
     /// Neither a host nor this device has this many of a space's files.
     FilesMissing(ContentId, usize),
@@ -57,7 +60,8 @@ pub enum Notice {
     Gaps(ContentId, Vec<Gap>),
     /// A host warns of a loss of service or data.
     Host(HostNotice),
-    /// A step failed without failing the call. Unless the call was forced, the next sync retries it.
+    /// A step failed without failing the call. Unless the call was forced, the next sync retries
+    /// it.
     Failed(ClientError),
 }
 

@@ -37,8 +37,8 @@ impl Inbox {
 impl Events {
     /// Returns the next event. This is cancel-safe, so it can be a branch of `tokio::select!`.
     ///
-    /// Returns `None` once the client and all its handles have been dropped, or its background task has
-    /// ended with a panic or with its runtime.
+    /// Returns `None` once the client and all its handles have been dropped, or its background task
+    /// has ended with a panic or with its runtime.
     pub async fn next(&mut self) -> Option<Event> {
         StreamExt::next(self).await
     }

@@ -16,8 +16,8 @@ pub struct SyncOutcome {
     pub url: Option<String>,
     /// The counts, or the reason that the sync failed.
     pub result: Result<SyncStats>,
-    /// Whether the sync failed because the host refuses this device for good, as after the account's removal. A retry
-    /// does not help. The copy on this device remains readable.
+    /// Whether the sync failed because the host refuses this device for good, as after the
+    /// account's removal. A retry does not help. The copy on this device remains readable.
     pub has_lost_access: bool,
 }
 
@@ -39,8 +39,8 @@ pub struct SyncStats {
 }
 
 impl ClientError {
-    /// Returns the outcomes of a [failed sync](ClientError::SyncFailed). An app that reports each space itself calls
-    /// `client.sync().await.or_else(ClientError::into_outcomes)?`.
+    /// Returns the outcomes of a [failed sync](ClientError::SyncFailed). An app that reports each
+    /// space itself calls `client.sync().await.or_else(ClientError::into_outcomes)?`.
     ///
     /// # Errors
     /// Any other error, unchanged.
@@ -61,7 +61,8 @@ pub(crate) fn require_synced(outcomes: Vec<SyncOutcome>) -> Result<Vec<SyncOutco
     }
 }
 
-/// Returns the first error of each space that completed with no host. Lost access and the lack of a host do not count.
+/// Returns the first error of each space that completed with no host. Lost access and the lack of a
+/// host do not count.
 pub(super) fn failures(outcomes: &[SyncOutcome]) -> Vec<(ContentId, &ClientError)> {
     let synced = outcomes.iter().filter(|outcome| outcome.result.is_ok());
     let mut decided: HashSet<ContentId> = synced.map(|outcome| outcome.space).collect();

@@ -6,7 +6,8 @@ use thiserror::Error;
 
 use crate::replica::Record;
 
-/// A record that cannot be read as the collection's type. `Display` and `Debug` show none of its content.
+/// A record that cannot be read as the collection's type. `Display` and `Debug` show none of its
+/// content.
 #[derive(Clone, PartialEq, Error)]
 #[error("{reason}")]
 #[non_exhaustive]

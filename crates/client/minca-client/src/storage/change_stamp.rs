@@ -1,16 +1,18 @@
 //! Detects that files are not the ones that this device last wrote.
 //!
-//! A program that copies or restores a file cannot set its change time. Inode numbers are not compared,
-//! because some file systems assign new ones at every mount.
+//! A program that copies or restores a file cannot set its change time. Inode numbers are not
+//! compared, because some file systems assign new ones at every mount.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-/// A small file with the sizes and change times that other files had after this device's last write to them.
+/// A small file with the sizes and change times that other files had after this device's last write
+/// to them.
 ///
-/// A stamp is not synced to disk. A lost or outdated stamp matches nothing, which is the safe result.
+/// A stamp is not synced to disk. A lost or outdated stamp matches nothing, which is the safe
+/// result.
 #[derive(Debug)]
 pub(crate) struct ChangeStamp {
     path: PathBuf,
@@ -39,7 +41,8 @@ impl ChangeStamp {
         if self.saved.as_ref() == Some(&text) {
             return Ok(());
         }
-        // Overwriting in place needs no free space, and a killed process cannot leave an empty stamp.
+        // Overwriting in place needs no free space, and a killed process cannot leave an empty
+        // stamp.
         let file = match self.saved.take() {
             Some(saved) if saved.len() == text.len() => {
                 OpenOptions::new().write(true).open(&self.path)?
@@ -56,8 +59,8 @@ impl ChangeStamp {
     }
 }
 
-/// Returns a line of constant length. An empty file equals a missing one, because SQLite creates and deletes
-/// its log even if it only reads.
+/// Returns a line of constant length. An empty file equals a missing one, because SQLite creates
+/// and deletes its log even if it only reads.
 fn describe(path: &Path) -> String {
     let (length, seconds, nanoseconds) = match fs::metadata(path) {
         Ok(file) if file.len() > 0 => (file.len(), file.ctime(), file.ctime_nsec()),

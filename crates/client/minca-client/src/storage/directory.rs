@@ -45,8 +45,8 @@ impl Access {
         self.set_mode(file, SHARED_FILE_MODE);
     }
 
-    /// Sets the mode of a directory that is still private and empty. Such a directory was just created,
-    /// possibly by a process that then crashed.
+    /// Sets the mode of a directory that is still private and empty. Such a directory was just
+    /// created, possibly by a process that then crashed.
     pub(crate) fn apply_to_directory(self, directory: &Handle) -> io::Result<()> {
         if self == Access::AllUsers
             && !Mode::from_raw_mode(fstat(directory)?.st_mode).intersects(Mode::RWXG | Mode::RWXO)
@@ -87,8 +87,9 @@ impl Directory {
         }
     }
 
-    /// Like [`new`](Directory::new), but operations also fail while `root` lacks the file `marker`. If a
-    /// drive is unplugged between two operations, the second one thus leaves the mount point empty.
+    /// Like [`new`](Directory::new), but operations also fail while `root` lacks the file `marker`.
+    /// If a drive is unplugged between two operations, the second one thus leaves the mount point
+    /// empty.
     pub(crate) fn with_marker(root: &Path, marker: &'static str) -> Directory {
         Directory {
             marker: Some(marker),

@@ -39,7 +39,8 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
                 if table == VERSIONS {
                     store.stage(version, is_own);
                 } else {
-                    // A body outside `versions` is found through its stub, whose own row may be unreadable.
+                    // A body outside `versions` is found through its stub, whose own row may be
+                    // unreadable.
                     store.stage(to_stub(&version), is_own);
                     store.lost_edits().keep(&version);
                 }
@@ -50,8 +51,8 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
     copied.unwrap_or(Ok(()))
 }
 
-/// Returns each version, and whether this device wrote it. Each row has its own query, so that a damaged page
-/// hides only its own rows.
+/// Returns each version, and whether this device wrote it. Each row has its own query, so that a
+/// damaged page hides only its own rows.
 fn readable_versions(sql: Sql<'_>, table: &str) -> impl Iterator<Item = (Version, bool)> {
     // If in doubt, a lost edit counts as this device's own, because those are kept longer.
     let is_own_by_default = table == LOST_EDITS;

@@ -25,8 +25,9 @@ fn sign(replica: &mut Replica, write: Write, now: UnixTime) -> Version {
     Version::from_json(draft.sign(replica.device().key()).into()).unwrap()
 }
 
-/// Gives `receiver` the concurrent joins of `count` editors, and a note by each. The joins are dated after any other
-/// change. Returns the accounts: first those whose joins the receiver's heads list, then the others.
+/// Gives `receiver` the concurrent joins of `count` editors, and a note by each. The joins are
+/// dated after any other change. Returns the accounts: first those whose joins the receiver's heads
+/// list, then the others.
 fn receive_joins(receiver: &mut Replica, secret: &[u8; 32], count: u8) -> Vec<Did> {
     let space = receiver.space().clone();
     let seen = receiver.heads(NOTES);

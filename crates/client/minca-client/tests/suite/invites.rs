@@ -1,4 +1,5 @@
-//! The closing of an invite, which undoes every join that the closing device has not received (03 §4.3).
+//! The closing of an invite, which undoes every join that the closing device has not received
+//! (03 §4.3).
 
 use minca_client::{Client, DEFAULT_LINK_LIFETIME, ReduceOptions, SpaceHandle};
 use testkit::eventually;

@@ -82,7 +82,8 @@ pub(super) async fn submit(
             drop(admission::allow_account(admin, Path(account), Query(AllowQuery { note })).await?);
         }
         Action::Note => {
-            // Saving a note on an outdated page must not admit an account that was removed meanwhile.
+            // Saving a note on an outdated page must not admit an account that was removed
+            // meanwhile.
             let found = admin.find_account(&account).await?;
             if found.is_none_or(|found| found.admitted_by.is_none()) {
                 return Err(AdminError::conflict("the account is no longer admitted"));

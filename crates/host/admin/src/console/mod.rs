@@ -1,8 +1,8 @@
 //! The operator console: pages on the admin port that call the admin API's operations.
 //!
-//! The console's session cookie is checked only in this module. Browsers send a cookie to every port of a
-//! host name, so another program on this host name can obtain the cookie. To limit what a leaked cookie
-//! allows, it must never authorize the JSON API.
+//! The console's session cookie is checked only in this module. Browsers send a cookie to every
+//! port of a host name, so another program on this host name can obtain the cookie. To limit what a
+//! leaked cookie allows, it must never authorize the JSON API.
 
 mod accounts;
 mod audit;
@@ -52,8 +52,8 @@ struct Layout {
 }
 
 impl Layout {
-    /// Whether the operator's role allows changes to accounts and spaces. Pages show the forms for those
-    /// changes only if it does.
+    /// Whether the operator's role allows changes to accounts and spaces. Pages show the forms for
+    /// those changes only if it does.
     fn may_change(&self) -> bool {
         self.role >= Role::Support
     }
@@ -70,8 +70,8 @@ impl Severity {
     }
 }
 
-/// A page that lists the effects of an action and asks for confirmation. The page's form posts `fields`
-/// to the page's own URL.
+/// A page that lists the effects of an action and asks for confirmation. The page's form posts
+/// `fields` to the page's own URL.
 #[derive(Template)]
 #[template(path = "console/confirm.html")]
 struct ConfirmationPage<'a> {
@@ -200,9 +200,9 @@ fn error_page(layout: Layout, status: StatusCode, message: &str) -> Response {
     page(status, &error)
 }
 
-/// Truncates `rows` to one page. Returns the page's last row if rows were cut off, and `None` if this is
-/// the last page. A further page is detected only by the rows that are cut off, so the caller must fetch
-/// more than [`PAGE_ROWS`] rows, if that many exist.
+/// Truncates `rows` to one page. Returns the page's last row if rows were cut off, and `None` if
+/// this is the last page. A further page is detected only by the rows that are cut off, so the
+/// caller must fetch more than [`PAGE_ROWS`] rows, if that many exist.
 fn paginate<T>(rows: &mut Vec<T>) -> Option<&T> {
     let has_more = rows.len() > PAGE_ROWS;
     rows.truncate(PAGE_ROWS);

@@ -24,7 +24,8 @@ const TOTALS_TTL_SECONDS: u64 = 60;
 /// How long a request waits for new totals before it shows the previous ones.
 const TOTALS_WAIT: Duration = Duration::from_millis(100);
 
-/// The overview page shows how many files are not yet in the bucket. It stops counting at this number.
+/// The overview page shows how many files are not yet in the bucket. It stops counting at this
+/// number.
 const MAX_FILES: u64 = 1_000;
 
 #[derive(Template)]
@@ -32,8 +33,8 @@ const MAX_FILES: u64 = 1_000;
 struct OverviewPage {
     layout: Layout,
     has_subscriptions: bool,
-    /// The host's totals, and when they were counted, in seconds since 1970. `None` until the first count
-    /// has finished.
+    /// The host's totals, and when they were counted, in seconds since 1970. `None` until the first
+    /// count has finished.
     totals: Option<(Totals, u64)>,
     status: HostStatus,
     cluster: ClusterView,
@@ -93,8 +94,8 @@ pub(super) struct TotalsCache {
 }
 
 impl TotalsCache {
-    /// Returns the latest totals and when they were counted, and starts a new count if they are stale.
-    /// Returns `None` until the first count has finished.
+    /// Returns the latest totals and when they were counted, and starts a new count if they are
+    /// stale. Returns `None` until the first count has finished.
     async fn get(&self, admin: &Arc<Admin>) -> Option<(Totals, u64)> {
         let now = (admin.clock)();
         let cached = *self.latest.lock();

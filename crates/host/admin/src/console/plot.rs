@@ -24,8 +24,9 @@ pub(super) struct Plot {
 }
 
 impl Plot {
-    /// Plots `history`, a list of size changes, oldest first. Each is a time and the new size in bytes.
-    /// Times, including `now`, are in seconds since 1970. Returns `None` if `history` is empty.
+    /// Plots `history`, a list of size changes, oldest first. Each is a time and the new size in
+    /// bytes. Times, including `now`, are in seconds since 1970. Returns `None` if `history` is
+    /// empty.
     pub(super) fn new(history: &[(u64, u64)], now: u64) -> Option<Plot> {
         let end = now.max(history.last()?.0).max(MAX_SECONDS);
         let start = history

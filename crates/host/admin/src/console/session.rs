@@ -1,8 +1,9 @@
 //! Login, the session cookie and CSRF protection.
 //!
-//! A cookie is `<operator>.<256 random bits>`. Sessions are stored in the database, so they work on every
-//! process. A session's id is a hash of the cookie and of the operator's token hash. Each request computes
-//! that id from the operator's current token, so the session ends when the token expires or is revoked.
+//! A cookie is `<operator>.<256 random bits>`. Sessions are stored in the database, so they work on
+//! every process. A session's id is a hash of the cookie and of the operator's token hash. Each
+//! request computes that id from the operator's current token, so the session ends when the token
+//! expires or is revoked.
 
 use std::sync::Arc;
 
@@ -68,8 +69,8 @@ pub(super) async fn show_login(State(authenticator): State<Authenticator>) -> Re
     authenticator.login_page(StatusCode::OK, None)
 }
 
-/// Checks the operator's token and starts a session. The login form needs no CSRF token: to forge the form,
-/// another site would have to include the operator's token, which that site cannot know.
+/// Checks the operator's token and starts a session. The login form needs no CSRF token: to forge
+/// the form, another site would have to include the operator's token, which that site cannot know.
 pub(super) async fn log_in(
     State(authenticator): State<Authenticator>,
     Query(query): Query<LoginQuery>,
@@ -127,8 +128,8 @@ pub(super) async fn log_out(
 }
 
 fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &HeaderMap) -> Response {
-    // Mark the cookie `Secure` only if the browser uses HTTPS. The admin port has no TLS itself, but a
-    // proxy in front of it may.
+    // Mark the cookie `Secure` only if the browser uses HTTPS. The admin port has no TLS itself,
+    // but a proxy in front of it may.
     let is_https = text(headers, "origin").is_some_and(|origin| origin.starts_with("https://"));
     let secure = if is_https { "; Secure" } else { "" };
     let cookie = format!(
@@ -137,8 +138,9 @@ fn redirect_with_cookie(target: &str, value: &str, max_age: u64, headers: &Heade
     ([(header::SET_COOKIE, cookie)], Redirect::to(target)).into_response()
 }
 
-/// Middleware that requires a console session, and redirects a request without one to the login page. It
-/// rejects a forged form. It adds the [`Layout`], the [`SessionId`] and the [`Caller`] to the request.
+/// Middleware that requires a console session, and redirects a request without one to the login
+/// page. It rejects a forged form. It adds the [`Layout`], the [`SessionId`] and the [`Caller`] to
+/// the request.
 pub(super) async fn require_session(
     State(authenticator): State<Authenticator>,
     mut request: Request,
@@ -200,16 +202,18 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
     if let Some(site) = text(headers, "sec-fetch-site") {
         return site == "same-origin";
     }
-    // Fall back to `Origin`, because browsers send `Sec-Fetch-Site` only over HTTPS and on loopback.
+    // Fall back to `Origin`, because browsers send `Sec-Fetch-Site` only over HTTPS and on
+    // loopback.
     let origin = text(headers, "origin").and_then(|origin| origin.split_once("://"));
     origin.is_some_and(|(_, authority)| Some(authority) == text(headers, "host"))
 }
 
 impl Authenticator {
-    /// Returns the operator and the session cookie, if `headers` has the cookie of a current session.
+    /// Returns the operator and the session cookie, if `headers` has the cookie of a current
+    /// session.
     async fn session(&self, headers: &HeaderMap) -> Result<Option<(Operator, String)>, AdminError> {
-        // Split the header as bytes, because other programs on this host name may have set cookies that are
-        // not ASCII.
+        // Split the header as bytes, because other programs on this host name may have set cookies
+        // that are not ASCII.
         let lines = headers.get_all(header::COOKIE).iter();
         let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
         let found = cookies.find_map(|cookie| {

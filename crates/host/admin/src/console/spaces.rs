@@ -16,8 +16,8 @@ use crate::spaces::parse_space;
 use crate::suspensions::{self, ListSuspensionsQuery};
 use crate::{SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state};
 
-/// The size, in bytes, of the largest access history that the console replays to explain a space. Longer
-/// histories take longer to replay, so the limit keeps the space's page fast.
+/// The size, in bytes, of the largest access history that the console replays to explain a space.
+/// Longer histories take longer to replay, so the limit keeps the space's page fast.
 const MAX_EXPLAINED_BYTES: u64 = 256 << 10;
 
 #[derive(Template)]
@@ -35,8 +35,8 @@ struct SpacesPage {
 struct SpacePage {
     layout: Layout,
     space: SpaceView,
-    /// The overview that `holdfast explain` prints, or the error that prevented it. `None` if the space is
-    /// not hosted.
+    /// The overview that `holdfast explain` prints, or the error that prevented it. `None` if the
+    /// space is not hosted.
     explanation: Option<String>,
 }
 
@@ -132,8 +132,8 @@ pub(super) async fn submit(
         }
         Action::Lift => {
             admin.resume(SuspensionTarget::Space(id)).await?;
-            // If the host knew the space only through the takedown, the space's page no longer exists.
-            // Redirect to the list of spaces instead.
+            // If the host knew the space only through the takedown, the space's page no longer
+            // exists. Redirect to the list of spaces instead.
             if admin.store.references(&id).await?.is_none() {
                 return Ok(Redirect::to("/console/spaces").into_response());
             }

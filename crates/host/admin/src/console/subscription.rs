@@ -34,8 +34,8 @@ enum Action {
 pub(super) struct PageQuery {
     /// The last ledger entry number of the previous page.
     before: Option<usize>,
-    /// The action that has just succeeded. The redirect after a form sets it, so that the page reports
-    /// the success.
+    /// The action that has just succeeded. The redirect after a form sets it, so that the page
+    /// reports the success.
     done: Option<Action>,
     /// Whether the page lists every space.
     #[serde(default)]
@@ -72,8 +72,8 @@ struct SubscriptionPage {
     reminder_addresses: Option<Vec<String>>,
     /// The note on the admission of the account that the subscription names.
     admission_note: Option<String>,
-    /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded space's
-    /// subscription, whether the space is suspended.
+    /// Whether the subscription itself is suspended, as opposed to its account. For a self-funded
+    /// space's subscription, whether the space is suspended.
     has_own_suspension: bool,
     /// The account that the subscription names, if that account is suspended.
     suspended_account: Option<String>,
@@ -134,8 +134,8 @@ pub(super) async fn submit(
     else {
         return Err(error);
     };
-    // After a server error the credit may have been applied. Keep the form's idempotency key, so that a
-    // retry does not apply the credit twice.
+    // After a server error the credit may have been applied. Keep the form's idempotency key, so
+    // that a retry does not apply the credit twice.
     if error.status.is_server_error() && !credit.key.is_empty() {
         details.credit.key = credit.key;
     }
@@ -164,8 +164,8 @@ async fn set_allowances(
         .map(drop)
 }
 
-/// Parses a size in a form, and returns bytes, or `None` for `default`. The unit is required, because an
-/// operator who enters `20` does not mean 20 bytes.
+/// Parses a size in a form, and returns bytes, or `None` for `default`. The unit is required,
+/// because an operator who enters `20` does not mean 20 bytes.
 fn parse_size(text: &str) -> Result<Option<u64>, AdminError> {
     let text = text.trim();
     if text.eq_ignore_ascii_case("default") {
@@ -180,9 +180,10 @@ fn parse_size(text: &str) -> Result<Option<u64>, AdminError> {
     safe_integer(bytes).map(Some)
 }
 
-/// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a space's
-/// own subscription, the space. The buttons never act on the subscription's account. Other people's
-/// subscriptions may name the same account, and suspending the account would suspend those too.
+/// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a
+/// space's own subscription, the space. The buttons never act on the subscription's account. Other
+/// people's subscriptions may name the same account, and suspending the account would suspend those
+/// too.
 fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
     match id {
         SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),

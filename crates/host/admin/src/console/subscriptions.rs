@@ -42,7 +42,8 @@ struct SubscriptionsPage {
     first_credit: Option<FirstCredit>,
 }
 
-/// The form that credits a subscription which the host has not stored, because nobody has paid for it.
+/// The form that credits a subscription which the host has not stored, because nobody has paid for
+/// it.
 struct FirstCredit {
     subscription: Did,
     /// The credit's idempotency key.
@@ -87,8 +88,8 @@ pub(super) async fn show(
     Ok(page(StatusCode::OK, &list))
 }
 
-/// Diagnoses the result of a search for `text`, if the result is one subscription, or an account that has
-/// none.
+/// Diagnoses the result of a search for `text`, if the result is one subscription, or an account
+/// that has none.
 async fn diagnose(
     admin: &Arc<Admin>,
     text: &str,

@@ -86,7 +86,8 @@ pub(super) async fn submit(
     Ok(Redirect::to(PATH).into_response())
 }
 
-/// Shows the subscription's earlier invoices, which are the evidence that the transfer is its payment.
+/// Shows the subscription's earlier invoices, which are the evidence that the transfer is its
+/// payment.
 async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Response, AdminError> {
     let transfer = admin.transfer(parse_transfer_id(&form.transfer)?).await?;
     let id = admin.resolve_payee(&transfer, &form.subscription).await?;

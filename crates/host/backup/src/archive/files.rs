@@ -1,7 +1,8 @@
 //! Exports files to an archive and imports them from one.
 //!
-//! In an archive, each chunk list precedes its file, so an import can verify the chunks while streaming. An
-//! export verifies the chunks too, so that damage is noticed while the exporting host still exists.
+//! In an archive, each chunk list precedes its file, so an import can verify the chunks while
+//! streaming. An export verifies the chunks too, so that damage is noticed while the exporting host
+//! still exists.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -30,8 +31,8 @@ pub struct FileExportStats {
     pub files: u64,
     /// Total size of the intact files, in bytes.
     pub bytes: u64,
-    /// Files that are corrupt or partly missing in the bucket. The archive may contain their damaged
-    /// content, which an import skips.
+    /// Files that are corrupt or partly missing in the bucket. The archive may contain their
+    /// damaged content, which an import skips.
     pub corrupt: u64,
     /// Referenced files that are not in the bucket, because they are lost or not yet uploaded.
     pub missing: u64,
@@ -43,10 +44,10 @@ impl<W: Write> ArchiveWriter<W> {
         !self.referenced_files.is_empty()
     }
 
-    /// Adds the files of `space`, which must be the space that was added to the archive last. `writer` must
-    /// be the store writer under which its versions were added. A file is included only if those versions
-    /// reference it and `bucket` contains it. The export holds one batch of small files, or one byte
-    /// range of a large file, in memory at a time.
+    /// Adds the files of `space`, which must be the space that was added to the archive last.
+    /// `writer` must be the store writer under which its versions were added. A file is included
+    /// only if those versions reference it and `bucket` contains it. The export holds one batch of
+    /// small files, or one byte range of a large file, in memory at a time.
     ///
     /// # Errors
     /// [`ArchiveError`]. The partial archive must be discarded.
@@ -57,8 +58,9 @@ impl<W: Write> ArchiveWriter<W> {
         writer: WriterId,
     ) -> Result<FileExportStats, ArchiveError> {
         let referenced = std::mem::take(&mut self.referenced_files);
-        // Track missing files by id, without their sizes. Several versions may reference one file id with
-        // different sizes, of which only one is correct. The wrong sizes must not count as missing files.
+        // Track missing files by id, without their sizes. Several versions may reference one file
+        // id with different sizes, of which only one is correct. The wrong sizes must not count as
+        // missing files.
         let mut missing: BTreeSet<FileId> = referenced.iter().map(|file| file.id).collect();
         let mut corrupt = BTreeSet::new();
         let mut entries = 0;
@@ -118,9 +120,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Copies a file from the bucket to the archive, and returns whether the file matches its chunk list. A
-    /// corrupt file is copied too. Its tar header, which states its size, is already written when the
-    /// damage is found, so omitting the content would make the archive invalid.
+    /// Copies a file from the bucket to the archive, and returns whether the file matches its chunk
+    /// list. A corrupt file is copied too. Its tar header, which states its size, is already
+    /// written when the damage is found, so omitting the content would make the archive invalid.
     async fn copy_file(
         &mut self,
         bucket: &HostBucket,
@@ -207,8 +209,8 @@ async fn read_verified_range(
     Ok((bytes, false))
 }
 
-/// Uploads a file from an archive to the bucket, together with its chunk list. Returns `true` on success.
-/// Returns `false`, and stores nothing, if the file does not match the chunk list.
+/// Uploads a file from an archive to the bucket, together with its chunk list. Returns `true` on
+/// success. Returns `false`, and stores nothing, if the file does not match the chunk list.
 pub(super) async fn import_file(
     bucket: &HostBucket,
     location: &FileLocation,
@@ -233,8 +235,8 @@ pub(super) async fn import_file(
         match put_parts(bucket, location, &upload, &mut parts).await {
             Ok(true) => {}
             failure => {
-                // Ignore a failure to abort the upload. It probably has the same cause as the upload's own
-                // failure, which is the one to report.
+                // Ignore a failure to abort the upload. It probably has the same cause as the
+                // upload's own failure, which is the one to report.
                 let _ = bucket.abort_upload(location, &upload).await;
                 return failure;
             }

@@ -1,5 +1,5 @@
-//! Counts the versions and files that an export could not include (its *gaps*). Also extracts those counts
-//! from an account's archive while the archive is being downloaded.
+//! Counts the versions and files that an export could not include (its *gaps*). Also extracts those
+//! counts from an account's archive while the archive is being downloaded.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -25,8 +25,8 @@ pub struct ExportGaps {
 }
 
 impl ExportGaps {
-    /// Collects the counts of damaged and missing data from the results of exporting one space's versions
-    /// and files.
+    /// Collects the counts of damaged and missing data from the results of exporting one space's
+    /// versions and files.
     pub fn new(versions: &ExportStats, files: &FileExportStats) -> ExportGaps {
         ExportGaps {
             damaged_versions: versions.damaged,
@@ -102,7 +102,8 @@ impl<W: Write> AccountScanner<W> {
         }
     }
 
-    /// Returns the counts of damaged and missing versions and files, summed over all spaces in the archive.
+    /// Returns the counts of damaged and missing versions and files, summed over all spaces in the
+    /// archive.
     ///
     /// # Errors
     /// [`ArchiveError::Incomplete`] if no valid `host/account.json` was written.
@@ -174,8 +175,8 @@ mod tests {
     fn gaps_are_found_however_the_archive_is_split() {
         let space = r#"{"damaged_versions":1,"damaged_files":0,"missing_files":2}"#;
         let mut archive = ArchiveWriter::new(Vec::new(), 0);
-        // A user's file may itself be an account's archive. The scanner must ignore the `host/account.json`
-        // inside such a file.
+        // A user's file may itself be an account's archive. The scanner must ignore the
+        // `host/account.json` inside such a file.
         let mut nested = ArchiveWriter::new(Vec::new(), 0);
         nested.add_account(br#"{"spaces":[]}"#).unwrap();
         archive

@@ -57,8 +57,8 @@ pub enum ArchiveError {
     Bucket(#[from] BucketError),
 }
 
-/// The parsed path of an archive entry. An entry's raw path is untrusted, so an import never uses it as a
-/// file name or bucket key.
+/// The parsed path of an archive entry. An entry's raw path is untrusted, so an import never uses
+/// it as a file name or bucket key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum EntryPath {
     /// The list of the archive's contents.

@@ -22,8 +22,8 @@ use crate::files::MAX_CHUNK_LIST_BYTES;
 use crate::host_bucket::HostBucket;
 use crate::keys::{FileLocation, WriterId};
 
-/// The size limit of a segment in an archive. Exported segments are at most 1 MiB, unless they contain a
-/// single larger version.
+/// The size limit of a segment in an archive. Exported segments are at most 1 MiB, unless they
+/// contain a single larger version.
 const MAX_ARCHIVED_SEGMENT_BYTES: u64 = 32 << 20;
 
 const MAX_DOCUMENT_BYTES: u64 = 1 << 20;
@@ -38,8 +38,8 @@ pub struct ArchivedSpace {
 }
 
 impl ArchivedSpace {
-    /// Returns the database row that is needed to host this space. The row has the constitution's initial
-    /// read key. The host learns any later read key from the access history.
+    /// Returns the database row that is needed to host this space. The row has the constitution's
+    /// initial read key. The host learns any later read key from the access history.
     pub fn to_new_space(&self) -> NewSpace {
         NewSpace::from(&self.constitution)
     }

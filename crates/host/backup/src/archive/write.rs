@@ -41,8 +41,8 @@ pub struct ExportStats {
 /// [`finish`](ArchiveWriter::finish) writes the manifest, readers reject the archive as incomplete.
 pub struct ArchiveWriter<W: Write> {
     pub(super) tar: Builder<W>,
-    /// The time of the export in Unix seconds, used for the entries' modification times and the writer
-    /// markers.
+    /// The time of the export in Unix seconds, used for the entries' modification times and the
+    /// writer markers.
     pub(super) now: u64,
     /// The files referenced by the most recently added space.
     pub(super) referenced_files: BTreeSet<FileRef>,
@@ -60,8 +60,8 @@ impl<W: Write> ArchiveWriter<W> {
         }
     }
 
-    /// Adds a space with all its versions to the archive. The segments are filed under `writer`, a new
-    /// store writer id of 16 random bytes.
+    /// Adds a space with all its versions to the archive. The segments are filed under `writer`, a
+    /// new store writer id of 16 random bytes.
     ///
     /// # Errors
     /// [`ArchiveError`]. The partial archive must be discarded.
@@ -104,9 +104,9 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(stats)
     }
 
-    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader streams the
-    /// space's versions. The second reader streams the versions that exist only in the space's quarantined
-    /// rows. Returns `None` if the space is not hosted, suspended or retained.
+    /// Like [`ArchiveWriter::add_space`], but reads the space from a database. The first reader
+    /// streams the space's versions. The second reader streams the versions that exist only in the
+    /// space's quarantined rows. Returns `None` if the space is not hosted, suspended or retained.
     pub async fn add_stored_space(
         &mut self,
         [mut reader, mut second]: [Box<dyn SpaceReader>; 2],
@@ -121,8 +121,8 @@ impl<W: Write> ArchiveWriter<W> {
         Ok(Some(self.add_space(&hosted.row, writer, versions).await?))
     }
 
-    /// Adds `host/account.json`, which describes the account that the archive's spaces belong to. An
-    /// import ignores this entry.
+    /// Adds `host/account.json`, which describes the account that the archive's spaces belong to.
+    /// An import ignores this entry.
     ///
     /// # Errors
     /// [`ArchiveError::Io`].

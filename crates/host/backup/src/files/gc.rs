@@ -12,9 +12,9 @@ use crate::host_bucket::HostBucket;
 /// delete request.
 const DELETE_BATCH_SIZE: usize = 500;
 
-/// Deletes a batch of the space's unreferenced files and aborts their uploads. A file qualifies if it lost
-/// its last reference no later than `cutoff` (Unix seconds). Returns false if there was nothing to delete.
-/// Safe to retry after an interruption.
+/// Deletes a batch of the space's unreferenced files and aborts their uploads. A file qualifies if
+/// it lost its last reference no later than `cutoff` (Unix seconds). Returns false if there was
+/// nothing to delete. Safe to retry after an interruption.
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.

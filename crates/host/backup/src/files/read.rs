@@ -17,8 +17,8 @@ use crate::keys;
 /// The size in bytes of the chunk list of the largest possible file.
 pub(crate) const MAX_CHUNK_LIST_BYTES: u64 = MAX_FILE_SIZE / CHUNK_SIZE * 32;
 
-/// The number of bytes that one request reads during a scan of a whole file. A larger value needs fewer
-/// requests, but makes it more expensive to reread a range that arrived corrupt.
+/// The number of bytes that one request reads during a scan of a whole file. A larger value needs
+/// fewer requests, but makes it more expensive to reread a range that arrived corrupt.
 pub(crate) const SCAN_RANGE_BYTES: u64 = 64 * CHUNK_SIZE;
 
 impl HostBucket {
@@ -67,8 +67,8 @@ impl HostBucket {
             }
             Err(error) => BucketError::from_request(error, &path),
         };
-        // The request may have failed because the object is shorter than the range. Providers report that
-        // case in different ways, so check the object's size.
+        // The request may have failed because the object is shorter than the range. Providers
+        // report that case in different ways, so check the object's size.
         match self.file_size(location).await {
             Ok(size) if size.is_none_or(|size| size < range.end) => Ok(None),
             _ => Err(error),

@@ -18,9 +18,10 @@ impl HostBucket {
         result.map_err(|error| BucketError::from_request(error, &path))
     }
 
-    /// Uploads the part at the zero-based `index`. Returns the part's ETag, which is needed to complete the
-    /// upload. Every part but the last must have [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The
-    /// part is durable on return. If a part is uploaded again, only its latest ETag is valid.
+    /// Uploads the part at the zero-based `index`. Returns the part's ETag, which is needed to
+    /// complete the upload. Every part but the last must have
+    /// [`FILE_PART_BYTES`](super::FILE_PART_BYTES) bytes. The part is durable on return. If a part
+    /// is uploaded again, only its latest ETag is valid.
     ///
     /// # Errors
     /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
@@ -44,8 +45,9 @@ impl HostBucket {
         }
     }
 
-    /// Assembles the file from its uploaded parts. `parts` has the ETags that `upload_part` returned, in
-    /// order. Safe to retry after a failure, whether or not the failed call took effect.
+    /// Assembles the file from its uploaded parts. `parts` has the ETags that `upload_part`
+    /// returned, in order. Safe to retry after a failure, whether or not the failed call took
+    /// effect.
     ///
     /// # Errors
     /// [`BucketError::UploadNotFound`] if the upload must be restarted, or another [`BucketError`].
@@ -66,9 +68,9 @@ impl HostBucket {
             return Ok(());
         };
         // The request may have failed only because an earlier attempt already completed the upload.
-        // Providers report that case in different ways, so check whether the file's object exists. Verify
-        // the object's content too, because an older, damaged object may have the same key. The
-        // verification reads the whole file, but is rarely needed.
+        // Providers report that case in different ways, so check whether the file's object exists.
+        // Verify the object's content too, because an older, damaged object may have the same key.
+        // The verification reads the whole file, but is rarely needed.
         match self.is_file_intact(location).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(BucketError::from_upload(error, &path)),

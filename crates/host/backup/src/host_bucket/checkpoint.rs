@@ -1,8 +1,8 @@
 //! The write-ahead checkpoint that detects a database older than its bucket.
 //!
-//! Before the bucket changes, a counter is incremented in the database and copied to the bucket. If the
-//! database's counter is at least the bucket's, the database has every row on which the bucket's contents
-//! are based.
+//! Before the bucket changes, a counter is incremented in the database and copied to the bucket. If
+//! the database's counter is at least the bucket's, the database has every row on which the
+//! bucket's contents are based.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys;
 
-/// The number of bucket objects (slots) to which checkpoints are written in rotation. A single object would
-/// not be enough, for two reasons. Providers rate-limit the writes to one key. And a delayed write could
-/// overwrite a later checkpoint of another process.
+/// The number of bucket objects (slots) to which checkpoints are written in rotation. A single
+/// object would not be enough, for two reasons. Providers rate-limit the writes to one key. And a
+/// delayed write could overwrite a later checkpoint of another process.
 const SLOTS: u64 = 16;
 
 /// Whether more than one process writes to a database.
@@ -86,17 +86,18 @@ impl Checkpointer {
     }
 
     async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
-        // If a rollback lost only another process's commits, this process can detect it only by finding
-        // that the bucket's checkpoint is ahead of the database's. Compare the two before incrementing the
-        // database's counter. Otherwise every failed attempt would increment the rolled-back counter, until
-        // it caught up with the bucket's and hid the rollback.
+        // If a rollback lost only another process's commits, this process can detect it only by
+        // finding that the bucket's checkpoint is ahead of the database's. Compare the two before
+        // incrementing the database's counter. Otherwise every failed attempt would increment the
+        // rolled-back counter, until it caught up with the bucket's and hid the rollback.
         let mut compared = None;
         if self.sharing == DatabaseSharing::Shared {
             let next = self.store.watermark().await?.checkpoint + 1;
             let found = bucket.read_slot(next % SLOTS).await?;
             if found.is_none() {
-                // The checkpoint slot appears damaged and is about to be overwritten. First make sure that
-                // reads from the bucket work, because a faulty read would make an intact slot look damaged.
+                // The checkpoint slot appears damaged and is about to be overwritten. First make
+                // sure that reads from the bucket work, because a faulty read would make an intact
+                // slot look damaged.
                 bucket.confirm_reads_work().await?;
             } else if found >= Some(next) {
                 let status = bucket.checkpoint_status(&self.store).await?;
@@ -110,8 +111,8 @@ impl Checkpointer {
 
         let checkpoint = self.store.advance_checkpoint().await?;
         let slot = checkpoint % SLOTS;
-        // If another process advanced the counter after the comparison, this checkpoint goes to a slot
-        // that was not compared, so check that slot too.
+        // If another process advanced the counter after the comparison, this checkpoint goes to a
+        // slot that was not compared, so check that slot too.
         if compared.is_some_and(|compared| compared != checkpoint)
             && let Some(found) = bucket.read_slot(slot).await?
             && found >= checkpoint
@@ -148,14 +149,16 @@ impl CheckpointStatus {
         self.watermark
     }
 
-    /// Replaces the watermark (the database's checkpoint and recovery state) with one that was read later.
+    /// Replaces the watermark (the database's checkpoint and recovery state) with one that was read
+    /// later.
     #[must_use]
     pub fn with_watermark(self, watermark: Watermark) -> Self {
         Self { watermark, ..self }
     }
 
-    /// Whether a recovery from a rollback is in progress, or the database is known to be older than the
-    /// bucket. A damaged checkpoint object in the bucket does not count as evidence of a rollback.
+    /// Whether a recovery from a rollback is in progress, or the database is known to be older than
+    /// the bucket. A damaged checkpoint object in the bucket does not count as evidence of a
+    /// rollback.
     pub fn needs_recovery(&self) -> bool {
         self.watermark.is_recovering || self.is_ahead()
     }
@@ -170,9 +173,10 @@ impl CheckpointStatus {
         self.slots.iter().flatten().copied().max().unwrap_or(0)
     }
 
-    /// Whether a damaged checkpoint object (slot) in the bucket could hide a rollback. That is the case if
-    /// the damaged slot is the one for the database's next checkpoint. If a rollback lost exactly one
-    /// checkpoint, that slot held the lost checkpoint, and no other slot is ahead of the database.
+    /// Whether a damaged checkpoint object (slot) in the bucket could hide a rollback. That is the
+    /// case if the damaged slot is the one for the database's next checkpoint. If a rollback lost
+    /// exactly one checkpoint, that slot held the lost checkpoint, and no other slot is ahead of
+    /// the database.
     pub(crate) fn may_hide_rollback(&self) -> bool {
         let next = (self.watermark.checkpoint + 1) % SLOTS;
         (0..)
@@ -185,8 +189,8 @@ impl CheckpointStatus {
         self.watermark.checkpoint.saturating_sub(self.latest())
     }
 
-    /// Records in the database that a recovery is needed, unless one is in progress. This makes every
-    /// running host restart.
+    /// Records in the database that a recovery is needed, unless one is in progress. This makes
+    /// every running host restart.
     pub async fn begin_recovery(&self, store: &Store) -> Result<(), BackupError> {
         if !self.watermark.is_recovering {
             store
@@ -196,11 +200,12 @@ impl CheckpointStatus {
         Ok(())
     }
 
-    /// Overwrites each damaged checkpoint object (slot) in the bucket with the database's checkpoint.
+    /// Overwrites each damaged checkpoint object (slot) in the bucket with the database's
+    /// checkpoint.
     pub(crate) async fn repair_slots(&self, bucket: &HostBucket) -> Result<(), BucketError> {
         for (slot, _) in (0..).zip(&self.slots).filter(|(_, found)| found.is_none()) {
-            // Make sure that reads from the bucket work. Otherwise the slot may be intact, and overwriting
-            // it could destroy the evidence of a rollback.
+            // Make sure that reads from the bucket work. Otherwise the slot may be intact, and
+            // overwriting it could destroy the evidence of a rollback.
             bucket.confirm_reads_work().await?;
             let key = keys::checkpoint(slot);
             let read = bucket
@@ -219,19 +224,20 @@ impl CheckpointStatus {
 }
 
 impl HostBucket {
-    /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds if one of
-    /// the bucket's checkpoint objects is damaged, because that read is retried.
+    /// Reads the checkpoints of the bucket and the database for comparison. Takes several seconds
+    /// if one of the bucket's checkpoint objects is damaged, because that read is retried.
     pub async fn checkpoint_status(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
-        // Read the bucket before the database. A new checkpoint is written to the database first and to the
-        // bucket second, so every checkpoint that the first read sees is in the database by the second
-        // read. A concurrent write thus cannot make the database appear to be behind.
+        // Read the bucket before the database. A new checkpoint is written to the database first
+        // and to the bucket second, so every checkpoint that the first read sees is in the database
+        // by the second read. A concurrent write thus cannot make the database appear to be behind.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         let watermark = store.watermark().await?;
         Ok(CheckpointStatus { watermark, slots })
     }
 
-    /// Returns the highest intact checkpoint that is stored under the key prefix `prefix`, or 0 if there is
-    /// none. An empty `prefix` selects this bucket's own checkpoints. Any other prefix must end with `/`.
+    /// Returns the highest intact checkpoint that is stored under the key prefix `prefix`, or 0 if
+    /// there is none. An empty `prefix` selects this bucket's own checkpoints. Any other prefix
+    /// must end with `/`.
     pub(crate) async fn latest_checkpoint(&self, prefix: &str) -> Result<u64, BucketError> {
         let read = async |slot| {
             let key = format!("{prefix}{}", keys::checkpoint(slot));
@@ -249,9 +255,9 @@ impl HostBucket {
         Ok(latest)
     }
 
-    /// Like [`HostBucket::checkpoint_status`], but also rewrites the bucket's damaged checkpoint objects,
-    /// unless the database needs a recovery. Call this only from a running host that has detected no
-    /// rollback.
+    /// Like [`HostBucket::checkpoint_status`], but also rewrites the bucket's damaged checkpoint
+    /// objects, unless the database needs a recovery. Call this only from a running host that has
+    /// detected no rollback.
     pub async fn repair_checkpoints(&self, store: &Store) -> Result<CheckpointStatus, BackupError> {
         let status = self.checkpoint_status(store).await?;
         if !status.needs_recovery() {
@@ -260,10 +266,11 @@ impl HostBucket {
         Ok(status)
     }
 
-    /// Writes checkpoint 0 to each checkpoint object (slot) that was never written, so that every later
-    /// copy of the bucket contains all slots. The host detects that an old copy was restored over the
-    /// bucket by finding an old value in every slot. A copy that lacked a slot would leave that slot's
-    /// newer value in place, and would go undetected. Call this only while no host is running.
+    /// Writes checkpoint 0 to each checkpoint object (slot) that was never written, so that every
+    /// later copy of the bucket contains all slots. The host detects that an old copy was restored
+    /// over the bucket by finding an old value in every slot. A copy that lacked a slot would leave
+    /// that slot's newer value in place, and would go undetected. Call this only while no host is
+    /// running.
     pub async fn create_checkpoint_slots(&self) -> Result<(), BucketError> {
         let create = async |slot| match self.read_slot(slot).await? {
             Some(0) => self.write_slot(slot, 0).await,
@@ -272,21 +279,22 @@ impl HostBucket {
         try_join_all((0..SLOTS).map(create)).await.map(drop)
     }
 
-    /// Writes a checkpoint to the bucket that is one higher than the checkpoint in `database`. The database
-    /// then counts as rolled back, so no host serves before a recovery completes.
+    /// Writes a checkpoint to the bucket that is one higher than the checkpoint in `database`. The
+    /// database then counts as rolled back, so no host serves before a recovery completes.
     pub(crate) async fn require_recovery(&self, database: Watermark) -> Result<(), BucketError> {
         let checkpoint = database.checkpoint + 1;
         self.write_slot(checkpoint % SLOTS, checkpoint).await
     }
 
-    /// Whether the bucket has gone back to a state from before `checkpoint`. Usually takes one request.
+    /// Whether the bucket has gone back to a state from before `checkpoint`. Usually takes one
+    /// request.
     pub(super) async fn has_lost_checkpoint(&self, checkpoint: u64) -> Result<bool, BucketError> {
         let is_older = |found: &Option<u64>| found.is_some_and(|found| found < checkpoint);
         if !is_older(&self.read_slot(checkpoint % SLOTS).await?) {
             return Ok(false);
         }
-        // One old slot may be the result of a delayed write. The bucket has gone back only if all slots
-        // are old.
+        // One old slot may be the result of a delayed write. The bucket has gone back only if all
+        // slots are old.
         let slots = try_join_all((0..SLOTS).map(|slot| self.read_slot(slot))).await?;
         Ok(slots.iter().all(is_older))
     }
@@ -307,8 +315,8 @@ impl HostBucket {
         })
     }
 
-    /// Writes a slot outside the rotation. The write is not hedged, because the very next checkpoint may use
-    /// the same slot.
+    /// Writes a slot outside the rotation. The write is not hedged, because the very next
+    /// checkpoint may use the same slot.
     async fn write_slot(&self, slot: u64, checkpoint: u64) -> Result<(), BucketError> {
         self.put(&keys::checkpoint(slot), encode(checkpoint)).await
     }

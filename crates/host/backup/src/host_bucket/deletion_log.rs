@@ -1,5 +1,5 @@
-//! Logs and counts deletions. `docs/operations/deletion.md` lists every way in which the host deletes data,
-//! and the safeguards of each.
+//! Logs and counts deletions. `docs/operations/deletion.md` lists every way in which the host
+//! deletes data, and the safeguards of each.
 
 use instrumentation::Registry;
 use prometheus::IntCounterVec;
@@ -40,8 +40,8 @@ const LABELS: [&str; 9] = [
     "upload",
 ];
 
-/// Logs deletions and counts them in a metric. Clones share their counters. The `Default` value has no
-/// counters, and only logs.
+/// Logs deletions and counts them in a metric. Clones share their counters. The `Default` value has
+/// no counters, and only logs.
 #[derive(Clone, Debug, Default)]
 pub struct DeletionLog(Option<IntCounterVec>);
 

@@ -1,8 +1,8 @@
 //! Keeps a process from changing a bucket that another installation owns.
 //!
 //! The guard reads the bucket's owner record before writes, and rewrites the record only when the
-//! installation changes. The database has a copy of the record, which is used if the bucket's is missing
-//! or unreachable.
+//! installation changes. The database has a copy of the record, which is used if the bucket's is
+//! missing or unreachable.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,20 +25,20 @@ use crate::error::{BackupError, BucketError};
 /// The name of the host property in which the database keeps its copy of the owner record, as JSON.
 const OWNER_PROPERTY: &str = "bucket-owner";
 
-/// The time limit of one ownership check, after which the bucket counts as unavailable. It leaves room
-/// to hedge a stalled read, and to confirm that an object is damaged.
+/// The time limit of one ownership check, after which the bucket counts as unavailable. It leaves
+/// room to hedge a stalled read, and to confirm that an object is damaged.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 const _: () =
     assert!(HEDGE_DELAY.as_secs() + CONFIRMATION_TIME.as_secs() < CHECK_TIMEOUT.as_secs());
 
-/// The longest interval between two checks that this installation owns the bucket, in a process that writes
-/// nothing to the bucket. The interval is a multiple of `BucketGuard::period`, which is the time for which
-/// one successful check permits writes.
+/// The longest interval between two checks that this installation owns the bucket, in a process
+/// that writes nothing to the bucket. The interval is a multiple of `BucketGuard::period`, which is
+/// the time for which one successful check permits writes.
 const IDLE_CHECK_PERIODS: u32 = 60;
 
-/// Identifies the run of the database server (from one start to the next stop) during which this process
-/// last confirmed that it owns the bucket. Clones share the value, so that it survives when the process
-/// replaces its [`BucketGuard`].
+/// Identifies the run of the database server (from one start to the next stop) during which this
+/// process last confirmed that it owns the bucket. Clones share the value, so that it survives when
+/// the process replaces its [`BucketGuard`].
 #[derive(Clone, Debug, Default)]
 pub struct LastRun(Arc<Mutex<Option<String>>>);
 
@@ -57,22 +57,22 @@ pub struct BucketGuard {
     /// Held during an ownership check, so that only one runs at a time.
     checking: tokio::sync::Mutex<()>,
     status: Mutex<CheckStatus>,
-    /// The latest checkpoint that this process wrote to the bucket, or 0 once [`Self::save_checkpoint`]
-    /// has saved it in the database.
+    /// The latest checkpoint that this process wrote to the bucket, or 0 once
+    /// [`Self::save_checkpoint`] has saved it in the database.
     checkpoint: AtomicU64,
     outdated: Option<IntCounter>,
 }
 
 #[derive(Default)]
 struct CheckStatus {
-    /// The start time of the last successful ownership check, and the bucket's owner record as that check
-    /// left it.
+    /// The start time of the last successful ownership check, and the bucket's owner record as that
+    /// check left it.
     confirmed: Option<(Instant, OwnerRecord)>,
     refused_since: Option<Instant>,
 }
 
-/// The database's and the bucket's copies of the owner record, which names the installation that owns the
-/// bucket. `own` describes this process's installation, for comparison.
+/// The database's and the bucket's copies of the owner record, which names the installation that
+/// owns the bucket. `own` describes this process's installation, for comparison.
 struct OwnerSnapshot {
     own: Installation,
     in_database: Option<OwnerRecord>,
@@ -80,7 +80,8 @@ struct OwnerSnapshot {
 }
 
 impl OwnerSnapshot {
-    /// Returns the bucket's owner record, or the database's copy if the bucket's is missing or damaged.
+    /// Returns the bucket's owner record, or the database's copy if the bucket's is missing or
+    /// damaged.
     fn record(&self) -> Option<&OwnerRecord> {
         match &self.in_bucket {
             ReadOutcome::Valid(record) => Some(record),
@@ -108,8 +109,8 @@ impl WriteGuard for BucketGuard {
 }
 
 impl BucketGuard {
-    /// Creates a guard without sending a request. A successful ownership check permits writes for one
-    /// `period`.
+    /// Creates a guard without sending a request. A successful ownership check permits writes for
+    /// one `period`.
     pub fn new(
         bucket: HostBucket,
         store: Arc<Store>,
@@ -138,8 +139,9 @@ impl BucketGuard {
         BucketGuard { outdated, ..self }
     }
 
-    /// Makes each ownership check call `read_address` for the database's current address, and add that
-    /// address to the bucket's owner record. Use this if the address can change while the process runs.
+    /// Makes each ownership check call `read_address` for the database's current address, and add
+    /// that address to the bucket's owner record. Use this if the address can change while the
+    /// process runs.
     #[must_use]
     pub fn with_changing_address(self, read_address: AddressReader) -> BucketGuard {
         let read_address = Some(read_address);
@@ -151,9 +153,9 @@ impl BucketGuard {
 
     /// Checks that this installation may use the bucket, without writing anything.
     ///
-    /// If another installation owns the bucket, but its database has the same origin (`lineage`) as this
-    /// one, retries for up to `max_wait`. The database may just have restarted or failed over, and the
-    /// owner's running processes may be about to record that.
+    /// If another installation owns the bucket, but its database has the same origin (`lineage`) as
+    /// this one, retries for up to `max_wait`. The database may just have restarted or failed over,
+    /// and the owner's running processes may be about to record that.
     ///
     /// # Errors
     /// [`BucketError::OtherOwner`], or the store or the bucket failed.
@@ -175,8 +177,8 @@ impl BucketGuard {
         }
     }
 
-    /// Whether the database's copy of the owner record names this installation and this bucket. Sends no
-    /// request to the bucket.
+    /// Whether the database's copy of the owner record names this installation and this bucket.
+    /// Sends no request to the bucket.
     ///
     /// # Errors
     /// The store failed.
@@ -199,9 +201,9 @@ impl BucketGuard {
     }
 
     /// Makes this installation the bucket's owner regardless of the current owner, and discards the
-    /// database addresses and machines that were recorded for the previous owner. Returns true if the
-    /// previous owner used another database server, or this server before a restart. The previous owner's
-    /// processes may then still be writing.
+    /// database addresses and machines that were recorded for the previous owner. Returns true if
+    /// the previous owner used another database server, or this server before a restart. The
+    /// previous owner's processes may then still be writing.
     ///
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
@@ -222,12 +224,12 @@ impl BucketGuard {
         Ok(previous.installation.run != snapshot.own.run)
     }
 
-    /// Does the guard's periodic work. Call it three times per period, with the time of the previous
-    /// call.
+    /// Does the guard's periodic work. Call it three times per period, with the time of the
+    /// previous call.
     ///
-    /// Saves the latest checkpoint. Then checks ownership if the database's server, address or owner
-    /// record has changed, if the process was frozen since `last_call`, or if the last check was long
-    /// ago.
+    /// Saves the latest checkpoint. Then checks ownership if the database's server, address or
+    /// owner record has changed, if the process was frozen since `last_call`, or if the last check
+    /// was long ago.
     ///
     /// # Errors
     /// As for [`BucketGuard::verify`].
@@ -250,8 +252,9 @@ impl BucketGuard {
     }
 
     /// Starts a test of whether the host's running processes use the same bucket as this process.
-    /// Increments the revision of the owner record in the database, which makes those processes rewrite the
-    /// record in their bucket. Returns the new revision, to be passed to [`BucketGuard::is_answered`].
+    /// Increments the revision of the owner record in the database, which makes those processes
+    /// rewrite the record in their bucket. Returns the new revision, to be passed to
+    /// [`BucketGuard::is_answered`].
     ///
     /// # Errors
     /// The store failed.
@@ -262,8 +265,8 @@ impl BucketGuard {
         Ok(record.installation.revision)
     }
 
-    /// Whether this bucket's owner record has reached the `revision` that [`BucketGuard::challenge`]
-    /// returned. If so, the running processes use this bucket.
+    /// Whether this bucket's owner record has reached the `revision` that
+    /// [`BucketGuard::challenge`] returned. If so, the running processes use this bucket.
     ///
     /// # Errors
     /// The bucket failed.
@@ -272,16 +275,17 @@ impl BucketGuard {
         Ok(matches!(found, ReadOutcome::Valid(record) if record.installation.revision >= revision))
     }
 
-    /// Whether another installation has taken the bucket. Returns true once this process's ownership checks
-    /// have been refused for longer than the guard's `period`. A shorter refusal is ignored, because it can
-    /// also occur after a database failover, until this process reconnects to the new database server.
+    /// Whether another installation has taken the bucket. Returns true once this process's
+    /// ownership checks have been refused for longer than the guard's `period`. A shorter refusal
+    /// is ignored, because it can also occur after a database failover, until this process
+    /// reconnects to the new database server.
     pub fn is_lost(&self) -> bool {
         let refused_since = self.status.lock().refused_since;
         refused_since.is_some_and(|since| since.elapsed() > self.period)
     }
 
-    /// Whether the bucket has lost its owner record or a checkpoint, as when an old copy is restored over
-    /// it. Writes nothing.
+    /// Whether the bucket has lost its owner record or a checkpoint, as when an old copy is
+    /// restored over it. Writes nothing.
     ///
     /// # Errors
     /// The store or the bucket failed.
@@ -289,8 +293,9 @@ impl BucketGuard {
         self.lacks_writes(&self.read().await?).await
     }
 
-    /// Records in the database the latest checkpoint that this process wrote to the bucket. Any process can
-    /// then notice if the bucket loses that checkpoint. Call this before the process stops.
+    /// Records in the database the latest checkpoint that this process wrote to the bucket. Any
+    /// process can then notice if the bucket loses that checkpoint. Call this before the process
+    /// stops.
     ///
     /// # Errors
     /// The store failed.
@@ -320,8 +325,8 @@ impl BucketGuard {
         Ok(checkpoint > 0 && self.bucket.has_lost_checkpoint(checkpoint).await?)
     }
 
-    /// Requests a scrub of all spaces and logs a warning, because the bucket has lost something that the
-    /// host wrote.
+    /// Requests a scrub of all spaces and logs a warning, because the bucket has lost something
+    /// that the host wrote.
     async fn report_outdated(&self) -> Result<(), BackupError> {
         self.store.request_scrub().await?;
         self.checkpoint.store(0, Ordering::Relaxed);
@@ -369,8 +374,8 @@ impl BucketGuard {
             .unwrap_or(Err(timed_out.into()))
     }
 
-    /// Checks ownership, and then updates the owner record in the database and the bucket. If `identity` is
-    /// given, its fields other than `installation` replace the record's.
+    /// Checks ownership, and then updates the owner record in the database and the bucket. If
+    /// `identity` is given, its fields other than `installation` replace the record's.
     async fn update(&self, identity: Option<&OwnerRecord>) -> Result<(), BackupError> {
         let started_at = Instant::now();
         let snapshot = self.read().await?;
@@ -428,10 +433,11 @@ impl BucketGuard {
         };
 
         let last_run = self.last_run.0.lock().clone();
-        // A database counts as a failover of the owner's if its Postgres timeline number is higher than the
-        // one in the owner record. But two standbys of one primary can be promoted to the same number, and
-        // the other standby may have written that number to the bucket's record first. So if the numbers
-        // are equal, compare with the earlier number in this database's own copy of the record.
+        // A database counts as a failover of the owner's if its Postgres timeline number is higher
+        // than the one in the owner record. But two standbys of one primary can be promoted to the
+        // same number, and the other standby may have written that number to the bucket's record
+        // first. So if the numbers are equal, compare with the earlier number in this database's
+        // own copy of the record.
         let mut installation = installation.clone();
         if let Some(saved) = &snapshot.in_database
             && snapshot.own.timeline == installation.timeline
@@ -449,8 +455,8 @@ impl BucketGuard {
             match self.bucket.checkpoint_status(&self.store).await {
                 Ok(status) => is_behind = status.is_ahead(),
                 Err(error) if admits(DatabaseState::Current) => return Err(error),
-                // Ignore the failure to read the checkpoints. This process is refused whatever they say,
-                // and they would only add detail to the error message.
+                // Ignore the failure to read the checkpoints. This process is refused whatever they
+                // say, and they would only add detail to the error message.
                 Err(_) => {}
             }
         }
@@ -465,8 +471,8 @@ impl BucketGuard {
         Err(BucketError::OtherOwner(differences.join("; ")).into())
     }
 
-    /// Writes `record` to the database and then to the bucket, skipping a copy that is already up to
-    /// date. Returns the record with its new revision.
+    /// Writes `record` to the database and then to the bucket, skipping a copy that is already up
+    /// to date. Returns the record with its new revision.
     async fn write(
         &self,
         snapshot: &OwnerSnapshot,
@@ -494,9 +500,9 @@ impl BucketGuard {
             .await?)
     }
 
-    /// Reads the bucket's copy of the owner record, and then the database's. An update writes the copies in
-    /// the opposite order, so a concurrent update cannot make the database's copy appear older than the
-    /// bucket's.
+    /// Reads the bucket's copy of the owner record, and then the database's. An update writes the
+    /// copies in the opposite order, so a concurrent update cannot make the database's copy appear
+    /// older than the bucket's.
     async fn read(&self) -> Result<OwnerSnapshot, BackupError> {
         let in_bucket = self.bucket.get_owner().await?;
         let (own, in_database) = self.read_database().await?;

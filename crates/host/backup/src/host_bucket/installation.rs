@@ -1,13 +1,13 @@
-//! Distinguishes the database that owns a bucket from copies of that database, without needing to know
-//! whether another host is running (decision 0040).
+//! Distinguishes the database that owns a bucket from copies of that database, without needing to
+//! know whether another host is running (decision 0040).
 
 use minca_record::hash::sha256;
 use minca_record::hex;
 use serde::{Deserialize, Serialize};
 use store::ServerIdentity;
 
-/// The maximum length of each list in an [`Installation`]. It is generous because every process may reach
-/// the database at a different address, such as that of its own connection pooler.
+/// The maximum length of each list in an [`Installation`]. It is generous because every process may
+/// reach the database at a different address, such as that of its own connection pooler.
 const MAX_ENTRIES: usize = 48;
 
 /// The locations of a process's database and bucket, according to its settings and its file system.
@@ -24,37 +24,38 @@ pub struct StorageLocation {
 /// The properties that distinguish a data folder from a copy of it.
 #[derive(Clone, Debug, Default)]
 pub struct FolderIdentity {
-    /// Identifies the folder by its inode. The value changes when the files are copied, but stays the same
-    /// in a block-level copy such as a disk snapshot.
+    /// Identifies the folder by its inode. The value changes when the files are copied, but stays
+    /// the same in a block-level copy such as a disk snapshot.
     pub inode: String,
-    /// Identifies the running machine and the mount that holds the folder. A copy of the folder has a
-    /// different value, even if it is a block-level copy such as a disk snapshot.
+    /// Identifies the running machine and the mount that holds the folder. A copy of the folder has
+    /// a different value, even if it is a block-level copy such as a disk snapshot.
     pub mount: String,
 }
 
-/// Identifies one database and the processes that use it, as opposed to a copy of that database. The
-/// owner record stores the installation that owns the bucket. All identifiers are hashed.
+/// Identifies one database and the processes that use it, as opposed to a copy of that database.
+/// The owner record stores the installation that owns the bucket. All identifiers are hashed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installation {
-    /// A counter that is incremented with each change of the bucket's owner record. A database that was
-    /// copied before a change therefore has a lower revision than the bucket.
+    /// A counter that is incremented with each change of the bucket's owner record. A database that
+    /// was copied before a change therefore has a lower revision than the bucket.
     pub(super) revision: u64,
     /// Identifies the bucket that the owner record was written to.
     pub(super) bucket: String,
-    /// Identifies the database's origin. Standbys and block-level copies have the same lineage, whereas a
-    /// reloaded dump or a copied folder has a new one.
+    /// Identifies the database's origin. Standbys and block-level copies have the same lineage,
+    /// whereas a reloaded dump or a copied folder has a new one.
     pub(super) lineage: String,
     pub(super) timeline: u64,
-    /// Identifies one run of the database server, from its start to its stop. For SQLite, it identifies
-    /// the running machine and the mount. A copy of the database always has a different run.
+    /// Identifies one run of the database server, from its start to its stop. For SQLite, it
+    /// identifies the running machine and the mount. A copy of the database always has a different
+    /// run.
     pub(super) run: String,
-    /// Identifies earlier runs of the database server, oldest first. A run lasts from a start to a stop. It
-    /// is added here when the server appears to have restarted.
+    /// Identifies earlier runs of the database server, oldest first. A run lasts from a start to a
+    /// stop. It is added here when the server appears to have restarted.
     ended_runs: Vec<String>,
     /// The addresses at which the database has been used, oldest first.
     addresses: Vec<String>,
-    /// One hash for each machine on which this installation has run, oldest first. Each hash covers the
-    /// identity of the machine's data folder and the database address that the machine used.
+    /// One hash for each machine on which this installation has run, oldest first. Each hash covers
+    /// the identity of the machine's data folder and the database address that the machine used.
     machines: Vec<String>,
 }
 
@@ -66,8 +67,8 @@ pub(super) enum DatabaseState {
     Behind,
 }
 
-/// Whether a process has yet confirmed that its installation owns the bucket. The process is `Starting`
-/// until the first successful check of its `BucketGuard`, and `Running` afterwards.
+/// Whether a process has yet confirmed that its installation owns the bucket. The process is
+/// `Starting` until the first successful check of its `BucketGuard`, and `Running` afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProcessPhase {
     Starting,
@@ -106,8 +107,8 @@ impl Installation {
 
     /// Whether `own` is this installation, possibly after a restart or a failover.
     ///
-    /// `last_run` is the run of the database server in which the calling process last owned the bucket.
-    /// `database` says whether that process's database lacks changes that the bucket has.
+    /// `last_run` is the run of the database server in which the calling process last owned the
+    /// bucket. `database` says whether that process's database lacks changes that the bucket has.
     pub(super) fn admits(
         &self,
         own: &Installation,
@@ -123,24 +124,24 @@ impl Installation {
                 .all(|address| self.addresses.contains(address));
         let has_restarted = own.timeline == self.timeline && !is_behind;
         self.run == own.run
-            // The owner record was copied from another bucket, so it says nothing about who owns this
-            // one.
+            // The owner record was copied from another bucket, so it says nothing about who owns
+            // this one.
             || self.bucket != own.bucket
-            // The owner record says that the caller's database server has stopped and been restarted, but
-            // that server is still running. So the server that was taken for the restarted one is a copy,
-            // and the caller has the original database.
+            // The owner record says that the caller's database server has stopped and been
+            // restarted, but that server is still running. So the server that was taken for the
+            // restarted one is a copy, and the caller has the original database.
             || self.ended_runs.contains(&own.run)
-            // The caller was already running as part of the owning installation, and now finds a different
-            // database server. Accept that server if its database has the same origin (`lineage`) as the
-            // owner's, or has every change that the bucket has.
+            // The caller was already running as part of the owning installation, and now finds a
+            // different database server. Accept that server if its database has the same origin
+            // (`lineage`) as the owner's, or has every change that the bucket has.
             || (last_run == Some(&self.run) && (has_lineage || !is_behind))
             // A process starts on one of the owner's machines, with the usual database address.
             || (last_run.is_none() && own.machines.iter().any(|machine| self.machines.contains(machine)))
             || (is_in_place && (has_restarted || own.timeline > self.timeline))
     }
 
-    /// Returns messages that explain to an operator how `own` differs from this installation. `store` is
-    /// the kind of database, as in the owner record.
+    /// Returns messages that explain to an operator how `own` differs from this installation.
+    /// `store` is the kind of database, as in the owner record.
     pub(super) fn differences(&self, own: &Installation, store: &str) -> Vec<&'static str> {
         let (other_lineage, other_address) = match store {
             "SQLite" => (
@@ -171,16 +172,17 @@ impl Installation {
         differences
     }
 
-    /// Returns this installation updated with the run, addresses and machines of `own`. The revision is
-    /// unchanged.
+    /// Returns this installation updated with the run, addresses and machines of `own`. The
+    /// revision is unchanged.
     ///
-    /// If one of the installation's lists is full, a new entry evicts the oldest only if the process is
-    /// starting or the database has restarted. Otherwise the running processes would keep evicting each
-    /// other's entries, and would keep rewriting the owner record.
+    /// If one of the installation's lists is full, a new entry evicts the oldest only if the
+    /// process is starting or the database has restarted. Otherwise the running processes would
+    /// keep evicting each other's entries, and would keep rewriting the owner record.
     pub(super) fn continued_by(&self, own: &Installation, phase: ProcessPhase) -> Installation {
         let is_starting = phase == ProcessPhase::Starting;
-        // Discard the recorded installation if a copy of the database wrote it, or if it was written for
-        // another bucket. Its addresses and machines must not count as the owner's in later checks.
+        // Discard the recorded installation if a copy of the database wrote it, or if it was
+        // written for another bucket. Its addresses and machines must not count as the owner's in
+        // later checks.
         if self.ended_runs.contains(&own.run) || (is_starting && self.bucket != own.bucket) {
             return Installation {
                 revision: self.revision,
@@ -242,8 +244,8 @@ mod tests {
     #[test]
     fn restarts_and_failovers_are_admitted_and_copies_are_not() {
         let owner = postgres("a", "db", 2, "monday");
-        // `expected` says whether a newly started process may use the bucket: first if its database is up
-        // to date, and then if its database is behind the bucket.
+        // `expected` says whether a newly started process may use the bucket: first if its database
+        // is up to date, and then if its database is behind the bucket.
         for (name, own, expected) in [
             (
                 "the same server",
@@ -346,7 +348,8 @@ mod tests {
         // A former primary that keeps running does not undo a failover.
         let promoted = original.continued_by(&postgres("a", "db", 2, "friday"), Running);
         assert!(!promoted.admits(&original, Some(&original.run), Behind));
-        // The source of a logical replica that keeps running does not undo the move to that replica.
+        // The source of a logical replica that keeps running does not undo the move to that
+        // replica.
         let moved = original.continued_by(&postgres("b", "db", 1, "friday"), Running);
         assert!(!moved.admits(&original, None, Behind));
     }

@@ -1,8 +1,8 @@
-//! The [`HostBucket`] handle, which wraps the bucket client with the host's safeguards: ownership checks,
-//! rollback checkpoints and a log of deletions.
+//! The [`HostBucket`] handle, which wraps the bucket client with the host's safeguards: ownership
+//! checks, rollback checkpoints and a log of deletions.
 //!
-//! The crate's other modules add methods to the handle for the objects that they manage, such as segments
-//! and files.
+//! The crate's other modules add methods to the handle for the objects that they manage, such as
+//! segments and files.
 
 mod checkpoint;
 mod deletion_log;
@@ -64,14 +64,15 @@ impl HostBucket {
         bucket::Bucket::new(store, prefix).map(Self::from)
     }
 
-    /// Returns the underlying bucket client, for reads and probes. Writes and deletions through that
-    /// client pass the ownership check, but write no checkpoint.
+    /// Returns the underlying bucket client, for reads and probes. Writes and deletions through
+    /// that client pass the ownership check, but write no checkpoint.
     pub fn objects(&self) -> &bucket::Bucket {
         &self.objects
     }
 
-    /// Makes this handle write a checkpoint before it deletes anything, and before it writes a segment, a
-    /// metadata backup or a host record. These operations then fail after a database rollback.
+    /// Makes this handle write a checkpoint before it deletes anything, and before it writes a
+    /// segment, a metadata backup or a host record. These operations then fail after a database
+    /// rollback.
     ///
     /// The rollback detector of `store` must be armed.
     #[must_use]
@@ -88,14 +89,15 @@ impl HostBucket {
         self
     }
 
-    /// Writes a checkpoint, if this handle has checkpoints enabled. Call it before changing the bucket, and
-    /// after reading the database rows on which that change is based.
+    /// Writes a checkpoint, if this handle has checkpoints enabled. Call it before changing the
+    /// bucket, and after reading the database rows on which that change is based.
     ///
     /// # Errors
     /// The store or the bucket failed, or the database was rolled back.
     pub async fn checkpoint(&self) -> Result<(), BucketError> {
-        // Check ownership before the database's counter advances. Otherwise a refused copy of the database
-        // could catch up with the bucket's checkpoint, and would no longer appear outdated.
+        // Check ownership before the database's counter advances. Otherwise a refused copy of the
+        // database could catch up with the bucket's checkpoint, and would no longer appear
+        // outdated.
         if let Some(guard) = &self.guard {
             guard.permit_write().await?;
         }
@@ -136,8 +138,8 @@ impl HostBucket {
         &self.deletions
     }
 
-    /// If the bucket is a local folder, removes the unfinished uploads that have been idle for a week at
-    /// `now` (Unix seconds).
+    /// If the bucket is a local folder, removes the unfinished uploads that have been idle for a
+    /// week at `now` (Unix seconds).
     pub async fn expire_uploads(&self, now: u64) -> Result<(), BucketError> {
         let count = self.objects.expire_uploads(now).await?;
         self.deletions.record(DeletionKind::Upload, count);
@@ -148,8 +150,8 @@ impl HostBucket {
         self.objects.put(key, bytes).await
     }
 
-    /// Writes an object whose late arrival is harmless. `docs/design/backup.md` gives the reason for each
-    /// kind of key.
+    /// Writes an object whose late arrival is harmless. `docs/design/backup.md` gives the reason
+    /// for each kind of key.
     pub(crate) async fn put_hedged(
         &self,
         key: &str,
@@ -178,9 +180,10 @@ impl HostBucket {
     }
 }
 
-/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the bucket
-/// answers other requests. The caller can then treat that one object as damaged, instead of failing a
-/// whole scrub or restore. A refusal is an error, because it says nothing about the object's content.
+/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the
+/// bucket answers other requests. The caller can then treat that one object as damaged, instead of
+/// failing a whole scrub or restore. A refusal is an error, because it says nothing about the
+/// object's content.
 pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
     bucket: &HostBucket,
     read: impl Fn() -> F,

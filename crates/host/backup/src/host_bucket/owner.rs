@@ -10,14 +10,14 @@ use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
 use crate::keys::OWNER_KEY;
 
-/// A database is taken to belong to a bucket only if the database's checkpoint counter is ahead of the
-/// bucket's by at most this number. A small lead is normal. The database's first checkpoint is never
-/// written to the bucket, and each failed or unfinished checkpoint write increments only the database's
-/// counter.
+/// A database is taken to belong to a bucket only if the database's checkpoint counter is ahead of
+/// the bucket's by at most this number. A small lead is normal. The database's first checkpoint is
+/// never written to the bucket, and each failed or unfinished checkpoint write increments only the
+/// database's counter.
 const MAX_MISSING_CHECKPOINTS: u64 = 16;
 
-/// The contents of the owner record, the bucket object that says which host and database the bucket belongs
-/// to.
+/// The contents of the owner record, the bucket object that says which host and database the bucket
+/// belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerRecord {
     /// The kind of database, such as `SQLite`.
@@ -31,8 +31,8 @@ pub struct OwnerRecord {
 }
 
 impl HostBucket {
-    /// Reads the owner record, which says which installation owns the bucket. Takes several seconds if the
-    /// record is damaged, because the read is retried.
+    /// Reads the owner record, which says which installation owns the bucket. Takes several seconds
+    /// if the record is damaged, because the read is retried.
     pub async fn get_owner(&self) -> Result<ReadOutcome<OwnerRecord>, BucketError> {
         self.get_confirmed(OWNER_KEY, decode_with_checksum).await
     }
@@ -42,8 +42,8 @@ impl HostBucket {
         self.put(OWNER_KEY, encode_with_checksum(record)).await
     }
 
-    /// Whether this appears to be the current bucket of `store`: the checkpoints agree, and the database
-    /// knows the first space that the bucket lists. Used when the owner record is damaged.
+    /// Whether this appears to be the current bucket of `store`: the checkpoints agree, and the
+    /// database knows the first space that the bucket lists. Used when the owner record is damaged.
     pub async fn matches_database(&self, store: &Store) -> Result<bool, BackupError> {
         if let Some(space) = self.hosted_space_ids().try_next().await?
             && store.references(&space).await?.is_none()

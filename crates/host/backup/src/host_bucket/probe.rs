@@ -1,5 +1,5 @@
-//! A health check that sends the kinds of request that backups and file transfers need, with similar
-//! keys.
+//! A health check that sends the kinds of request that backups and file transfers need, with
+//! similar keys.
 
 use futures::future::try_join_all;
 use minca_record::hex;
@@ -12,10 +12,11 @@ use crate::keys;
 /// requests.
 const OBJECT_BYTES: usize = 32 << 10;
 
-/// Tests the bucket by writing, reading and deleting a segment and a file of a space that cannot exist.
+/// Tests the bucket by writing, reading and deleting a segment and a file of a space that cannot
+/// exist.
 ///
-/// The probe deliberately misses faults that affect only some real spaces, because moving those spaces to
-/// another worker would not help.
+/// The probe deliberately misses faults that affect only some real spaces, because moving those
+/// spaces to another worker would not help.
 pub struct BucketProbe {
     bucket: HostBucket,
     /// The keys of test objects that may still exist, because a run failed or was cancelled.
@@ -31,8 +32,8 @@ impl BucketProbe {
         }
     }
 
-    /// Writes, reads and deletes the test objects once. The future may be cancelled, because the next call
-    /// deletes any objects that were left behind.
+    /// Writes, reads and deletes the test objects once. The future may be cancelled, because the
+    /// next call deletes any objects that were left behind.
     ///
     /// # Errors
     /// A request failed, or this installation does not own the bucket.
@@ -55,8 +56,8 @@ impl BucketProbe {
         self.delete_leftovers().await
     }
 
-    /// Reads the owner record, which every bucket in use has. Unlike [`BucketProbe::run`], this takes one
-    /// request, and does not need the database.
+    /// Reads the owner record, which every bucket in use has. Unlike [`BucketProbe::run`], this
+    /// takes one request, and does not need the database.
     ///
     /// # Errors
     /// The request failed, or the record is missing.

@@ -1,6 +1,6 @@
-//! Reads the small objects on which host-wide decisions depend: the checkpoints and the owner record.
-//! Checksums detect a faulty read, and retries keep a faulty read from being mistaken for a damaged
-//! object.
+//! Reads the small objects on which host-wide decisions depend: the checkpoints and the owner
+//! record. Checksums detect a faulty read, and retries keep a faulty read from being mistaken for a
+//! damaged object.
 
 use bytes::{Buf, Bytes};
 use minca_record::content_id::ContentId;
@@ -48,8 +48,8 @@ pub(crate) fn encode_with_checksum(record: &impl Serialize) -> String {
     object.to_string()
 }
 
-/// Decodes the result of [`encode_with_checksum`]. Returns `None` if the JSON is invalid or the checksum
-/// does not match.
+/// Decodes the result of [`encode_with_checksum`]. Returns `None` if the JSON is invalid or the
+/// checksum does not match.
 pub(crate) fn decode_with_checksum<T: DeserializeOwned>(bytes: Bytes) -> Option<T> {
     let mut object: serde_json::Value = serde_json::from_reader(bytes.reader()).ok()?;
     let found = object.as_object_mut()?.remove("checksum")?;

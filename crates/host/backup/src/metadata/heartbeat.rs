@@ -1,5 +1,5 @@
-//! The heartbeat, which records when the host was last running, so that the length of an outage is known
-//! afterwards (08 §18).
+//! The heartbeat, which records when the host was last running, so that the length of an outage is
+//! known afterwards (08 §18).
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -56,8 +56,8 @@ impl HostBucket {
             .into_iter()
             .filter(|at| *at != now)
         {
-            // Delete without writing a checkpoint first. This deletion is not based on any database row, so
-            // a rollback cannot make it wrong.
+            // Delete without writing a checkpoint first. This deletion is not based on any database
+            // row, so a rollback cannot make it wrong.
             self.objects().delete(&format!("{HEARTBEATS}/{at}")).await?;
         }
         Ok(())

@@ -29,15 +29,16 @@ pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
 const DOCUMENT_FORMAT: u64 = 1;
 
 impl HostBucket {
-    /// Whether no host has stored data in this bucket. Other programs' objects and the host's heartbeat
-    /// (its record of when it last ran) do not count as data. The check does not need to list segments and
-    /// files: a host writes a writer marker before any of them, and the check looks for those markers.
+    /// Whether no host has stored data in this bucket. Other programs' objects and the host's
+    /// heartbeat (its record of when it last ran) do not count as data. The check does not need to
+    /// list segments and files: a host writes a writer marker before any of them, and the check
+    /// looks for those markers.
     pub async fn is_empty(&self) -> Result<bool, BucketError> {
         Ok(!self.has_own_data().await? && !self.has_reference_data().await?)
     }
 
-    /// Whether the bucket has objects that only Holdfast writes, as opposed to the protocol's reference
-    /// implementation.
+    /// Whether the bucket has objects that only Holdfast writes, as opposed to the protocol's
+    /// reference implementation.
     pub(crate) async fn has_own_data(&self) -> Result<bool, BucketError> {
         Ok(self.hosted_space_ids().try_next().await?.is_some()
             || self.writer_markers().try_next().await?.is_some()

@@ -30,8 +30,8 @@ impl HostBucket {
             .await
     }
 
-    /// Whether an interrupted deletion of the space may continue. That requires a readable purge marker
-    /// that lists all of the space's store writers.
+    /// Whether an interrupted deletion of the space may continue. That requires a readable purge
+    /// marker that lists all of the space's store writers.
     pub async fn may_resume_purge(&self, space: &ContentId) -> Result<bool, BucketError> {
         let marker = match self
             .objects()
@@ -57,8 +57,8 @@ impl HostBucket {
     }
 }
 
-/// Returns the store writers that a purge marker lists, or `None` if the marker is corrupt or has an
-/// unknown format.
+/// Returns the store writers that a purge marker lists, or `None` if the marker is corrupt or has
+/// an unknown format.
 fn purged_writers(marker: &[u8]) -> Option<Vec<WriterId>> {
     let marker = json::from_slice(marker, json::MAX_PARSE_DEPTH)
         .ok()?

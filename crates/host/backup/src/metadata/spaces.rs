@@ -22,11 +22,12 @@ const MAX_DOCUMENT_BYTES: u64 = 4 * 1024 * 1024;
 /// accepted unverified.
 const CHECKSUM_MEMBER: &str = "sum";
 
-/// The name of the JSON member that is true if only subscriptions, and not the operator, reference the
-/// space. A restore then checks whether a subscription still references it.
+/// The name of the JSON member that is true if only subscriptions, and not the operator, reference
+/// the space. A restore then checks whether a subscription still references it.
 const SUBSCRIPTION_ONLY_MEMBER: &str = "passed";
 
-/// The number of ids that a listing may be ahead of the reads. Providers list 1,000 keys per request.
+/// The number of ids that a listing may be ahead of the reads. Providers list 1,000 keys per
+/// request.
 const LISTED_AHEAD: usize = 2_000;
 
 /// The metadata of a hosted space, stored at `host/carried/<space id>.json`.
@@ -41,7 +42,8 @@ pub struct SpaceMetadata {
     /// Incremented on every change of the metadata. A backup is never replaced by one with a lower
     /// revision.
     pub revision: u64,
-    /// True if the operator asked the host to host the space. False if only subscriptions reference it.
+    /// True if the operator asked the host to host the space. False if only subscriptions reference
+    /// it.
     pub by_operator: bool,
 }
 
@@ -58,8 +60,8 @@ impl From<&HostedSpace> for SpaceMetadata {
 }
 
 impl SpaceMetadata {
-    /// Converts the backup to the form in which the store schedules a restore. `last_written_at` is the
-    /// time of the space's newest writer marker in Unix seconds, or 0 if it is unknown.
+    /// Converts the backup to the form in which the store schedules a restore. `last_written_at` is
+    /// the time of the space's newest writer marker in Unix seconds, or 0 if it is unknown.
     pub(crate) fn into_backed_up_space(self, last_written_at: u64) -> BackedUpSpace {
         BackedUpSpace {
             last_written_at,
@@ -147,7 +149,8 @@ pub async fn back_up_metadata(
         .mark_metadata_backed_up(lease, &row.space, row.revision)
         .await
     {
-        // The space was deleted concurrently, along with its metadata backup, so there is nothing to mark.
+        // The space was deleted concurrently, along with its metadata backup, so there is nothing
+        // to mark.
         Err(StoreError::NotHosted) if !pending.is_referenced => Ok(()),
         marked => Ok(marked?),
     }
@@ -183,9 +186,10 @@ fn document_checksum(document: &Object) -> String {
 }
 
 impl HostBucket {
-    /// Writes a space's metadata backup if the space `is_referenced`, and otherwise deletes the backup.
-    /// Does nothing if the existing backup has a later revision than `metadata`. In that case the database
-    /// may have been rolled back, and the backup may be the only copy of the newer metadata.
+    /// Writes a space's metadata backup if the space `is_referenced`, and otherwise deletes the
+    /// backup. Does nothing if the existing backup has a later revision than `metadata`. In that
+    /// case the database may have been rolled back, and the backup may be the only copy of the
+    /// newer metadata.
     pub(crate) async fn write_metadata(
         &self,
         metadata: &SpaceMetadata,
@@ -214,8 +218,8 @@ impl HostBucket {
     pub async fn put_metadata(&self, metadata: &SpaceMetadata) -> Result<bool, BucketError> {
         let key = keys::space_metadata(&metadata.space);
         let encoded = metadata.encode()?;
-        // Refuse to write metadata that does not parse, because the write could overwrite the only intact
-        // copy. That applies even if the bucket's copy cannot be read at the moment.
+        // Refuse to write metadata that does not parse, because the write could overwrite the only
+        // intact copy. That applies even if the bucket's copy cannot be read at the moment.
         SpaceMetadata::parse(&encoded, &metadata.space)?;
         match self.get_metadata(&metadata.space).await {
             Ok(existing) if existing.revision > metadata.revision => return Ok(false),
@@ -230,13 +234,14 @@ impl HostBucket {
         Ok(true)
     }
 
-    /// Copies a space's unreadable metadata backup to the quarantine folder, before the backup is replaced.
+    /// Copies a space's unreadable metadata backup to the quarantine folder, before the backup is
+    /// replaced.
     async fn quarantine_metadata(&self, space: &ContentId) -> Result<(), BucketError> {
         let key = keys::space_metadata(space);
         let bytes = self.objects().get(&key, MAX_DOCUMENT_BYTES).await?;
-        // Name the copy after the hash of the bytes that were read, so that different copies get different
-        // names. A faulty read affects only that name, because the bucket makes the copy from the stored
-        // object.
+        // Name the copy after the hash of the bytes that were read, so that different copies get
+        // different names. A faulty read affects only that name, because the bucket makes the copy
+        // from the stored object.
         let name = ContentId::of(&bytes.unwrap_or_default());
         let copy = format!("{}/{name}", keys::quarantined_metadata(space));
         self.checkpoint().await?;

@@ -21,8 +21,8 @@ use crate::progress::{RestorePhase, RestoreProgress};
 
 const MAX_MARKER_BYTES: u64 = 4_096;
 
-/// Returns the space's store writer for the current lease term, writing the writer's marker first if
-/// necessary.
+/// Returns the space's store writer for the current lease term, writing the writer's marker first
+/// if necessary.
 ///
 /// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
 /// seconds.
@@ -64,23 +64,25 @@ pub(crate) async fn ensure_marked_writer(
 /// The store writers that this host has used for a space.
 #[derive(Debug, Default)]
 pub struct Writers {
-    /// The writers whose objects belong to the space. Each has a marker or is recorded in the database.
+    /// The writers whose objects belong to the space. Each has a marker or is recorded in the
+    /// database.
     pub own: BTreeSet<WriterId>,
     /// The writers in `own` whose marker is missing from the bucket's listing.
     pub unmarked: BTreeSet<WriterId>,
-    /// The writers whose marker is older than the space's tombstone. Their objects are deleted data.
+    /// The writers whose marker is older than the space's tombstone. Their objects are deleted
+    /// data.
     pub deleted: BTreeSet<WriterId>,
-    /// The writers whose marker is unreadable, if the space has a tombstone. Their objects may or may not
-    /// be deleted data, so a repair neither uses nor deletes them.
+    /// The writers whose marker is unreadable, if the space has a tombstone. Their objects may or
+    /// may not be deleted data, so a repair neither uses nor deletes them.
     pub undecided: BTreeSet<WriterId>,
-    /// Whether the space was hosted again after its deletion. The proof is a writer marker whose revision
-    /// is at least that of the space's tombstone.
+    /// Whether the space was hosted again after its deletion. The proof is a writer marker whose
+    /// revision is at least that of the space's tombstone.
     pub is_hosted_again: bool,
 }
 
 impl Writers {
-    /// Lists and classifies a space's store writers. The markers' contents are read only if the space has
-    /// a tombstone.
+    /// Lists and classifies a space's store writers. The markers' contents are read only if the
+    /// space has a tombstone.
     ///
     /// # Errors
     /// The store or the bucket failed.
@@ -120,8 +122,8 @@ impl Writers {
                 .get_parsed(&key, MAX_MARKER_BYTES, parse)
                 .await?
             {
-                // Markers that an archive import wrote have no revision. Such a writer still counts as the
-                // host's own.
+                // Markers that an archive import wrote have no revision. Such a writer still counts
+                // as the host's own.
                 ReadOutcome::Valid(None) => {}
                 ReadOutcome::Valid(Some(Some(revision))) if revision >= tombstone => {
                     writers.is_hosted_again = true
@@ -166,9 +168,9 @@ impl MarkerTimes {
 }
 
 impl HostBucket {
-    /// Writes the marker that identifies a store writer as the host's own. Call this before writing the
-    /// writer's first segment (08 §14.4). `timestamp` is in Unix seconds. `revision` is the space's
-    /// revision, if the space has a row.
+    /// Writes the marker that identifies a store writer as the host's own. Call this before writing
+    /// the writer's first segment (08 §14.4). `timestamp` is in Unix seconds. `revision` is the
+    /// space's revision, if the space has a row.
     pub async fn put_writer_marker(
         &self,
         space: &ContentId,
@@ -178,7 +180,8 @@ impl HostBucket {
     ) -> Result<(), BucketError> {
         let key = keys::writer_marker(space, writer);
         let marker = encode_writer_marker(timestamp, revision);
-        // If a marker arrives after the space's deletion, only its revision identifies it as deleted data.
+        // If a marker arrives after the space's deletion, only its revision identifies it as
+        // deleted data.
         if revision.is_some() {
             self.put_hedged(&key, marker).await
         } else {
@@ -215,8 +218,8 @@ impl HostBucket {
         })
     }
 
-    /// Returns the space's store writers that have a marker, each with the marker's modification time in
-    /// Unix seconds.
+    /// Returns the space's store writers that have a marker, each with the marker's modification
+    /// time in Unix seconds.
     pub async fn marked_writers(
         &self,
         space: &ContentId,

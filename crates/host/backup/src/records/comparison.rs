@@ -22,17 +22,18 @@ enum Action<V> {
     Delete(u64),
     /// Insert the row from its backup.
     Insert(V),
-    /// Replace the row with the first field, provided that the row's revision still equals the second
-    /// field.
+    /// Replace the row with the first field, provided that the row's revision still equals the
+    /// second field.
     Replace(V, u64),
-    /// The bucket says that the record was deleted, but the row exists. The fields are the row's value and
-    /// the tombstone's revision, which are passed to [`Kind::merge_tombstone`].
+    /// The bucket says that the record was deleted, but the row exists. The fields are the row's
+    /// value and the tombstone's revision, which are passed to [`Kind::merge_tombstone`].
     MergeTombstone(V, u64),
     /// Change neither the row nor the backup, because no intact copy of the latest revision exists.
     Keep,
 }
 
-/// A snapshot of a host record's database row and its backup, with the action that would make them agree.
+/// A snapshot of a host record's database row and its backup, with the action that would make them
+/// agree.
 pub(super) struct Comparison<'a, K: Kind> {
     records: &'a Records<'a>,
     history: History<'a, K>,
@@ -61,8 +62,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
         Err(kept_changing())
     }
 
-    /// Like [`Comparison::read`] for a page of records, `concurrency` of them at once. `page` has each
-    /// record's id and its state from [`read_rows`]. The results are in no order.
+    /// Like [`Comparison::read`] for a page of records, `concurrency` of them at once. `page` has
+    /// each record's id and its state from [`read_rows`]. The results are in no order.
     pub(super) async fn read_page(
         records: &'a Records<'a>,
         page: Vec<(String, Option<RowState<K::Value>>)>,
@@ -125,10 +126,10 @@ impl<'a, K: Kind> Comparison<'a, K> {
         })
     }
 
-    /// Whether the row must be read again before the action. If a change was committed and backed up after
-    /// the row was read but before the backup was read, the two would wrongly appear to differ. Writing a
-    /// revision that is waiting for its backup needs no second read, because that write is safe even if the
-    /// row has changed since.
+    /// Whether the row must be read again before the action. If a change was committed and backed
+    /// up after the row was read but before the backup was read, the two would wrongly appear to
+    /// differ. Writing a revision that is waiting for its backup needs no second read, because that
+    /// write is safe even if the row has changed since.
     fn needs_confirmation(&self) -> bool {
         match (&self.action, &self.state.pending) {
             (Action::None, None) => false,
@@ -141,7 +142,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
         &self.key.id
     }
 
-    /// Whether the record's row was lost, and `latest` shows that nothing is left to repair in `mode`.
+    /// Whether the record's row was lost, and `latest` shows that nothing is left to repair in
+    /// `mode`.
     pub(super) fn is_restored_in(&self, latest: &RowState<K::Value>, mode: RecordMode) -> bool {
         matches!((&self.action, &latest.row), (Action::Insert(lost), Row::Present(row)) if lost == row)
             && (mode == RecordMode::Restore || self.snapshot.is_complete)
@@ -192,9 +194,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::None => Outcome::Consistent,
             Action::Keep => Outcome::Damaged,
             Action::Write(_) if mode == RecordMode::Restore && is_unreadable => Outcome::Damaged,
-            // The backup is outdated, but that is not reported in two cases. A restore never changes the
-            // bucket, so it ignores outdated backups. And if the row's change is still queued for backup,
-            // the backup job will write it.
+            // The backup is outdated, but that is not reported in two cases. A restore never
+            // changes the bucket, so it ignores outdated backups. And if the row's change is still
+            // queued for backup, the backup job will write it.
             Action::Write(_) | Action::Delete(_)
                 if mode == RecordMode::Restore || self.state.pending.is_some() =>
             {
@@ -226,9 +228,9 @@ impl<'a, K: Kind> Comparison<'a, K> {
                         history.write(row, ExistingObject::Quarantine).await?;
                     }
                     Backup::Unreadable(_) => history.write(row, ExistingObject::Quarantine).await?,
-                    // If no backup is pending, this revision was written to the bucket before. Its object
-                    // may exist although the read missed it, so keep a copy of anything that is
-                    // overwritten.
+                    // If no backup is pending, this revision was written to the bucket before. Its
+                    // object may exist although the read missed it, so keep a copy of anything that
+                    // is overwritten.
                     _ if self.state.pending.is_none() => {
                         history.write(row, ExistingObject::Quarantine).await?
                     }
@@ -251,8 +253,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
             Action::Insert(value) => K::insert(records, &[(*id, value.clone())], mode).await?,
             Action::Replace(value, revision) => {
                 K::replace(records, id, value.clone(), *revision).await?;
-                // Replacing the row may have queued it for a backup. Mark that backup as done if the row
-                // now equals the backup that the bucket already has.
+                // Replacing the row may have queued it for a backup. Mark that backup as done if
+                // the row now equals the backup that the bucket already has.
                 if let Backup::Present(stored) = backup
                     && matches!(K::load(records, id).await?, Row::Present(row) if row == *stored)
                 {
@@ -269,8 +271,8 @@ impl<'a, K: Kind> Comparison<'a, K> {
     }
 }
 
-/// Completes the pending backup or deletion of one record. Returns whether changes from the bucket were
-/// merged into the row first; see [`Records::back_up`].
+/// Completes the pending backup or deletion of one record. Returns whether changes from the bucket
+/// were merged into the row first; see [`Records::back_up`].
 pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<bool, BackupError> {
     let mut is_merged = false;
     for _ in 0..MAX_ATTEMPTS {
@@ -289,8 +291,8 @@ pub(super) async fn back_up<K: Kind>(records: &Records<'_>, id: &str) -> Result<
                 is_merged = true
             }
             Action::Write(row) if is_change_to::<K>(pending, row) => return Ok(is_merged),
-            // The pending change is now either done or obsolete. It is obsolete if the row was lost, or
-            // was restored from the bucket.
+            // The pending change is now either done or obsolete. It is obsolete if the row was
+            // lost, or was restored from the bucket.
             Action::None | Action::Write(_) | Action::Delete(_) => {
                 let store = records.store;
                 let key = &found.key;
@@ -315,9 +317,9 @@ pub(super) struct RowState<V> {
     pub(super) pending: Option<PendingBackup>,
 }
 
-/// Like [`read_row`] for a page of records, with a fixed number of queries. The result has one element for
-/// each of `ids`. That element is `None` if the row is damaged or could not be read with the page, and the
-/// caller must then read the record alone.
+/// Like [`read_row`] for a page of records, with a fixed number of queries. The result has one
+/// element for each of `ids`. That element is `None` if the row is damaged or could not be read
+/// with the page, and the caller must then read the record alone.
 pub(super) async fn read_rows<K: Kind>(
     records: &Records<'_>,
     ids: &[String],
@@ -342,9 +344,9 @@ pub(super) async fn read_rows<K: Kind>(
     Ok(ids.iter().zip(states).map(convert).collect())
 }
 
-/// Reads a record's row, and then checks whether a change to the row is waiting for a backup. A change
-/// stays queued from its commit until its backup is written. So if the second read finds nothing queued,
-/// the row from the first read has been backed up.
+/// Reads a record's row, and then checks whether a change to the row is waiting for a backup. A
+/// change stays queued from its commit until its backup is written. So if the second read finds
+/// nothing queued, the row from the first read has been backed up.
 async fn read_row<K: Kind>(
     records: &Records<'_>,
     key: &RecordKey,
@@ -380,8 +382,8 @@ async fn decide<K: Kind>(
                         write
                     }
                 }
-                // The row and the backup differ although they have the same revision, so one of them is
-                // damaged. Trust the backup only if it is authenticated.
+                // The row and the backup differ although they have the same revision, so one of
+                // them is damaged. Trust the backup only if it is authenticated.
                 Backup::Present(backup) if K::revision(backup) == revision && !is_pending => {
                     if snapshot.is_authentic {
                         Action::Replace(backup.clone(), revision)

@@ -73,8 +73,9 @@ impl Kind for Decisions {
         revision: u64,
     ) -> Result<(), StoreError> {
         if let Some(space) = row.content.suspended_space() {
-            // Withdrawing the decision ends the space's suspension. The space may have lost its last
-            // reference while it was suspended, so retain it first to keep it from being deleted at once.
+            // Withdrawing the decision ends the space's suspension. The space may have lost its
+            // last reference while it was suspended, so retain it first to keep it from being
+            // deleted at once.
             let until = records.policy.deletion_date(records.now);
             records.store.retain_space(&space, until).await?;
         }

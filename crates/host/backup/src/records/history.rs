@@ -1,10 +1,10 @@
-//! Reads and writes the bucket objects that back up one host record. The layout tolerates delayed writes
-//! without needing conditional requests.
+//! Reads and writes the bucket objects that back up one host record. The layout tolerates delayed
+//! writes without needing conditional requests.
 //!
-//! Each revision has its own object key, a deletion is stored as a tombstone, and readers take the highest
-//! revision. A request that arrives late can therefore only add or remove an object that a higher revision
-//! has superseded. Each revision is stored with authenticated encryption that also covers its object key,
-//! so any damage or forgery is detected.
+//! Each revision has its own object key, a deletion is stored as a tombstone, and readers take the
+//! highest revision. A request that arrives late can therefore only add or remove an object that a
+//! higher revision has superseded. Each revision is stored with authenticated encryption that also
+//! covers its object key, so any damage or forgery is detected.
 //!
 //! A subscription also has a *head*: a copy of its latest revision at the key that the protocol
 //! specifies. The head is only partly authenticated.
@@ -46,16 +46,16 @@ pub enum Backup<V> {
     Unreadable(Option<u64>),
 }
 
-/// The result of [`History::read`]: a host record's backup, and whether the objects that store it are
-/// authenticated and completely written.
+/// The result of [`History::read`]: a host record's backup, and whether the objects that store it
+/// are authenticated and completely written.
 pub(super) struct BackupSnapshot<V> {
     pub(super) backup: Backup<V>,
-    /// Whether the value was read from a revision object, which is fully authenticated, rather than from
-    /// the head (the protocol's copy of the latest revision).
+    /// Whether the value was read from a revision object, which is fully authenticated, rather than
+    /// from the head (the protocol's copy of the latest revision).
     pub(super) is_authentic: bool,
-    /// Whether the record's last write or deletion ran to its end. After a write, the head (the copy at the
-    /// protocol's key, if the record has one) must equal the latest revision. After a deletion, the
-    /// tombstone must be the record's only object.
+    /// Whether the record's last write or deletion ran to its end. After a write, the head (the
+    /// copy at the protocol's key, if the record has one) must equal the latest revision. After a
+    /// deletion, the tombstone must be the record's only object.
     pub(super) is_complete: bool,
 }
 
@@ -68,8 +68,8 @@ pub(super) enum ExistingObject {
     Quarantine,
 }
 
-/// One object of a [`History`]: a revision or a tombstone. A tombstone sorts after the revision that it
-/// deletes.
+/// One object of a [`History`]: a revision or a tombstone. A tombstone sorts after the revision
+/// that it deletes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HistoryEntry {
     pub(super) revision: u64,
@@ -99,8 +99,8 @@ impl HistoryEntry {
     }
 }
 
-/// The bucket objects that back up one host record: its revisions and its tombstone. A subscription also
-/// has a head, which is a copy of the latest revision at the key that the protocol specifies.
+/// The bucket objects that back up one host record: its revisions and its tombstone. A subscription
+/// also has a head, which is a copy of the latest revision at the key that the protocol specifies.
 pub(super) struct History<'a, K: Kind> {
     bucket: &'a HostBucket,
     secret: &'a BucketSecret,
@@ -125,9 +125,10 @@ impl<'a, K: Kind> History<'a, K> {
         })
     }
 
-    /// Reads the record's latest state. That is either the highest revision or tombstone in a listing, or
-    /// the head (the copy at the protocol's key), whichever is newer. The head is needed because a listing
-    /// can be stale, and because the protocol's reference implementation writes only heads.
+    /// Reads the record's latest state. That is either the highest revision or tombstone in a
+    /// listing, or the head (the copy at the protocol's key), whichever is newer. The head is
+    /// needed because a listing can be stale, and because the protocol's reference implementation
+    /// writes only heads.
     pub(super) async fn read(&self) -> Result<BackupSnapshot<K::Value>, BucketError> {
         loop {
             let (entries, head) = tokio::try_join!(self.entries(), self.read_head())?;
@@ -152,8 +153,8 @@ impl<'a, K: Kind> History<'a, K> {
                         Backup::Present(value)
                     }
                     (ReadOutcome::Missing, _) if K::IS_IMMUTABLE => Backup::Missing,
-                    // Another process has written a later entry and removed this one since the listing,
-                    // so start again.
+                    // Another process has written a later entry and removed this one since the
+                    // listing, so start again.
                     _ if self.entries().await?.pop() > Some(latest) => continue,
                     (_, Some(head)) if head_entry == Some(latest) => Backup::Present(head),
                     _ => Backup::Unreadable(Some(latest.revision)),
@@ -167,8 +168,8 @@ impl<'a, K: Kind> History<'a, K> {
         }
     }
 
-    /// Stores `value` as a revision object. Then updates the head (the copy at the protocol's key), if the
-    /// record has one, and removes the earlier revisions.
+    /// Stores `value` as a revision object. Then updates the head (the copy at the protocol's key),
+    /// if the record has one, and removes the earlier revisions.
     pub(super) async fn write(
         &self,
         value: &K::Value,
@@ -191,8 +192,8 @@ impl<'a, K: Kind> History<'a, K> {
         self.complete(entry.revision).await
     }
 
-    /// Finishes the write of `revision`, whose object is already stored. Updates the head (the copy at the
-    /// protocol's key), if the record has one, and removes the earlier revisions.
+    /// Finishes the write of `revision`, whose object is already stored. Updates the head (the copy
+    /// at the protocol's key), if the record has one, and removes the earlier revisions.
     pub(super) async fn complete(&self, revision: u64) -> Result<(), BucketError> {
         if K::IS_IMMUTABLE {
             return Ok(());
@@ -211,16 +212,16 @@ impl<'a, K: Kind> History<'a, K> {
         self.supersede(tombstone).await
     }
 
-    /// Updates the head (the record's copy at the protocol's key) to match the revision or tombstone
-    /// `entry`. If another process writes a later entry meanwhile, uses that entry instead. Then removes
-    /// the earlier entries.
+    /// Updates the head (the record's copy at the protocol's key) to match the revision or
+    /// tombstone `entry`. If another process writes a later entry meanwhile, uses that entry
+    /// instead. Then removes the earlier entries.
     async fn supersede(&self, mut entry: HistoryEntry) -> Result<(), BucketError> {
         let entries = loop {
             let is_stored = self.update_head(entry).await?;
             let entries = self.entries().await?;
             match entries.last() {
-                // Another process wrote a later entry, and this process may just have overwritten the
-                // head with older data. Update the head again.
+                // Another process wrote a later entry, and this process may just have overwritten
+                // the head with older data. Update the head again.
                 Some(latest) if *latest > entry => entry = *latest,
                 _ if is_stored => break entries,
                 _ => return Err(UNREADABLE),
@@ -237,8 +238,8 @@ impl<'a, K: Kind> History<'a, K> {
             bucket.delete_all(keys, &folder).await?;
         }
         for old in entries.into_iter().filter(|old| *old < entry) {
-            // Keep an unreadable revision unless the record is deleted, because it may hold changes that
-            // the later revisions lack.
+            // Keep an unreadable revision unless the record is deleted, because it may hold changes
+            // that the later revisions lack.
             if entry.is_tombstone
                 || old.is_tombstone
                 || into_valid(self.read_entry(old).await?).is_some()
@@ -249,9 +250,9 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(())
     }
 
-    /// Reads the revision `entry` from the bucket and copies it to the head, which is the record's copy at
-    /// the protocol's key. If `entry` is a tombstone, deletes the head instead. Returns false if the
-    /// revision's object is missing or damaged.
+    /// Reads the revision `entry` from the bucket and copies it to the head, which is the record's
+    /// copy at the protocol's key. If `entry` is a tombstone, deletes the head instead. Returns
+    /// false if the revision's object is missing or damaged.
     async fn update_head(&self, entry: HistoryEntry) -> Result<bool, BucketError> {
         let mut document = None;
         if !entry.is_tombstone {
@@ -276,9 +277,9 @@ impl<'a, K: Kind> History<'a, K> {
         Ok(true)
     }
 
-    /// Copies an object that is about to be replaced to the quarantine folder, if the object exists. The
-    /// copy is made on the provider's side, because the object may be intact although this process cannot
-    /// read it.
+    /// Copies an object that is about to be replaced to the quarantine folder, if the object
+    /// exists. The copy is made on the provider's side, because the object may be intact although
+    /// this process cannot read it.
     async fn quarantine(&self, key: &str) -> Result<(), BucketError> {
         let name = hex::encode(&random::<16>()?);
         let copy = format!("{}/{name}", self.quarantine_folder());
@@ -363,8 +364,8 @@ pub(super) fn id_digest(id: &str) -> IdDigest {
     std::array::from_fn(|index| digest[index])
 }
 
-/// An object in a listing: its record's id, and the revision or tombstone that its key names. The key of
-/// a head names neither.
+/// An object in a listing: its record's id, and the revision or tombstone that its key names. The
+/// key of a head names neither.
 pub(super) type ListedObject = (String, Option<HistoryEntry>);
 
 /// Lists the objects of all host records of kind `K`, in no particular order.
@@ -391,11 +392,11 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     let mut seen = BTreeSet::new();
     let is_new = move |id: &String| {
         let id = id_digest(id);
-        // Remove duplicate ids. For most kinds, a record's objects are listed consecutively, so it is
-        // enough to remember the last id. For subscriptions, all ids must be remembered, because an id can
-        // recur later in the stream. One reason is that each subscription also has a copy in a second
-        // folder, which is listed afterwards. The other is that an id can be escaped in two ways, which
-        // gives it two folders.
+        // Remove duplicate ids. For most kinds, a record's objects are listed consecutively, so it
+        // is enough to remember the last id. For subscriptions, all ids must be remembered, because
+        // an id can recur later in the stream. One reason is that each subscription also has a copy
+        // in a second folder, which is listed afterwards. The other is that an id can be escaped in
+        // two ways, which gives it two folders.
         if K::HEAD_PREFIX.is_none() && !seen.contains(&id) {
             seen.clear();
         }
@@ -404,14 +405,16 @@ pub(super) fn list<K: Kind>(bucket: &HostBucket) -> IdStream {
     ids.try_filter(is_new).boxed()
 }
 
-/// Lists the revisions and tombstones of kind `K`, and yields the record id of each. Ids can repeat.
+/// Lists the revisions and tombstones of kind `K`, and yields the record id of each. Ids can
+/// repeat.
 pub(super) fn list_revisions<K: Kind>(bucket: &HostBucket) -> IdStream {
     bucket
         .objects()
         .list_parsed(K::PREFIX, |key, _| parse_revision_key::<K>(key))
 }
 
-/// Parses the record id from the key of a revision or a tombstone. `key` is relative to [`Kind::PREFIX`].
+/// Parses the record id from the key of a revision or a tombstone. `key` is relative to
+/// [`Kind::PREFIX`].
 pub(super) fn parse_revision_key<K: Kind>(key: &str) -> Option<String> {
     parse_entry_key::<K>(key).map(|(id, _)| id)
 }

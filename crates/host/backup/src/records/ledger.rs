@@ -1,7 +1,7 @@
 //! Ledger entries as host records (08 §14.1, §18).
 //!
-//! An entry's object is named after the hash of the entry's key, and is never deleted. The backups are
-//! encrypted and authenticated, so someone with access to the bucket cannot forge a payment.
+//! An entry's object is named after the hash of the entry's key, and is never deleted. The backups
+//! are encrypted and authenticated, so someone with access to the bucket cannot forge a payment.
 
 use async_trait::async_trait;
 use futures::TryStreamExt;
@@ -19,9 +19,9 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys::LEDGER;
 
-/// The maximum number of entries of one ledger that are read from the backup queue and sorted, so that
-/// their backups are written in ledger order. Any further queued entries may be backed up out of order. A
-/// ledger has that many queued entries only after a long outage of the bucket.
+/// The maximum number of entries of one ledger that are read from the backup queue and sorted, so
+/// that their backups are written in ledger order. Any further queued entries may be backed up out
+/// of order. A ledger has that many queued entries only after a long outage of the bucket.
 const MAX_ORDERED_ENTRIES: usize = 100;
 
 pub(super) struct LedgerEntries;
@@ -54,9 +54,9 @@ impl Kind for LedgerEntries {
         serde_json::from_slice(document).ok()
     }
 
-    /// Returns the records that must be backed up before this ledger entry: its subscription and the
-    /// ledger's earlier entries, if their backups are pending. With this order, a restore never finds a
-    /// payment without its subscription, or a gap in a ledger.
+    /// Returns the records that must be backed up before this ledger entry: its subscription and
+    /// the ledger's earlier entries, if their backups are pending. With this order, a restore never
+    /// finds a payment without its subscription, or a gap in a ledger.
     async fn predecessors(records: &Records<'_>, id: &str) -> Result<Vec<RecordKey>, StoreError> {
         let store = records.store;
         let Some(id) = Self::parse_id(id) else {
@@ -151,8 +151,8 @@ impl Kind for LedgerEntries {
         }
         let listed = list_ledger(records.bucket, id).await?;
         if mode == RecordMode::Restore {
-            // A restore has not read the entries that look intact. One of them may be what is wrong, and
-            // the balance must not be recomputed from it.
+            // A restore has not read the entries that look intact. One of them may be what is
+            // wrong, and the balance must not be recomputed from it.
             let mut pass = RecordPass::default();
             Box::pin(pass.compare::<Self>(records, &listed, Selection::All, mode)).await?;
             if pass.total(|counts| counts.damaged) > 0 {
@@ -175,9 +175,9 @@ impl Kind for LedgerEntries {
     }
 }
 
-/// Whether the ledger's stored balance equals the balance computed from its entries. Also returns true if
-/// that cannot be decided: an entry was appended during the check, or an entry is damaged. A damaged
-/// entry is reported when it is compared with its backup.
+/// Whether the ledger's stored balance equals the balance computed from its entries. Also returns
+/// true if that cannot be decided: an entry was appended during the check, or an entry is damaged.
+/// A damaged entry is reported when it is compared with its backup.
 async fn is_balance_right(store: &Store, id: &SubscriptionId) -> Result<bool, StoreError> {
     let entries = match store.ledger_entries(id).await {
         Err(StoreError::Corrupt(_)) => return Ok(true),

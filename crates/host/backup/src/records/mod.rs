@@ -7,11 +7,11 @@
 //! - `comparison` compares one record's row with its backup, and resolves their difference.
 //! - `pass` compares all records, page by page. The scrub, `verify` and the backstop that follows a
 //!   restore differ only in their [`RecordMode`].
-//! - `recovery` merges the records before the host serves, and skips those that a listing shows to be
-//!   current.
+//! - `recovery` merges the records before the host serves, and skips those that a listing shows to
+//!   be current.
 
-/// Dispatches on a `RecordKind`: evaluates `$body` with `$type` as an alias of the type that implements
-/// [`Kind`](kind::Kind) for `$kind`.
+/// Dispatches on a `RecordKind`: evaluates `$body` with `$type` as an alias of the type that
+/// implements [`Kind`](kind::Kind) for `$kind`.
 macro_rules! with_kind {
     ($kind:expr, $type:ident => $body:expr) => {
         match $kind {
@@ -87,19 +87,19 @@ pub struct Records<'a> {
     pub secret: &'a BucketSecret,
     /// The hosting policy that applies to subscriptions.
     pub policy: &'a Policy,
-    /// The current time, in seconds since 1970. Merging a backup into the database can cause a space to be
-    /// retained, and the space's deletion date is then computed from this time.
+    /// The current time, in seconds since 1970. Merging a backup into the database can cause a
+    /// space to be retained, and the space's deletion date is then computed from this time.
     pub now: u64,
 }
 
 impl Records<'_> {
-    /// Completes a record's pending backup or deletion, if it has one. Any process may call this without
-    /// a lock. If the bucket has changes that the row lacks, they are merged into the row first. Returns
-    /// whether such a merge happened.
+    /// Completes a record's pending backup or deletion, if it has one. Any process may call this
+    /// without a lock. If the bucket has changes that the row lacks, they are merged into the row
+    /// first. Returns whether such a merge happened.
     ///
     /// # Errors
-    /// The store or the bucket failed, the row is damaged, or a later backup is unreadable. The backup
-    /// stays pending.
+    /// The store or the bucket failed, the row is damaged, or a later backup is unreadable. The
+    /// backup stays pending.
     pub fn back_up<'a>(&'a self, key: &'a RecordKey) -> BoxFuture<'a, Result<bool, BackupError>> {
         Box::pin(async move {
             let mut is_merged = false;
@@ -131,8 +131,8 @@ pub(crate) fn is_revision_key(key: &str) -> bool {
 }
 
 impl HostBucket {
-    /// Whether the bucket has a revision or a tombstone of any host record. Documents that the protocol's
-    /// reference implementation wrote do not count.
+    /// Whether the bucket has a revision or a tombstone of any host record. Documents that the
+    /// protocol's reference implementation wrote do not count.
     pub async fn has_records(&self) -> Result<bool, BucketError> {
         for kind in RecordKind::ALL {
             let mut ids = with_kind!(kind, K => history::list_revisions::<K>(self));

@@ -16,11 +16,12 @@ use crate::host_bucket::HostBucket;
 
 const PAGE_SIZE: usize = 200;
 
-/// The number of records that are compared concurrently while the host may be serving. A comparison spends
-/// most of its time waiting for the bucket.
+/// The number of records that are compared concurrently while the host may be serving. A comparison
+/// spends most of its time waiting for the bucket.
 const CONCURRENT_CHECKS: usize = 16;
 
-/// The page size of a restore. A page ends with its slowest read, so it must hold several rounds of reads.
+/// The page size of a restore. A page ends with its slowest read, so it must hold several rounds of
+/// reads.
 const RESTORE_PAGE_SIZE: usize = 1_000;
 
 /// The number of lost rows, or ledgers, that are written concurrently.
@@ -33,8 +34,8 @@ pub struct RecordCounts {
     pub backed_up: u64,
     /// Backups that are missing, outdated or damaged, and that a repair would write again.
     pub wrong_in_bucket: u64,
-    /// Rows that are missing, outdated or damaged, and that a repair would restore. A ledger's stored
-    /// balance counts as a row.
+    /// Rows that are missing, outdated or damaged, and that a repair would restore. A ledger's
+    /// stored balance counts as a row.
     pub wrong_in_database: u64,
     /// Records that were repaired, as confirmed by a second comparison.
     pub repaired: u64,
@@ -52,12 +53,12 @@ pub(super) enum Selection {
     InDoubt,
 }
 
-/// The progress of a comparison of all host records with their backups. Each kind of record takes two
-/// steps: one lists the bucket to find the records that have no row, and the other pages through the
-/// rows.
+/// The progress of a comparison of all host records with their backups. Each kind of record takes
+/// two steps: one lists the bucket to find the records that have no row, and the other pages
+/// through the rows.
 ///
-/// A pass can be serialized and resumed. If it was paging through rows, it resumes with the next page. If
-/// it was listing the bucket, it starts that listing again.
+/// A pass can be serialized and resumed. If it was paging through rows, it resumes with the next
+/// page. If it was listing the bucket, it starts that listing again.
 #[derive(Default, Serialize, Deserialize)]
 pub struct RecordPass {
     step: usize,
@@ -77,8 +78,8 @@ pub struct RecordPass {
 }
 
 impl RecordPass {
-    /// Compares all host records with their backups. If the check of one record fails, the pass continues
-    /// with the others.
+    /// Compares all host records with their backups. If the check of one record fails, the pass
+    /// continues with the others.
     ///
     /// # Errors
     /// A listing failed, or the database is unavailable.
@@ -88,8 +89,8 @@ impl RecordPass {
         Ok(pass)
     }
 
-    /// Creates a pass for a host that is not serving, and that may therefore use all of the bucket's
-    /// descriptors.
+    /// Creates a pass for a host that is not serving, and that may therefore use all of the
+    /// bucket's descriptors.
     pub(crate) fn before_service(bucket: &HostBucket) -> RecordPass {
         RecordPass {
             requests: Some(bucket.concurrent_reads()),
@@ -110,9 +111,9 @@ impl RecordPass {
         })
     }
 
-    /// Reads every backup and counts the results, without using the database or changing anything. A
-    /// restore into an empty database would insert the records counted as `backed_up`, and could not read
-    /// the records counted as `damaged`.
+    /// Reads every backup and counts the results, without using the database or changing anything.
+    /// A restore into an empty database would insert the records counted as `backed_up`, and could
+    /// not read the records counted as `damaged`.
     pub(crate) async fn rehearse(
         bucket: &HostBucket,
         secret: &BucketSecret,
@@ -133,8 +134,8 @@ impl RecordPass {
     /// Compares the next page. Returns whether more remain. `mode` must not change during a pass.
     ///
     /// # Errors
-    /// A listing failed, or the database is unavailable. After an error, discard this pass and resume
-    /// from a serialized copy.
+    /// A listing failed, or the database is unavailable. After an error, discard this pass and
+    /// resume from a serialized copy.
     pub async fn next_page(
         &mut self,
         records: &Records<'_>,
@@ -143,9 +144,10 @@ impl RecordPass {
         let Some(kind) = self.kind() else {
             return Ok(false);
         };
-        // Choose the order of the two steps. A repair lists the bucket before it pages through the rows, so
-        // that lost rows are back before the data derived from them is checked. A restore lists the bucket
-        // last, because otherwise it would read the backup of each inserted row twice.
+        // Choose the order of the two steps. A repair lists the bucket before it pages through the
+        // rows, so that lost rows are back before the data derived from them is checked. A restore
+        // lists the bucket last, because otherwise it would read the backup of each inserted row
+        // twice.
         let is_listing = self.step.is_multiple_of(2) != (mode == RecordMode::Restore);
         // A listing of all ledgers can take hours and cannot be resumed. A restore therefore lists
         // each ledger with its subscription.
@@ -218,14 +220,15 @@ impl RecordPass {
         &mut self.counts[kind as usize]
     }
 
-    /// Removes and returns a possibly transient error that has occurred in a record's check since the
-    /// last call. The error is a denial only if all were. The affected record was counted as damaged.
+    /// Removes and returns a possibly transient error that has occurred in a record's check since
+    /// the last call. The error is a denial only if all were. The affected record was counted as
+    /// damaged.
     pub fn take_failure(&mut self) -> Option<BackupError> {
         self.failure.take()
     }
 
-    /// Compares the records among `ids` that `selection` covers with their backups, repairs them as far
-    /// as `mode` allows, and counts the outcomes.
+    /// Compares the records among `ids` that `selection` covers with their backups, repairs them as
+    /// far as `mode` allows, and counts the outcomes.
     pub(super) async fn compare<K: Kind>(
         &mut self,
         records: &Records<'_>,
@@ -297,9 +300,9 @@ impl RecordPass {
 
         for outcome in run_all(repairs, concurrency).await {
             match outcome {
-                // Some records are missing from the database, and this error may have kept one of them from
-                // being inserted. Record the error as a failure of the restore, because the host must not
-                // serve without a record whose backup is intact.
+                // Some records are missing from the database, and this error may have kept one of
+                // them from being inserted. Record the error as a failure of the restore, because
+                // the host must not serve without a record whose backup is intact.
                 Err(error @ BackupError::Store(_))
                     if mode == RecordMode::Restore && !lost.is_empty() =>
                 {
@@ -327,9 +330,9 @@ impl RecordPass {
         Ok(())
     }
 
-    /// Adds one record's outcome to the counts. An error counts as a damaged record, unless it would
-    /// affect every record (the database is unavailable or the process is fenced), in which case it is
-    /// returned.
+    /// Adds one record's outcome to the counts. An error counts as a damaged record, unless it
+    /// would affect every record (the database is unavailable or the process is fenced), in which
+    /// case it is returned.
     fn count(
         &mut self,
         kind: RecordKind,

@@ -8,7 +8,8 @@ use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::RecipientRow;
 
-/// The error of encrypting a document: either the system's random number generator or the encoding failed.
+/// The error of encrypting a document: either the system's random number generator or the encoding
+/// failed.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A confirmed email address that receives the reminders of one subscription.
@@ -56,8 +57,8 @@ impl Recipient {
         encrypt_document(secret, &label(id), &serde_json::to_vec(self)?)
     }
 
-    /// Returns the token for unsubscribe links. It depends only on the subscription and the address, so
-    /// the links in old mails keep working if the address is confirmed again.
+    /// Returns the token for unsubscribe links. It depends only on the subscription and the
+    /// address, so the links in old mails keep working if the address is confirmed again.
     pub fn unsubscribe_token(&self, secret: &BucketSecret) -> String {
         let name = format!(
             "unsubscribe {} {}",

@@ -1,7 +1,7 @@
 //! Reminder addresses as host records (08 §20).
 //!
-//! The removal of a recipient is final, because its tombstone has the highest possible revision. The
-//! tombstone does not contain the address.
+//! The removal of a recipient is final, because its tombstone has the highest possible revision.
+//! The tombstone does not contain the address.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,8 +21,8 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{HostBucket, ReadOutcome};
 use crate::keys::{DOCUMENT_SUFFIX, RECIPIENTS, REFERENCE_REMINDERS};
 
-/// The protocol's reference implementation stores each request for reminders in an object that is named
-/// after a token. This is the token's length in characters.
+/// The protocol's reference implementation stores each request for reminders in an object that is
+/// named after a token. This is the token's length in characters.
 const REFERENCE_TOKEN_CHARACTERS: usize = 32;
 
 const MAX_REFERENCE_BYTES: u64 = 64 << 10;
@@ -60,8 +60,8 @@ impl Kind for Recipients {
             Err(StoreError::Corrupt(_)) => return Ok(Row::Damaged(0)),
             Err(error) => return Err(error),
         };
-        // The encrypted document is authenticated and determines all other columns, so a column that
-        // disagrees with it is damaged.
+        // The encrypted document is authenticated and determines all other columns, so a column
+        // that disagrees with it is damaged.
         Ok(match Self::decode(id, &row.sealed, records.secret) {
             Some(decoded) if decoded == row => Row::Present(row),
             decoded => Row::Damaged(decoded.unwrap_or(row).revision),
@@ -101,7 +101,8 @@ impl Kind for Recipients {
 
 impl HostBucket {
     /// Deletes the reminder requests from which the recipients `ids` were imported. The protocol's
-    /// reference implementation wrote those objects, and they contain the email addresses in plain text.
+    /// reference implementation wrote those objects, and they contain the email addresses in plain
+    /// text.
     pub async fn delete_reference_recipients(&self, ids: &[ContentId]) -> Result<(), BucketError> {
         let mut tokens = self.reference_tokens();
         while let Some(token) = tokens.try_next().await? {
@@ -129,9 +130,9 @@ impl HostBucket {
 }
 
 impl Records<'_> {
-    /// Imports the confirmed reminder addresses that the protocol's reference implementation left in the
-    /// bucket. Skips any that this host has already stored or removed. Returns the number of unreadable
-    /// documents.
+    /// Imports the confirmed reminder addresses that the protocol's reference implementation left
+    /// in the bucket. Skips any that this host has already stored or removed. Returns the number of
+    /// unreadable documents.
     pub(crate) async fn import_reference_recipients(&self) -> Result<u64, BackupError> {
         let tokens = self.bucket.reference_tokens().err_into::<BackupError>();
         let imports = tokens
@@ -172,8 +173,8 @@ impl Records<'_> {
     }
 }
 
-/// Parses the token from the object name of a reminder request that the protocol's reference implementation
-/// wrote.
+/// Parses the token from the object name of a reminder request that the protocol's reference
+/// implementation wrote.
 pub(crate) fn parse_reference_token(name: &str) -> Option<String> {
     let token = name.strip_suffix(DOCUMENT_SUFFIX)?;
     is_base64url(token, REFERENCE_TOKEN_CHARACTERS).then(|| token.to_owned())

@@ -1,5 +1,5 @@
-//! Subscriptions as host records (08 §14.2). A copy of each subscription's latest revision, its head, is
-//! stored at the key that the protocol specifies.
+//! Subscriptions as host records (08 §14.2). A copy of each subscription's latest revision, its
+//! head, is stored at the key that the protocol specifies.
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -22,8 +22,8 @@ use crate::keys::{DOCUMENT_SUFFIX, REVISIONS};
 /// The most subscriptions that one transaction inserts.
 const INSERTS_PER_WRITE: usize = 200;
 
-/// The [`Kind`] for subscriptions. Its values have an empty `ledger`, because ledger entries are backed
-/// up as separate records.
+/// The [`Kind`] for subscriptions. Its values have an empty `ledger`, because ledger entries are
+/// backed up as separate records.
 pub(super) struct Subscriptions;
 
 #[async_trait]
@@ -79,8 +79,8 @@ impl Kind for Subscriptions {
         }
     }
 
-    /// Inserts subscriptions from their backups, skipping any whose carry space or pass is invalid. The
-    /// passes in a carry space are read later, once that space is restored.
+    /// Inserts subscriptions from their backups, skipping any whose carry space or pass is invalid.
+    /// The passes in a carry space are read later, once that space is restored.
     async fn insert(
         records: &Records<'_>,
         backups: &[(SubscriptionId, Subscription)],
@@ -104,9 +104,9 @@ impl Kind for Subscriptions {
             }
         }
         if !unpaid.is_empty() && store.is_any_ledger_empty(&unpaid).await? {
-            // A hosted subscription without any payment or free tier means that hosting was free when
-            // the backup was written. Record that, so that a host which now charges starts a grace
-            // period at its next startup.
+            // A hosted subscription without any payment or free tier means that hosting was free
+            // when the backup was written. Record that, so that a host which now charges starts a
+            // grace period at its next startup.
             store.record_billing_mode(true, records.now).await?;
         }
 
@@ -123,8 +123,9 @@ impl Kind for Subscriptions {
         Ok(())
     }
 
-    /// Replaces the subscription's row with `value`. If that changes the carry space, the spaces that were
-    /// hosted through the old row are retained until the deletion date that the hosting policy sets.
+    /// Replaces the subscription's row with `value`. If that changes the carry space, the spaces
+    /// that were hosted through the old row are retained until the deletion date that the hosting
+    /// policy sets.
     async fn replace(
         records: &Records<'_>,
         id: &SubscriptionId,
@@ -160,9 +161,10 @@ impl Kind for Subscriptions {
         Ok(Some(document::merge(row, backup, is_linear)).filter(|merged| merged != row))
     }
 
-    /// Handles a subscription that has a row although the bucket has a tombstone for it. Keeps the row,
-    /// because the subscription may have been paid for since the deletion, and raises the row's revision
-    /// above the tombstone's. The next sweep decides again whether to delete the subscription.
+    /// Handles a subscription that has a row although the bucket has a tombstone for it. Keeps the
+    /// row, because the subscription may have been paid for since the deletion, and raises the
+    /// row's revision above the tombstone's. The next sweep decides again whether to delete the
+    /// subscription.
     async fn merge_tombstone(
         records: &Records<'_>,
         id: &SubscriptionId,
@@ -194,8 +196,8 @@ impl Kind for Subscriptions {
 }
 
 impl Records<'_> {
-    /// Merges the backups of a subscription and of its ledger into the database. Returns whether the
-    /// database changed.
+    /// Merges the backups of a subscription and of its ledger into the database. Returns whether
+    /// the database changed.
     ///
     /// # Errors
     /// The store or the bucket failed, or one of the backups is unreadable.
@@ -242,7 +244,8 @@ impl HostBucket {
         Ok(Box::pin(history.read()).await?.backup)
     }
 
-    /// Writes a backup of `subscription` without comparing it with the database or an existing backup.
+    /// Writes a backup of `subscription` without comparing it with the database or an existing
+    /// backup.
     pub async fn put_subscription(
         &self,
         subscription: &Subscription,
@@ -260,9 +263,9 @@ pub(crate) fn parse_document_id(name: &str) -> Option<SubscriptionId> {
     )?)
 }
 
-/// Returns the space that a subscription references directly: its carry space, or the space itself for a
-/// self-funded space. If the subscription's invite or pass is unreadable, the constitution is looked up
-/// in the database, where spaces are restored first.
+/// Returns the space that a subscription references directly: its carry space, or the space itself
+/// for a self-funded space. If the subscription's invite or pass is unreadable, the constitution is
+/// looked up in the database, where spaces are restored first.
 async fn referenced_space(
     store: &Store,
     subscription: &Subscription,

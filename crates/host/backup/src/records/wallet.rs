@@ -82,7 +82,8 @@ impl Kind for WalletRecords {
         Ok(())
     }
 
-    /// The bucket's payee of a transfer wins at any revision, because that payee may have been credited.
+    /// The bucket's payee of a transfer wins at any revision, because that payee may have been
+    /// credited.
     async fn merge(
         _: &Records<'_>,
         row: &WalletRecord,
@@ -102,8 +103,8 @@ impl Kind for WalletRecords {
         }))
     }
 
-    /// The scan rebuilds a record from the chain and the ledgers, and cannot continue until the bucket
-    /// has that record.
+    /// The scan rebuilds a record from the chain and the ledgers, and cannot continue until the
+    /// bucket has that record.
     fn supersede_unreadable(row: &WalletRecord, revision: u64) -> Option<WalletRecord> {
         Some(WalletRecord {
             revision: revision.checked_add(1)?,

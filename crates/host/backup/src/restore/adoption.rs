@@ -15,8 +15,9 @@ use crate::metadata::Writers;
 /// Files per store query.
 const PAGE_SIZE: usize = 1_000;
 
-/// Finds the files of a space that the database records as yet to be fetched but that the bucket already
-/// has, and marks them as stored. Returns the number of files adopted in this way. Lists the bucket once.
+/// Finds the files of a space that the database records as yet to be fetched but that the bucket
+/// already has, and marks them as stored. Returns the number of files adopted in this way. Lists
+/// the bucket once.
 ///
 /// A file is adopted if it is under one of the host's own store writers and has a matching chunk
 /// list. An adoption makes a full scrub due, which verifies the content.
@@ -62,9 +63,10 @@ pub async fn adopt_files(
     Ok(adopted)
 }
 
-/// Corrects the file rows that may be older than the bucket's contents, so that the files are adopted or
-/// fetched again. There are two cases. A row may say that a file is stored although its object has since
-/// been deleted. Or a row may say that a file is being deleted although it has been uploaded again.
+/// Corrects the file rows that may be older than the bucket's contents, so that the files are
+/// adopted or fetched again. There are two cases. A row may say that a file is stored although its
+/// object has since been deleted. Or a row may say that a file is being deleted although it has
+/// been uploaded again.
 async fn reset_stale_files(
     store: &Store,
     bucket: &HostBucket,
@@ -77,8 +79,8 @@ async fn reset_stale_files(
     loop {
         let page = store.stored_files(space, after, PAGE_SIZE).await?;
         for file in &page {
-            // A listing can omit a recently written object. So if the file was not listed, confirm with a
-            // direct request that it is missing.
+            // A listing can omit a recently written object. So if the file was not listed, confirm
+            // with a direct request that it is missing.
             let location = FileLocation::from_stored(space, file);
             if !stale.remove(file) && bucket.file_size(&location).await?.is_none() {
                 store
@@ -93,9 +95,9 @@ async fn reset_stale_files(
     }
     let stale: Vec<FileRef> = stale.into_iter().map(|file| file.file_ref).collect();
     for page in stale.chunks(PAGE_SIZE) {
-        // `stale` now has the files that are in the bucket but not recorded as stored. If the row of such a
-        // file says that it is being deleted, end that deletion, so that the file can be adopted or fetched
-        // again. The call ignores all other files.
+        // `stale` now has the files that are in the bucket but not recorded as stored. If the row
+        // of such a file says that it is being deleted, end that deletion, so that the file can be
+        // adopted or fetched again. The call ignores all other files.
         store.finish_deleting_files(lease, space, page).await?;
     }
     Ok(())

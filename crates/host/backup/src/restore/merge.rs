@@ -26,8 +26,8 @@ use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::Records;
 use crate::segments::{SegmentBudget, unrecorded_segments_within};
 
-/// The time allowed for acquiring the leases of all shards, in addition to the wait for other processes'
-/// leases to expire.
+/// The time allowed for acquiring the leases of all shards, in addition to the wait for other
+/// processes' leases to expire.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Renews the first shard's lease, and acquires or renews the others in one batch. Returns the
@@ -46,8 +46,8 @@ pub(super) enum MergeScope {
     /// Restores the spaces whose segments hold versions that the database lacks.
     Differing,
     All,
-    /// Restores all spaces, and also stops hosting the spaces that the bucket no longer lists. Used when
-    /// the bucket is known to be newer than the database.
+    /// Restores all spaces, and also stops hosting the spaces that the bucket no longer lists. Used
+    /// when the bucket is known to be newer than the database.
     Recovery,
 }
 
@@ -87,9 +87,9 @@ struct SpaceMerge {
 pub(super) struct Merge<'a> {
     restore: &'a Restore<'a>,
     store: &'a Store,
-    /// The handle for the tasks of [`Merge::run_all`]. Its operations wait in a queue without a time
-    /// limit, because a wait in the connection pool would time out. The leases are renewed through
-    /// `store`, on a reserved connection.
+    /// The handle for the tasks of [`Merge::run_all`]. Its operations wait in a queue without a
+    /// time limit, because a wait in the connection pool would time out. The leases are renewed
+    /// through `store`, on a reserved connection.
     queued: Arc<Store>,
     bucket: &'a HostBucket,
     progress: &'a RestoreProgress,
@@ -98,8 +98,8 @@ pub(super) struct Merge<'a> {
 }
 
 impl<'a> Merge<'a> {
-    /// Acquires the leases of all other shards for the holder of `first`, which is the lease of shard 0.
-    /// Waits for other holders' leases to expire.
+    /// Acquires the leases of all other shards for the holder of `first`, which is the lease of
+    /// shard 0. Waits for other holders' leases to expire.
     pub(super) async fn lock(restore: &'a Restore<'a>, first: Lease) -> Result<Merge<'a>> {
         let Restore {
             store,
@@ -204,8 +204,9 @@ impl<'a> Merge<'a> {
         };
         let mut restored = Box::pin(self.merge_spaces(scope, priorities)).await?;
 
-        // Merge subscriptions after spaces. If a restored subscription references a space that has no row
-        // yet, the row is created from the subscription instead of from the space's metadata backup.
+        // Merge subscriptions after spaces. If a restored subscription references a space that has
+        // no row yet, the row is created from the subscription instead of from the space's metadata
+        // backup.
         let merged = Box::pin(merge_records(&records, self.restore.ledgers, self.progress)).await?;
         restored.subscriptions = merged.listed;
         restored.restored_subscriptions = merged.restored;
@@ -328,8 +329,8 @@ impl<'a> Merge<'a> {
         if unknown.len() < ids.len() {
             for space in store.update_stale_spaces(&self.leases, &backups).await? {
                 // The database says that the space is being deleted, but the bucket shows that it
-                // was hosted again afterwards. Quarantine the old rows, so that the deletion removes
-                // only those and the space can be restored.
+                // was hosted again afterwards. Quarantine the old rows, so that the deletion
+                // removes only those and the space can be restored.
                 store.quarantine(self.lease(&space), &space).await?;
             }
         }
@@ -362,7 +363,8 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Schedules each listed space among `rows` whose segments have versions that the database lacks.
+    /// Schedules each listed space among `rows` whose segments have versions that the database
+    /// lacks.
     async fn schedule_differing_spaces(
         &self,
         state: &mut SpaceMerge,
@@ -394,10 +396,10 @@ impl<'a> Merge<'a> {
         })
     }
 
-    /// Stops hosting each space among `rows` that the operator references in the database, but whose
-    /// metadata backup has since been deleted from the bucket. The space's data is kept. Spaces that
-    /// only subscriptions reference are not affected, because their passes decide whether they stay
-    /// hosted.
+    /// Stops hosting each space among `rows` that the operator references in the database, but
+    /// whose metadata backup has since been deleted from the bucket. The space's data is kept.
+    /// Spaces that only subscriptions reference are not affected, because their passes decide
+    /// whether they stay hosted.
     async fn release_removed_spaces(
         &self,
         state: &mut SpaceMerge,

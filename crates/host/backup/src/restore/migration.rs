@@ -1,9 +1,9 @@
-//! Converts a bucket of the protocol's reference implementation (the *reference host*) to Holdfast's layout
-//! (08 §15), so that an ordinary restore can load it.
+//! Converts a bucket of the protocol's reference implementation (the *reference host*) to
+//! Holdfast's layout (08 §15), so that an ordinary restore can load it.
 //!
-//! Everything is read before anything is written, and every write can be repeated. A marker exists while
-//! the conversion is incomplete. Segments, files, and the reference host's records of balances and credited
-//! payments stay in place.
+//! Everything is read before anything is written, and every write can be repeated. A marker exists
+//! while the conversion is incomplete. Segments, files, and the reference host's records of
+//! balances and credited payments stay in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,28 +29,29 @@ use crate::records::{Backup, escape, parse_document_id, random};
 use crate::segments::parse_segment;
 use crate::strays::is_left_by_system;
 
-/// The size limit in bytes of an object that records a balance or a credited payment. Larger objects are
-/// not read.
+/// The size limit in bytes of an object that records a balance or a credited payment. Larger
+/// objects are not read.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 
 const CONCURRENT_REQUESTS: usize = 16;
 
-/// The revision that converted documents get. The documents of the protocol's reference implementation have
-/// no revision and count as 0, so the converted ones supersede them.
+/// The revision that converted documents get. The documents of the protocol's reference
+/// implementation have no revision and count as 0, so the converted ones supersede them.
 const FIRST_REVISION: u64 = 1;
 
-/// The balances and credited payments that the protocol's reference implementation stored in the bucket.
+/// The balances and credited payments that the protocol's reference implementation stored in the
+/// bucket.
 #[derive(Debug, Default)]
 pub struct ReferenceBilling {
     funds: BTreeMap<SubscriptionId, ReferenceFund>,
-    /// For each payment that was already credited, the subscription and the key of the ledger entry that
-    /// records the payment.
+    /// For each payment that was already credited, the subscription and the key of the ledger entry
+    /// that records the payment.
     payments: Vec<(SubscriptionId, String)>,
     unreadable: Vec<String>,
 }
 
-/// The data from a bucket of the protocol's reference implementation, ready to be converted to Holdfast's
-/// layout.
+/// The data from a bucket of the protocol's reference implementation, ready to be converted to
+/// Holdfast's layout.
 #[derive(Debug)]
 pub struct Migration {
     billing: ReferenceBilling,
@@ -70,7 +71,8 @@ pub struct MigrationReport {
     pub spaces: u64,
     /// Spaces that have data but no readable pass. They stay in the bucket and are not hosted.
     pub unnamed_spaces: u64,
-    /// Subscriptions whose carry invite or pass is invalid. The conversion removes that invite or pass.
+    /// Subscriptions whose carry invite or pass is invalid. The conversion removes that invite or
+    /// pass.
     pub detached_subscriptions: u64,
     /// The number of subscription balances in the bucket.
     pub funds: u64,
@@ -83,8 +85,8 @@ pub struct MigrationReport {
 }
 
 impl HostBucket {
-    /// Whether the protocol's reference implementation wrote this bucket, and the conversion to Holdfast's
-    /// layout has not been completed.
+    /// Whether the protocol's reference implementation wrote this bucket, and the conversion to
+    /// Holdfast's layout has not been completed.
     pub async fn needs_migration(&self) -> Result<bool, BucketError> {
         match self
             .objects()
@@ -94,24 +96,24 @@ impl HostBucket {
             Err(BucketError::NotFound) => {}
             marker => return marker.map(|_| true),
         }
-        // Look for the reference implementation's data first, and for Holdfast's second. A running Holdfast
-        // also writes subscriptions to the reference implementation's keys, but only after it has written
-        // its own revision objects. So if the first check finds a subscription that Holdfast wrote, the
-        // second check finds Holdfast's objects, and the bucket is not mistaken for one that needs
-        // conversion.
+        // Look for the reference implementation's data first, and for Holdfast's second. A running
+        // Holdfast also writes subscriptions to the reference implementation's keys, but only after
+        // it has written its own revision objects. So if the first check finds a subscription that
+        // Holdfast wrote, the second check finds Holdfast's objects, and the bucket is not mistaken
+        // for one that needs conversion.
         Ok(self.has_reference_data().await? && !self.has_own_data().await?)
     }
 
-    /// Returns the names of the objects below `folder`, except for junk files that the operating system or
-    /// a file manager has left there.
+    /// Returns the names of the objects below `folder`, except for junk files that the operating
+    /// system or a file manager has left there.
     async fn document_names(&self, folder: &str) -> Result<BTreeSet<String>, BucketError> {
         let names = if folder == keys::SPENT_PAYMENTS {
             self.objects().list_parsed(folder, |name, _| {
                 (!is_left_by_system(name)).then(|| name.to_owned())
             })
         } else {
-            // The listing decodes `%3A` to a colon, but these keys contain a literal `%3A`, so escape the
-            // names again.
+            // The listing decodes `%3A` to a colon, but these keys contain a literal `%3A`, so
+            // escape the names again.
             self.objects().list_parsed(folder, |name, _| {
                 (!is_left_by_system(name)).then(|| escape(name))
             })
@@ -151,7 +153,8 @@ impl HostBucket {
 }
 
 impl ReferenceBilling {
-    /// Reads all balances and credited payments that the protocol's reference implementation stored.
+    /// Reads all balances and credited payments that the protocol's reference implementation
+    /// stored.
     pub async fn read(bucket: &HostBucket) -> Result<ReferenceBilling, BucketError> {
         let mut unreadable = Vec::new();
         let funds = bucket.read_documents(keys::FUNDS, parse_fund, &mut unreadable);
@@ -164,8 +167,8 @@ impl ReferenceBilling {
         })
     }
 
-    /// Returns the subscription id and the key of each ledger entry that stands for an imported balance or
-    /// for an imported payment.
+    /// Returns the subscription id and the key of each ledger entry that stands for an imported
+    /// balance or for an imported payment.
     pub fn ledger_keys(&self) -> impl Iterator<Item = (&SubscriptionId, &str)> {
         let payments = self.payments.iter().map(|(id, key)| (id, key.as_str()));
         self.funds
@@ -240,17 +243,17 @@ impl Migration {
         } else if let Some(pass) = subscription.self_funded_pass() {
             self.add_space(pass.space());
         } else {
-            // Remove any invalid invite or pass. The subscription's status then tells the devices to send
-            // a new one.
+            // Remove any invalid invite or pass. The subscription's status then tells the devices
+            // to send a new one.
             self.detached_subscriptions += u64::from(subscription.detach());
         }
         self.subscriptions.insert(subscription.id, subscription);
         Ok(())
     }
 
-    /// Adds the space that each pass in a carry space names. Superseded passes are included, because only
-    /// the worker can judge which passes stand. The sweep later releases a restored space that has no
-    /// standing pass.
+    /// Adds the space that each pass in a carry space names. Superseded passes are included,
+    /// because only the worker can judge which passes stand. The sweep later releases a restored
+    /// space that has no standing pass.
     async fn add_passes(
         &mut self,
         bucket: &HostBucket,
@@ -306,15 +309,15 @@ impl Migration {
         }
     }
 
-    /// Converts the bucket to Holdfast's layout. The protocol's reference implementation cannot use the
-    /// bucket afterwards. `now` is in Unix seconds.
+    /// Converts the bucket to Holdfast's layout. The protocol's reference implementation cannot use
+    /// the bucket afterwards. `now` is in Unix seconds.
     ///
     /// `database` has the database's current checkpoint. The bucket gets a later checkpoint, so the
     /// database counts as rolled back and no host serves before the converted data is restored.
     ///
     /// # Errors
-    /// [`BucketError::InvalidDocument`], before any change, if an object was unreadable. After any other
-    /// error, repeat both `Migration::read` and this call.
+    /// [`BucketError::InvalidDocument`], before any change, if an object was unreadable. After any
+    /// other error, repeat both `Migration::read` and this call.
     pub async fn write(
         mut self,
         bucket: &HostBucket,
@@ -342,8 +345,8 @@ impl Migration {
         }
 
         bucket.put(keys::MIGRATION, "{}").await?;
-        // Mark the store writers of the reference implementation as this host's own, so that their objects
-        // can be adopted, compacted and deleted.
+        // Mark the store writers of the reference implementation as this host's own, so that their
+        // objects can be adopted, compacted and deleted.
         for_each(self.writers, |(space, writers)| async move {
             for writer in &writers {
                 bucket
@@ -378,8 +381,8 @@ impl Migration {
         })
         .await?;
 
-        // Record the current time as a heartbeat (the last time at which the host was running). A long
-        // delay until the host's first start then counts as an outage.
+        // Record the current time as a heartbeat (the last time at which the host was running). A
+        // long delay until the host's first start then counts as an outage.
         bucket.put_heartbeat(now, secret, random()?).await?;
         bucket.require_recovery(database).await?;
         bucket.delete(keys::MIGRATION).await

@@ -1,12 +1,13 @@
 //! Restores a lost or rolled-back database from the bucket (08 §15).
 //!
-//! [`Restore`] runs as `holdfast restore`, and at start-up if the database is older than the bucket.
-//! Every step can be repeated.
+//! [`Restore`] runs as `holdfast restore`, and at start-up if the database is older than the
+//! bucket. Every step can be repeated.
 //!
 //! 1. `migration` converts a reference host's bucket, if that is what it finds.
 //! 2. `merge` puts the operators' decisions in force. It then registers the bucket's spaces and
 //!    schedules them for restore. `unknown` decides about those that have a tombstone.
-//! 3. `records` merges subscriptions, ledgers, reminder addresses, the audit log and wallet records.
+//! 3. `records` merges subscriptions, ledgers, reminder addresses, the audit log and wallet
+//!    records.
 //! 4. The host starts to serve. Each space's worker feeds the segments to the space's engine
 //!    (`worker/src/space/bucket_reader`), and then calls `reconciliation` and `adoption` to record
 //!    which segments and files the bucket has.
@@ -45,8 +46,8 @@ pub use unknown::{UnknownSpaceOutcome, listed_spaces, resolve_unknown_space};
 /// Rows written to the database in one step.
 const PAGE_SIZE: usize = 500;
 
-/// How often a starting process checks whether another process has finished recovering the database from a
-/// rollback.
+/// How often a starting process checks whether another process has finished recovering the database
+/// from a rollback.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 type Result<T, E = RestoreError> = std::result::Result<T, E>;
@@ -89,8 +90,8 @@ pub struct RestoreSummary {
     pub scheduled: u64,
     /// Spaces whose interrupted deletion will be resumed.
     pub deleting: u64,
-    /// The number of spaces that are no longer hosted because the bucket shows that the operator removed
-    /// them, which the outdated database did not know. Their rows are kept.
+    /// The number of spaces that are no longer hosted because the bucket shows that the operator
+    /// removed them, which the outdated database did not know. Their rows are kept.
     pub released: u64,
     /// Subscriptions that the bucket has.
     pub subscriptions: u64,
@@ -100,13 +101,14 @@ pub struct RestoreSummary {
     pub ledger_entries: u64,
     /// The number of metadata backups and host records in the bucket that cannot be read.
     pub unreadable: u64,
-    /// A summary of the bucket's contents, if the protocol's reference implementation wrote the bucket. If
-    /// the summary lists unreadable objects, the bucket was not converted and nothing was restored.
+    /// A summary of the bucket's contents, if the protocol's reference implementation wrote the
+    /// bucket. If the summary lists unreadable objects, the bucket was not converted and nothing
+    /// was restored.
     pub migration: Option<MigrationReport>,
 }
 
-/// Restores a database from its bucket. Holds the database, the bucket and the host settings that a restore
-/// needs.
+/// Restores a database from its bucket. Holds the database, the bucket and the host settings that a
+/// restore needs.
 pub struct Restore<'a> {
     /// The database to restore.
     pub store: &'a Store,
@@ -118,8 +120,8 @@ pub struct Restore<'a> {
     pub policy: Policy,
     /// The ledgers that are merged before the host serves.
     pub ledgers: LedgerScope,
-    /// Reads the host key and derives from it the secret that decrypts the backups. Called only if the
-    /// bucket has to be converted or merged into the database.
+    /// Reads the host key and derives from it the secret that decrypts the backups. Called only if
+    /// the bucket has to be converted or merged into the database.
     pub read_secret: Box<dyn Fn() -> Result<BucketSecret, SecretError> + Send + Sync + 'a>,
     /// Returns the current time, in seconds since 1970.
     pub clock: fn() -> u64,
@@ -128,9 +130,9 @@ pub struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Converts a bucket of the protocol's reference implementation to Holdfast's layout, and returns a
-    /// report of its contents. If the report lists unreadable objects, nothing was converted. Returns
-    /// `None` if the bucket needs no conversion.
+    /// Converts a bucket of the protocol's reference implementation to Holdfast's layout, and
+    /// returns a report of its contents. If the report lists unreadable objects, nothing was
+    /// converted. Returns `None` if the bucket needs no conversion.
     pub fn migrate(&self) -> BoxFuture<'_, Result<Option<MigrationReport>>> {
         Box::pin(async move {
             if !self.bucket.needs_migration().await? {
@@ -151,8 +153,8 @@ impl Restore<'_> {
         })
     }
 
-    /// Recovers the database if it is older than the bucket, or waits for another process to do so. Then
-    /// arms the rollback detector. Returns `None` if this process recovered nothing.
+    /// Recovers the database if it is older than the bucket, or waits for another process to do so.
+    /// Then arms the rollback detector. Returns `None` if this process recovered nothing.
     ///
     /// `holder` must be unique to this call.
     pub fn recover(&self, holder: Holder) -> BoxFuture<'_, Result<Option<RestoreSummary>>> {
@@ -162,9 +164,10 @@ impl Restore<'_> {
             loop {
                 let status = bucket.checkpoint_status(store).await?;
                 let watermark = status.watermark();
-                // Skip the recovery only if there is no sign of a rollback, and no damaged checkpoint
-                // object could hide one. A starting host must assume the worst of such an object, because
-                // the checkpoints are its only evidence of a rollback that happened while it was stopped.
+                // Skip the recovery only if there is no sign of a rollback, and no damaged
+                // checkpoint object could hide one. A starting host must assume the worst of such
+                // an object, because the checkpoints are its only evidence of a rollback that
+                // happened while it was stopped.
                 if !status.needs_recovery() && !status.may_hide_rollback() {
                     status.repair_slots(bucket).await?;
                     store.detector().arm(watermark);
@@ -176,7 +179,8 @@ impl Restore<'_> {
                     continue;
                 }
 
-                // Only one process may run the recovery: the one that acquires the lease of shard 0.
+                // Only one process may run the recovery: the one that acquires the lease of
+                // shard 0.
                 let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
                 let AcquireOutcome::Acquired(first) = first.await? else {
                     self.progress.begin(RestorePhase::Waiting);
@@ -201,9 +205,9 @@ impl Restore<'_> {
         })
     }
 
-    /// Schedules a restore of every space that has newer data in the bucket than in the database, or of
-    /// every space if `all` is set, whatever the checkpoints say. Also merges the host records. `first`
-    /// is the lease of shard 0, which this call releases.
+    /// Schedules a restore of every space that has newer data in the bucket than in the database,
+    /// or of every space if `all` is set, whatever the checkpoints say. Also merges the host
+    /// records. `first` is the lease of shard 0, which this call releases.
     pub fn merge(&self, first: Lease, all: bool) -> BoxFuture<'_, Result<RestoreSummary>> {
         Box::pin(async move {
             let merge = Merge::lock(self, first).await?;

@@ -9,10 +9,10 @@ use store::{Lease, SegmentKey, SegmentReplacement, Store};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 
-/// Deletes the database rows of segments that are missing from the bucket. `unlisted` has the recorded
-/// segments that a listing of the bucket did not show, and a direct request confirms that each is missing.
-/// The versions of a missing segment are queued for another flush, unless a remaining segment contains
-/// them.
+/// Deletes the database rows of segments that are missing from the bucket. `unlisted` has the
+/// recorded segments that a listing of the bucket did not show, and a direct request confirms that
+/// each is missing. The versions of a missing segment are queued for another flush, unless a
+/// remaining segment contains them.
 pub async fn forget_missing_segments(
     store: &Store,
     bucket: &HostBucket,
@@ -25,8 +25,8 @@ pub async fn forget_missing_segments(
         let Some(name) = SegmentName::parse(&key.name) else {
             continue;
         };
-        // A listing can omit a recently written object, so confirm with a direct request that the segment
-        // is missing.
+        // A listing can omit a recently written object, so confirm with a direct request that the
+        // segment is missing.
         match bucket.get_segment(space, &key.writer, &name).await {
             Err(BucketError::NotFound) => {
                 missing.insert(key);

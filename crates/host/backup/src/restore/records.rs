@@ -28,9 +28,9 @@ pub(super) async fn restore_decisions(
     records: &Records<'_>,
     progress: &RestoreProgress,
 ) -> Result<(), BackupError> {
-    // Resetting the reviews also records in the database that a restore is running. That must happen before
-    // the decisions are restored. Otherwise, restoring an account's suspension would pause the account's
-    // carry space.
+    // Resetting the reviews also records in the database that a restore is running. That must
+    // happen before the decisions are restored. Otherwise, restoring an account's suspension would
+    // pause the account's carry space.
     records.store.reset_reviews().await?;
     // End all operator sessions, because a rollback revives the sessions that had been ended.
     records.store.end_sessions(None).await?;
@@ -38,9 +38,9 @@ pub(super) async fn restore_decisions(
     recovery.run(&[RecordKind::Decision]).await.map(drop)
 }
 
-/// Merges the host records as `holdfast restore` does: inserts the records that the database lacks, merges
-/// those that may differ from their backups, and schedules the backstop. Idempotent, and does not change
-/// the bucket. `now` is in seconds since 1970.
+/// Merges the host records as `holdfast restore` does: inserts the records that the database lacks,
+/// merges those that may differ from their backups, and schedules the backstop. Idempotent, and
+/// does not change the bucket. `now` is in seconds since 1970.
 ///
 /// # Errors
 /// The store or the bucket failed. A repeat skips the records that were restored.
@@ -62,8 +62,8 @@ pub async fn restore_records(
     Box::pin(merge_records(&records, LedgerScope::All, &progress)).await
 }
 
-/// Like [`restore_records`], but merges only the ledgers in `ledgers`. The store of `records` must be
-/// limited by a [`store::ConcurrencyLimit`], because the merge runs more tasks than the pool has
+/// Like [`restore_records`], but merges only the ledgers in `ledgers`. The store of `records` must
+/// be limited by a [`store::ConcurrencyLimit`], because the merge runs more tasks than the pool has
 /// connections.
 pub(super) async fn merge_records(
     records: &Records<'_>,
@@ -80,17 +80,18 @@ pub(super) async fn merge_records(
     // The empty cursor restarts a backstop that was in progress, or that the rollback has revived.
     store.set_host_property(BACKSTOP_PROGRESS, Some("")).await?;
     if policy.free_tier.is_some() {
-        // Record that the free tier is on. If the host is next started without the free tier, the restored
-        // accounts then get a grace period.
+        // Record that the free tier is on. If the host is next started without the free tier, the
+        // restored accounts then get a grace period.
         store.record_free_tier(true, now).await?;
     }
     store.reset_reviews().await?;
     if let Some(heartbeat) = bucket.heartbeat(secret).await?
         && store.milestone(Milestone::Heartbeat).await? < Some(heartbeat)
     {
-        // Restore the time at which the host last ran. The time since then is an outage. Until the host has
-        // recorded that outage, balances are computed as of the restored time. With a rolled-back time, a
-        // new ledger entry would sort before the entries that the backstop has yet to merge.
+        // Restore the time at which the host last ran. The time since then is an outage. Until the
+        // host has recorded that outage, balances are computed as of the restored time. With a
+        // rolled-back time, a new ledger entry would sort before the entries that the backstop has
+        // yet to merge.
         store.set_milestone(Milestone::Heartbeat, heartbeat).await?;
     }
 

@@ -15,16 +15,18 @@ use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::RecordPass;
 use crate::segments::{SegmentBudget, parse_segment};
 
-/// The maximum number of times that a space's segments are listed. The listing is repeated if a listed
-/// segment is gone, because a running host may have compacted it.
+/// The maximum number of times that a space's segments are listed. The listing is repeated if a
+/// listed segment is gone, because a running host may have compacted it.
 const MAX_LISTINGS: usize = 5;
 
-/// The result of a rehearsal: counts of what a restore would recover, and of what it could not read.
+/// The result of a rehearsal: counts of what a restore would recover, and of what it could not
+/// read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RehearsalReport {
     /// Spaces with a readable metadata backup.
     pub spaces: u64,
-    /// The number of distinct versions in all spaces. Versions in a corrupt segment are not counted.
+    /// The number of distinct versions in all spaces. Versions in a corrupt segment are not
+    /// counted.
     pub versions: u64,
     /// The files of all spaces that have a matching chunk list. The files' contents are not read.
     pub files: u64,
@@ -47,15 +49,15 @@ pub struct RehearsalReport {
     /// Spaces without any readable version. Nothing was ever written to them, their first flush is
     /// still pending, or their segments were lost.
     pub empty_spaces: u64,
-    /// The number of spaces that have a writer marker but no metadata backup. Either the space is retained,
-    /// or its metadata backup was lost. Such a space is restored when it is hosted again. This report's
-    /// counts of versions and files include these spaces.
+    /// The number of spaces that have a writer marker but no metadata backup. Either the space is
+    /// retained, or its metadata backup was lost. Such a space is restored when it is hosted again.
+    /// This report's counts of versions and files include these spaces.
     pub unlisted_spaces: u64,
 }
 
 impl HostBucket {
-    /// Reads what a restore would read, and reports what it would recover. Needs only read access to the
-    /// bucket, and is safe while a host is running.
+    /// Reads what a restore would read, and reports what it would recover. Needs only read access
+    /// to the bucket, and is safe while a host is running.
     ///
     /// # Errors
     /// The bucket failed.

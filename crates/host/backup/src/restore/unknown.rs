@@ -1,5 +1,6 @@
-//! Handles spaces that are in the bucket but have no database row. Either the row was lost, or the space
-//! was deleted and the bucket is an outdated copy. The revision of the space's tombstone tells which.
+//! Handles spaces that are in the bucket but have no database row. Either the row was lost, or the
+//! space was deleted and the bucket is an outdated copy. The revision of the space's tombstone
+//! tells which.
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -13,8 +14,8 @@ use crate::metadata::Writers;
 /// What [`resolve_unknown_space`] did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownSpaceOutcome {
-    /// Nothing was changed. For example, the space has no metadata backup because it is only retained, or
-    /// the listing that showed the space was stale.
+    /// Nothing was changed. For example, the space has no metadata backup because it is only
+    /// retained, or the listing that showed the space was stale.
     Unchanged,
     /// The space was scheduled for restore.
     Restoring,
@@ -31,8 +32,8 @@ pub fn listed_spaces(bucket: &HostBucket) -> BoxStream<'_, Result<ContentId, Buc
     bucket.hosted_space_ids().chain(marked).boxed()
 }
 
-/// Handles a space that is in the bucket but has no database row. Schedules the space for restore, or
-/// deletes it again if its objects are older than its tombstone.
+/// Handles a space that is in the bucket but has no database row. Schedules the space for restore,
+/// or deletes it again if its objects are older than its tombstone.
 ///
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
@@ -55,16 +56,16 @@ pub async fn resolve_unknown_space(
             .as_ref()
             .is_none_or(|document| document.revision < at)
     }) {
-        // Check the writer markers too: the space may have been hosted again, and its new metadata backup
-        // lost.
+        // Check the writer markers too: the space may have been hosted again, and its new metadata
+        // backup lost.
         let writers = Writers::read(store, bucket, &space).await?;
         if !writers.is_hosted_again && !writers.undecided.is_empty() {
             return Ok(UnknownSpaceOutcome::Unreadable);
         }
 
-        // If the space has no metadata backup, delete it only if the marker of every store writer is older
-        // than the tombstone. A marker without a revision does not count as older, and so prevents the
-        // deletion, because it may belong to an archive import that is in progress.
+        // If the space has no metadata backup, delete it only if the marker of every store writer
+        // is older than the tombstone. A marker without a revision does not count as older, and so
+        // prevents the deletion, because it may belong to an archive import that is in progress.
         let is_deleted =
             document.is_some() || (!writers.deleted.is_empty() && writers.own.is_empty());
         if !writers.is_hosted_again && is_deleted {

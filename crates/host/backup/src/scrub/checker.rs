@@ -21,8 +21,8 @@ use crate::segments::encode_version;
 /// Validates the versions of one space. Shared between threads.
 pub(super) struct VersionChecker {
     space: ContentId,
-    /// Judges versions against the space's access history. `None` if that history is corrupt or too long
-    /// to replay, in which case access is not checked.
+    /// Judges versions against the space's access history. `None` if that history is corrupt or too
+    /// long to replay, in which case access is not checked.
     judge: Option<Mutex<Judge>>,
     /// A pool of idle validators. It grows on demand, up to one validator per thread.
     validators: Mutex<Vec<Validator>>,
@@ -33,13 +33,14 @@ pub(super) struct VersionPage {
     pub(super) versions: Vec<StoredVersion>,
     /// The timestamp in each version's sync item, in seconds, by version id.
     pub(super) timestamps: Arc<HashMap<ContentId, u64>>,
-    /// The database rows of the versions, and of the first and the current version of each one's record.
+    /// The database rows of the versions, and of the first and the current version of each one's
+    /// record.
     pub(super) rows: RowSet,
 }
 
 impl VersionChecker {
-    /// Creates a checker. If a `constitution` is given and the access history is intact, replays the
-    /// history so that the checker can check access too.
+    /// Creates a checker. If a `constitution` is given and the access history is intact, replays
+    /// the history so that the checker can check access too.
     pub(super) async fn load(
         store: &Store,
         space: ContentId,
@@ -63,8 +64,8 @@ impl VersionChecker {
         })
     }
 
-    /// Validates a page of versions and returns their inconsistencies. Signature verification dominates
-    /// the cost.
+    /// Validates a page of versions and returns their inconsistencies. Signature verification
+    /// dominates the cost.
     pub(super) fn check(&self, page: &VersionPage) -> Vec<InconsistencyKind> {
         let pooled = self.validators.lock().pop();
         let mut validator = pooled.unwrap_or_default();
@@ -98,8 +99,8 @@ fn validate(
     validated.map_err(|refusal| refusal.reason())
 }
 
-/// Checks that a valid version matches its database row, and does not supersede the version that the
-/// database records as current.
+/// Checks that a valid version matches its database row, and does not supersede the version that
+/// the database records as current.
 fn check_rows(
     page: &VersionPage,
     id: ContentId,
@@ -145,8 +146,8 @@ fn check_access(
     })
 }
 
-/// Waits for a check that runs on a blocking thread. A check that panics or is cancelled fails the scrub,
-/// because reporting it as damage would start repairs of intact data.
+/// Waits for a check that runs on a blocking thread. A check that panics or is cancelled fails the
+/// scrub, because reporting it as damage would start repairs of intact data.
 pub(super) async fn join_check<T>(check: tokio::task::JoinHandle<T>) -> Result<T, BucketError> {
     check.await.map_err(|_| BucketError::CheckInterrupted)
 }

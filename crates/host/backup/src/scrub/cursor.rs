@@ -11,9 +11,9 @@ use super::repair::RepairOutcome;
 use super::report::{InconsistencyKind, ScrubReport};
 use super::{CompletedChecks, ScrubPosition};
 
-/// The maximum number of passes over a space in one scrub. A damaged space can need four: one that triggers
-/// a rebuild, one that triggers a restore, one that repairs the bucket, and one that confirms the repairs.
-/// Damage that remains after the last pass is left to the next scrub.
+/// The maximum number of passes over a space in one scrub. A damaged space can need four: one that
+/// triggers a rebuild, one that triggers a restore, one that repairs the bucket, and one that
+/// confirms the repairs. Damage that remains after the last pass is left to the next scrub.
 const MAX_PASSES: u32 = 5;
 
 /// The state of an unfinished scrub. The default is the start of the first pass.
@@ -28,11 +28,11 @@ pub struct ScrubCursor {
     current: Findings,
     /// Whether this pass has attempted a repair.
     is_attempted: bool,
-    /// Whether this pass has found that the space may lack versions, so that its quarantined copies must
-    /// be kept.
+    /// Whether this pass has found that the space may lack versions, so that its quarantined copies
+    /// must be kept.
     needs_copies: bool,
-    /// The checks that this pass can skip, because they were made when the space's objects were listed
-    /// before the scrub (see `survey_space`).
+    /// The checks that this pass can skip, because they were made when the space's objects were
+    /// listed before the scrub (see `survey_space`).
     checked: CompletedChecks,
 }
 
@@ -58,8 +58,8 @@ impl ScrubCursor {
         self.position
     }
 
-    /// Returns the checks that this pass can skip, because they were made when the space's objects were
-    /// listed before the scrub (see `survey_space`).
+    /// Returns the checks that this pass can skip, because they were made when the space's objects
+    /// were listed before the scrub (see `survey_space`).
     pub fn checked(&self) -> CompletedChecks {
         self.checked
     }
@@ -69,15 +69,15 @@ impl ScrubCursor {
         self.current.is_empty()
     }
 
-    /// Whether this is the last pass that the scrub may make. No further pass would check a restore or a
-    /// rebuild that started now.
+    /// Whether this is the last pass that the scrub may make. No further pass would check a restore
+    /// or a rebuild that started now.
     pub fn is_last_pass(&self) -> bool {
         self.passes + 1 >= MAX_PASSES
     }
 
-    /// Records the findings of one slice (a bounded part of a pass over the space) and the outcome of their
-    /// repair. Then moves the cursor to the next slice, or to a new pass. Returns false if the scrub has
-    /// ended.
+    /// Records the findings of one slice (a bounded part of a pass over the space) and the outcome
+    /// of their repair. Then moves the cursor to the next slice, or to a new pass. Returns false if
+    /// the scrub has ended.
     pub fn advance(&mut self, report: &ScrubReport, repair: RepairOutcome) -> bool {
         self.current.add(report);
         self.needs_copies |= report

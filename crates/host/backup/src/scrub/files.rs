@@ -1,5 +1,5 @@
-//! Scrubs a space's files. Verifies every chunk of the files that are recorded as stored or as lost, and
-//! finds unrecorded files in the bucket.
+//! Scrubs a space's files. Verifies every chunk of the files that are recorded as stored or as
+//! lost, and finds unrecorded files in the bucket.
 
 use std::collections::HashSet;
 use std::ops::Bound;
@@ -18,13 +18,13 @@ use crate::metadata::Writers;
 /// Files per store query.
 const PAGE_SIZE: usize = 500;
 
-/// The search for unrecorded files is skipped in a space with more files than this, because it needs
-/// about 200 bytes of memory per file.
+/// The search for unrecorded files is skipped in a space with more files than this, because it
+/// needs about 200 bytes of memory per file.
 const MAX_LISTED_FILES: u64 = 500_000;
 
 impl Scrubber<'_> {
-    /// Checks one file. If the file is not intact at its recorded location, also searches the bucket for
-    /// another copy. Returns the findings, and the cost in bytes as
+    /// Checks one file. If the file is not intact at its recorded location, also searches the
+    /// bucket for another copy. Returns the findings, and the cost in bytes as
     /// [`ScrubThrottle`](super::ScrubThrottle) counts them.
     ///
     /// # Errors
@@ -100,16 +100,16 @@ impl Scrubber<'_> {
             ),
         };
 
-        // Report the inconsistency only if the file's row is unchanged, because the file may have been
-        // deleted or replaced during the check.
+        // Report the inconsistency only if the file's row is unchanged, because the file may have
+        // been deleted or replaced during the check.
         if self.kept_file(file.file_ref.id).await? == Some(kept) {
             self.report.add(kind, source);
         }
         Ok(source == RepairSource::Bucket)
     }
 
-    /// Lists the space's files in the bucket, and reports the files that the database does not record and
-    /// the missing writer markers. If `only` is given, the other files are ignored.
+    /// Lists the space's files in the bucket, and reports the files that the database does not
+    /// record and the missing writer markers. If `only` is given, the other files are ignored.
     pub(super) async fn check_unrecorded_files(
         &mut self,
         row: &KeptSpace,
@@ -122,8 +122,8 @@ impl Scrubber<'_> {
             return Ok(());
         }
 
-        // List the bucket before reading the database's file rows. In the opposite order, a file that was
-        // stored between the two reads would be reported as unrecorded.
+        // List the bucket before reading the database's file rows. In the opposite order, a file
+        // that was stored between the two reads would be reported as unrecorded.
         let mut listed = bucket.list_files(space).await?;
         self.pace(64 * listed.len() as u64).await;
         listed.retain(|file| file.size > 0 && only.is_none_or(|id| id == file.location.file));
@@ -135,9 +135,9 @@ impl Scrubber<'_> {
         let stored = self.stored_locations().await?;
         for file in &listed {
             let writer = file.location.writer;
-            // If the database records a file as stored under a store writer, that writer is the host's own.
-            // This holds even if the writer has neither a marker nor a database row, because a restore
-            // adopts files without recording their store writers.
+            // If the database records a file as stored under a store writer, that writer is the
+            // host's own. This holds even if the writer has neither a marker nor a database row,
+            // because a restore adopts files without recording their store writers.
             if stored.contains(&file.location) && writers.own.insert(writer) {
                 writers.unmarked.insert(writer);
             }
@@ -154,10 +154,10 @@ impl Scrubber<'_> {
         });
         let mut copies = Vec::new();
         for file in pending_copies(store, space, &listed).await? {
-            // These files are in the bucket, although the database records them as yet to be fetched. Skip
-            // a copy that is at the location that the database records for the file. In that case, either
-            // the file is marked as lost and `check_next_files` has already verified the copy, or the upload is
-            // still in progress.
+            // These files are in the bucket, although the database records them as yet to be
+            // fetched. Skip a copy that is at the location that the database records for the file.
+            // In that case, either the file is marked as lost and `check_next_files` has already
+            // verified the copy, or the upload is still in progress.
             let recorded = store.file_upload(space, &file.file_ref).await?;
             if recorded.is_none_or(|upload| upload.writer != file.writer) {
                 copies.push(file);
@@ -176,8 +176,8 @@ impl Scrubber<'_> {
             }
         }
 
-        // Report the files that the database does not know. Skip a file without a chunk list, because its
-        // upload may still be in progress.
+        // Report the files that the database does not know. Skip a file without a chunk list,
+        // because its upload may still be in progress.
         for file in listed.iter().filter(|file| file.has_list && only.is_none()) {
             if !store.knows_file(space, &file.location.file).await? {
                 self.report.orphaned_files.push(file.to_stored());
@@ -205,8 +205,8 @@ impl Scrubber<'_> {
         }
     }
 
-    /// Removes the first batch from `files` and verifies it. Returns each file of the batch with its
-    /// fault, if any.
+    /// Removes the first batch from `files` and verifies it. Returns each file of the batch with
+    /// its fault, if any.
     async fn verify_batch(
         &self,
         files: &mut &[StoredFile],

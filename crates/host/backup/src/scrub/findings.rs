@@ -66,8 +66,9 @@ impl Findings {
         }
     }
 
-    /// Adds the findings of a `later` scrub pass, but only for the kinds of difference that `self` does not
-    /// have yet. The other kinds are skipped because the same differences could be counted twice.
+    /// Adds the findings of a `later` scrub pass, but only for the kinds of difference that `self`
+    /// does not have yet. The other kinds are skipped because the same differences could be counted
+    /// twice.
     pub(super) fn merge(&mut self, later: &Findings) {
         let new = later
             .differences

@@ -19,9 +19,10 @@ impl Scrubber<'_> {
         let store = self.store;
         let bucket = self.bucket;
         let space = self.space;
-        // The caller must have read `row` before the metadata backup is read here. A new backup is written
-        // to the bucket first, and its revision is recorded in the row afterwards. With this read order, a
-        // concurrent backup thus cannot make the bucket's copy appear older than the revision in `row`.
+        // The caller must have read `row` before the metadata backup is read here. A new backup is
+        // written to the bucket first, and its revision is recorded in the row afterwards. With
+        // this read order, a concurrent backup thus cannot make the bucket's copy appear older than
+        // the revision in `row`.
         let backup = read_backup(bucket, space).await?;
         if is_row_damaged(space, row, backup.as_ref()) {
             let source = match intact_metadata(store, space, row, backup.as_ref()).await? {
@@ -32,8 +33,8 @@ impl Scrubber<'_> {
         }
         let is_outdated = match backup {
             Some(backup) if row.is_referenced => backup.revision < row.backup_revision,
-            // The space is no longer referenced, so its backup should be gone. A restore would host the
-            // space again from a leftover backup.
+            // The space is no longer referenced, so its backup should be gone. A restore would host
+            // the space again from a leftover backup.
             Some(backup) => backup.revision < row.revision && row.backup_revision == row.revision,
             None => row.is_referenced,
         };
@@ -59,9 +60,10 @@ impl Scrubber<'_> {
         if self.checked.markers && store.tombstones(&[*space]).await?.is_empty() {
             return Ok(());
         }
-        // Read the segment rows before listing the writer markers. A store writer's marker is written
-        // before its first segment, so the listing then has the marker for every segment that was read. In
-        // the opposite order, a concurrent flush could make a marker appear to be missing.
+        // Read the segment rows before listing the writer markers. A store writer's marker is
+        // written before its first segment, so the listing then has the marker for every segment
+        // that was read. In the opposite order, a concurrent flush could make a marker appear to be
+        // missing.
         let segments = store.segment_keys(space).await?;
         let mut used: BTreeSet<_> = segments.iter().map(|segment| segment.writer).collect();
         let writers = Writers::read(store, self.bucket, space).await?;
@@ -108,9 +110,9 @@ fn is_row_damaged(space: &ContentId, row: &KeptSpace, backup: Option<&SpaceMetad
         || !read_key.is_ok_and(|key| current.is_none_or(|backup| backup.read_key == key))
 }
 
-/// Recovers a space's constitution and read key from the database and the backup. The constitution is any
-/// copy whose hash is the space's id. The read key is the backup's, unless the row is newer. Returns
-/// `None` if either has no intact copy.
+/// Recovers a space's constitution and read key from the database and the backup. The constitution
+/// is any copy whose hash is the space's id. The read key is the backup's, unless the row is newer.
+/// Returns `None` if either has no intact copy.
 pub(super) async fn intact_metadata(
     store: &Store,
     space: &ContentId,

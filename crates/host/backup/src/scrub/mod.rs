@@ -1,9 +1,9 @@
 //! Scrubbing: compares the store with the bucket, and checks each of them.
 //!
-//! One algorithm serves spaces of every size. A *step* checks a bounded part of a space, and a *slice*
-//! is as many steps as a byte budget allows. A *pass* takes the steps of [`ScrubPosition`] in order.
-//! Concurrent writes are allowed: a step that finds something is repeated, and only what both
-//! attempts found is reported.
+//! One algorithm serves spaces of every size. A *step* checks a bounded part of a space, and a
+//! *slice* is as many steps as a byte budget allows. A *pass* takes the steps of [`ScrubPosition`]
+//! in order. Concurrent writes are allowed: a step that finds something is repeated, and only what
+//! both attempts found is reported.
 //!
 //! Only `repair` writes anything. `cursor` decides when a scrub needs another pass.
 
@@ -43,26 +43,27 @@ pub use report::{
 pub use resources::ScrubResources;
 pub use survey::{CompletedChecks, Survey, survey_space};
 
-/// The number of bytes that a scrub's rate limit charges for one request or one signature check; see
-/// [`ScrubThrottle::bytes_per_second`].
+/// The number of bytes that a scrub's rate limit charges for one request or one signature check;
+/// see [`ScrubThrottle::bytes_per_second`].
 const REQUEST_BYTES: u64 = 64 << 10;
 
-/// A position in a scrub's pass over a space, which says what the next step checks. A pass goes through
-/// the variants in order.
+/// A position in a scrub's pass over a space, which says what the next step checks. A pass goes
+/// through the variants in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScrubPosition {
     /// Checks the space's row, its counters, its metadata backup and its store writers.
     #[default]
     Metadata,
-    /// Checks the versions and sums of one collection. The first field is a collection number: the step
-    /// takes the first collection with at least that number. The second field is the timestamp and id at
-    /// which the first run to check starts, or `None` to start at the beginning of the collection.
+    /// Checks the versions and sums of one collection. The first field is a collection number: the
+    /// step takes the first collection with at least that number. The second field is the timestamp
+    /// and id at which the first run to check starts, or `None` to start at the beginning of the
+    /// collection.
     Versions(i64, Option<(u64, [u8; 32])>),
-    /// Looks for versions that the space lacks, but that exist in its quarantined rows or in segments that
-    /// the database does not record.
+    /// Looks for versions that the space lacks, but that exist in its quarantined rows or in
+    /// segments that the database does not record.
     Unrestored,
-    /// Checks that the database either lists each version in a segment or has queued it for a flush. The
-    /// check starts after this version id, or at the first version for `None`.
+    /// Checks that the database either lists each version in a segment or has queued it for a
+    /// flush. The check starts after this version id, or at the first version for `None`.
     Coverage(Option<[u8; 32]>),
     /// Checks the first recorded segment at or after this store writer and counter.
     Segments(WriterId, u64),
@@ -98,7 +99,8 @@ impl ScrubPosition {
 pub struct ScrubThrottle {
     /// The number of validation threads. At least one is used.
     pub threads: usize,
-    /// The rate limit for reads. Each request and each signature check counts as an additional 64 KiB.
+    /// The rate limit for reads. Each request and each signature check counts as an additional 64
+    /// KiB.
     pub bytes_per_second: u64,
     /// The amount of work that one call of `Scrubber::slice` may do, in bytes as counted for
     /// `bytes_per_second`. The call returns after the check that uses up this budget.
@@ -106,8 +108,8 @@ pub struct ScrubThrottle {
 }
 
 impl ScrubThrottle {
-    /// Returns a throttle that uses all cores and never sleeps. With it, one call of `Scrubber::slice`
-    /// checks about 60,000 versions.
+    /// Returns a throttle that uses all cores and never sleeps. With it, one call of
+    /// `Scrubber::slice` checks about 60,000 versions.
     pub fn unlimited() -> ScrubThrottle {
         ScrubThrottle {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
@@ -125,8 +127,8 @@ pub struct Scrubber<'a> {
     throttle: ScrubThrottle,
     resources: Arc<ScrubResources>,
     started_at: Instant,
-    /// The work done so far: the bytes read, plus a fixed charge for each request and signature check. See
-    /// [`ScrubThrottle::bytes_per_second`].
+    /// The work done so far: the bytes read, plus a fixed charge for each request and signature
+    /// check. See [`ScrubThrottle::bytes_per_second`].
     cost: AtomicU64,
     /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
@@ -136,7 +138,8 @@ pub struct Scrubber<'a> {
 }
 
 impl<'a> Scrubber<'a> {
-    /// Creates a scrubber for one slice (a bounded part) of the scrub of `space`. Reads nothing yet.
+    /// Creates a scrubber for one slice (a bounded part) of the scrub of `space`. Reads nothing
+    /// yet.
     pub fn new(
         store: &'a Store,
         bucket: &'a HostBucket,
@@ -157,8 +160,8 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Makes the scrubber skip the checks in `checked`, which [`survey_space`] has already made. This
-    /// avoids listing the same objects again.
+    /// Makes the scrubber skip the checks in `checked`, which [`survey_space`] has already made.
+    /// This avoids listing the same objects again.
     pub fn after_survey(self, checked: CompletedChecks) -> Scrubber<'a> {
         Scrubber { checked, ..self }
     }
@@ -171,8 +174,8 @@ impl<'a> Scrubber<'a> {
     }
 
     /// Scrubs from `position` until the budget of [`ScrubThrottle::slice_bytes`] is used up.
-    /// [`ScrubReport::next`] says where to continue. Returns `None` if the space is not hosted, suspended
-    /// or retained.
+    /// [`ScrubReport::next`] says where to continue. Returns `None` if the space is not hosted,
+    /// suspended or retained.
     ///
     /// # Errors
     /// The store or the bucket as a whole failed.
@@ -185,8 +188,8 @@ impl<'a> Scrubber<'a> {
                 next: Some(position),
                 ..ScrubReport::default()
             };
-            // A large space keeps its turn for the whole slice, because the slice caches the space's
-            // access history.
+            // A large space keeps its turn for the whole slice, because the slice caches the
+            // space's access history.
             let resources = Arc::clone(&self.resources);
             let mut turn = None;
             while let Some(position) = total.next
@@ -229,8 +232,9 @@ impl<'a> Scrubber<'a> {
         Ok(report)
     }
 
-    /// Runs the check at `position`. If it finds anything, runs it again and keeps only the findings that
-    /// occurred both times, because a concurrent write can look like an inconsistency.
+    /// Runs the check at `position`. If it finds anything, runs it again and keeps only the
+    /// findings that occurred both times, because a concurrent write can look like an
+    /// inconsistency.
     async fn confirmed_step(
         &mut self,
         position: ScrubPosition,
@@ -238,8 +242,9 @@ impl<'a> Scrubber<'a> {
     ) -> Result<ScrubReport, BackupError> {
         let mut report = self.step(position, row).await?;
         if !report.inconsistencies.is_empty() || !report.orphaned_files.is_empty() {
-            // Discard the version checker, so that the second attempt reloads the access history. A finding
-            // may be due to an access change that was committed after the history was loaded.
+            // Discard the version checker, so that the second attempt reloads the access history. A
+            // finding may be due to an access change that was committed after the history was
+            // loaded.
             self.checker = None;
             let again = match self.store.kept_space(self.space).await? {
                 Some(now) if now.needs_restore == row.needs_restore => {
@@ -282,8 +287,8 @@ impl<'a> Scrubber<'a> {
         Ok(std::mem::take(&mut self.report))
     }
 
-    /// Runs the check at `position`. Returns the next position within the same phase (variant), or `None`
-    /// if the phase is complete.
+    /// Runs the check at `position`. Returns the next position within the same phase (variant), or
+    /// `None` if the phase is complete.
     async fn check(
         &mut self,
         position: ScrubPosition,
@@ -305,7 +310,8 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Adds `bytes` and one request to the slice's cost, and sleeps as long as the rate limit requires.
+    /// Adds `bytes` and one request to the slice's cost, and sleeps as long as the rate limit
+    /// requires.
     async fn pace(&self, bytes: u64) {
         let added = bytes + REQUEST_BYTES;
         let cost = self.cost.fetch_add(added, Ordering::Relaxed) + added;
@@ -317,8 +323,8 @@ impl<'a> Scrubber<'a> {
     }
 }
 
-/// Scrubs a whole space in one call, without a rate limit, and collects all findings in memory. The result
-/// and the errors are those of [`Scrubber::slice`].
+/// Scrubs a whole space in one call, without a rate limit, and collects all findings in memory. The
+/// result and the errors are those of [`Scrubber::slice`].
 pub async fn scrub_space(
     store: &Store,
     bucket: &HostBucket,

@@ -1,8 +1,8 @@
 //! Repairs the inconsistencies that a scrub found.
 //!
-//! A repair normally only adds data, so it is harmless if a finding came from a faulty read. It deletes
-//! only two things: a faulty segment, after reading the replacement back, and objects that are older than
-//! their space's tombstone.
+//! A repair normally only adds data, so it is harmless if a finding came from a faulty read. It
+//! deletes only two things: a faulty segment, after reading the replacement back, and objects that
+//! are older than their space's tombstone.
 
 use std::collections::HashSet;
 
@@ -52,8 +52,8 @@ pub struct RepairOutcome {
 }
 
 impl Repair<'_> {
-    /// Repairs each finding in `report`. If one repair fails in the bucket, the failure is logged and the
-    /// other repairs continue.
+    /// Repairs each finding in `report`. If one repair fails in the bucket, the failure is logged
+    /// and the other repairs continue.
     ///
     /// # Errors
     /// The store failed, or the lease has expired.
@@ -101,16 +101,16 @@ impl Repair<'_> {
     }
 
     /// Queues `files`, which no version references, for deletion after the same delay as any other
-    /// unreferenced file. Call this only after a scrub pass that found no inconsistency. Otherwise the
-    /// database may have lost a version that references one of the files, and that file would be deleted
-    /// wrongly.
+    /// unreferenced file. Call this only after a scrub pass that found no inconsistency. Otherwise
+    /// the database may have lost a version that references one of the files, and that file would
+    /// be deleted wrongly.
     ///
     /// # Errors
     /// The store failed, or the lease has expired.
     pub async fn drop_orphans(&self, files: &[StoredFile]) -> Result<(), StoreError> {
         for file in files {
-            // Record the file as uploaded. Because no version references the file, the database then queues
-            // it for deletion.
+            // Record the file as uploaded. Because no version references the file, the database
+            // then queues it for deletion.
             self.store
                 .finish_file_upload(self.lease, self.space, &file.file_ref, file.writer)
                 .await?;
@@ -194,13 +194,13 @@ impl Repair<'_> {
         };
 
         bucket.write_metadata(&metadata, row.is_referenced).await?;
-        // Also queue the space for the background job that backs up metadata. The write above could race
-        // with a change of the shard's owner, and only that job handles such a race.
+        // Also queue the space for the background job that backs up metadata. The write above could
+        // race with a change of the shard's owner, and only that job handles such a race.
         Ok(store.mark_metadata_backed_up(lease, space, 0).await?)
     }
 
-    /// Recomputes and writes a file's chunk list if the list is missing or invalid. Returns false if that
-    /// is impossible because the file's content is damaged too.
+    /// Recomputes and writes a file's chunk list if the list is missing or invalid. Returns false
+    /// if that is impossible because the file's content is damaged too.
     async fn ensure_chunk_list(&self, file: &StoredFile) -> Result<bool, BackupError> {
         let location = FileLocation::from_stored(self.space, file);
         let size = file.file_ref.size;
@@ -214,8 +214,8 @@ impl Repair<'_> {
         Ok(true)
     }
 
-    /// Deletes the objects that a store writer wrote before the space was deleted. The writer's marker is
-    /// deleted last, because a retry needs it to recognize the objects as deleted data.
+    /// Deletes the objects that a store writer wrote before the space was deleted. The writer's
+    /// marker is deleted last, because a retry needs it to recognize the objects as deleted data.
     async fn delete_writer(&self, writer: WriterId) -> Result<(), BackupError> {
         let bucket = self.bucket;
         let space = self.space;
@@ -238,8 +238,9 @@ impl Repair<'_> {
         Ok(bucket.delete_writer_markers(space, [&writer]).await?)
     }
 
-    /// Writes `versions` and the versions of the `faulty` segments to new segments. Then deletes each
-    /// faulty segment whose versions all have an intact row and a verified copy in a new segment.
+    /// Writes `versions` and the versions of the `faulty` segments to new segments. Then deletes
+    /// each faulty segment whose versions all have an intact row and a verified copy in a new
+    /// segment.
     async fn rewrite(
         &self,
         mut versions: Vec<ContentId>,
@@ -285,9 +286,9 @@ impl Repair<'_> {
             ..SegmentReplacement::default()
         };
 
-        // Delete the faulty segments from the bucket before deleting their database rows. Only the row
-        // tells which versions a corrupt segment held. If a crash left such a segment without its row, a
-        // later scrub could not tell that the segment is safe to delete.
+        // Delete the faulty segments from the bucket before deleting their database rows. Only the
+        // row tells which versions a corrupt segment held. If a crash left such a segment without
+        // its row, a later scrub could not tell that the segment is safe to delete.
         let own = Writers::read(store, bucket, space).await?.own;
         let mut objects = replacement.old.clone();
         objects.retain(|segment| own.contains(&segment.writer));
@@ -295,8 +296,8 @@ impl Repair<'_> {
         Ok(store.replace_segments(lease, space, &replacement).await?)
     }
 
-    /// Flushes the versions that are queued now. Does not wait for versions that are committed later, so
-    /// that it ends even in a busy space.
+    /// Flushes the versions that are queued now. Does not wait for versions that are committed
+    /// later, so that it ends even in a busy space.
     async fn flush(&self) -> Result<(), BackupError> {
         let Repair {
             store,
@@ -330,8 +331,8 @@ impl Repair<'_> {
     }
 }
 
-/// Logs and ignores an error that affects only one repair, because the next pass finds the problem again.
-/// Returns any other database error.
+/// Logs and ignores an error that affects only one repair, because the next pass finds the problem
+/// again. Returns any other database error.
 fn log_unless_fatal(result: Result<(), BackupError>) -> Result<(), StoreError> {
     match result {
         Err(BackupError::Store(error)) if !matches!(error, StoreError::Corrupt(_)) => {

@@ -6,15 +6,16 @@ use store::{SegmentKey, StoredFile};
 use super::ScrubPosition;
 use crate::keys::WriterId;
 
-/// The result of one slice of a scrub, that is, of the checks that one call of `Scrubber::slice` made.
+/// The result of one slice of a scrub, that is, of the checks that one call of `Scrubber::slice`
+/// made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubReport {
     /// Stored versions checked.
     pub versions: u64,
     /// Recorded segments read.
     pub segments: u64,
-    /// The number of segments that the database does not record, but whose versions it all has. Compaction
-    /// deletes them.
+    /// The number of segments that the database does not record, but whose versions it all has.
+    /// Compaction deletes them.
     pub redundant_segments: u64,
     /// Stored files read.
     pub files: u64,
@@ -37,8 +38,8 @@ impl ScrubReport {
         self.kinds().any(InconsistencyKind::is_row_damage)
     }
 
-    /// Adds the counts and findings of the following step to this report, and takes over that step's next
-    /// position.
+    /// Adds the counts and findings of the following step to this report, and takes over that
+    /// step's next position.
     pub(super) fn append(&mut self, mut step: ScrubReport) {
         self.versions += step.versions;
         self.segments += step.segments;
@@ -80,7 +81,8 @@ pub struct Inconsistency {
 /// The kinds of [`Inconsistency`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum InconsistencyKind {
-    /// The stored constitution is invalid or belongs to another space, or the stored read key is damaged.
+    /// The stored constitution is invalid or belongs to another space, or the stored read key is
+    /// damaged.
     Constitution,
     /// A stored version no longer passes validation (02 §9 steps 1–6). `reason` is the protocol's
     /// refusal reason, `no-json` or `checksum`.
@@ -113,9 +115,11 @@ pub enum InconsistencyKind {
     DeletedWriter { writer: WriterId },
     /// The bucket has the space, but the database had no row for it.
     MissingSpace,
-    /// The rows that were quarantined before a rebuild contain an intact version that the space now lacks.
+    /// The rows that were quarantined before a rebuild contain an intact version that the space now
+    /// lacks.
     Quarantined,
-    /// The space has fewer versions than it had before a rebuild, according to its quarantined copy.
+    /// The space has fewer versions than it had before a rebuild, according to its quarantined
+    /// copy.
     LostVersions,
     /// A segment is missing from the bucket, is corrupt, or differs from its row.
     Segment {
@@ -168,14 +172,14 @@ pub enum RepairSource {
 }
 
 impl InconsistencyKind {
-    /// Whether this inconsistency means that the space may have lost versions, or the rows that show
-    /// which versions it has.
+    /// Whether this inconsistency means that the space may have lost versions, or the rows that
+    /// show which versions it has.
     pub(super) fn may_have_lost_versions(&self) -> bool {
         self.is_row_damage() || matches!(self, Self::Quarantined | Self::LostVersions)
     }
 
-    /// Whether this inconsistency means that database rows are missing or damaged, which only a rebuild
-    /// repairs.
+    /// Whether this inconsistency means that database rows are missing or damaged, which only a
+    /// rebuild repairs.
     pub(super) fn is_row_damage(&self) -> bool {
         matches!(
             self,

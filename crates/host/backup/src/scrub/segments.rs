@@ -21,28 +21,31 @@ use crate::segments::{SegmentEntry, UnrecordedSegments, encode_version, unrecord
 /// Ids per store query.
 const PAGE_SIZE: usize = 10_000;
 
-/// The number of pages of version ids that one call of `check_coverage` holds in memory. They take about 20
-/// MB.
+/// The number of pages of version ids that one call of `check_coverage` holds in memory. They take
+/// about 20 MB.
 const COVERAGE_PAGES: usize = 25;
 
-/// The result of comparing a segment in the bucket with the versions that the database lists for it.
+/// The result of comparing a segment in the bucket with the versions that the database lists for
+/// it.
 #[derive(Default)]
 pub(super) struct SegmentComparison {
     pub(super) fault: Option<SegmentFault>,
     /// The versions listed for the segment whose database rows are intact.
     pub(super) intact: HashSet<ContentId>,
-    /// The versions listed for the segment that have no database row, although they were not stripped.
+    /// The versions listed for the segment that have no database row, although they were not
+    /// stripped.
     pub(super) absent: HashSet<ContentId>,
     /// The versions listed for the segment whose database rows are damaged.
     pub(super) damaged: HashSet<ContentId>,
-    /// The versions of which the segment has a sufficient copy. If the version's database row is intact,
-    /// the copy must have everything that the row has. Otherwise the copy must pass validation.
+    /// The versions of which the segment has a sufficient copy. If the version's database row is
+    /// intact, the copy must have everything that the row has. Otherwise the copy must pass
+    /// validation.
     pub(super) backed_up: HashSet<ContentId>,
 }
 
 impl Scrubber<'_> {
-    /// Compares the first recorded segment at or after `from` with the database's versions, and returns
-    /// the next position.
+    /// Compares the first recorded segment at or after `from` with the database's versions, and
+    /// returns the next position.
     pub(super) async fn check_segment(
         &mut self,
         from: (WriterId, u64),
@@ -61,10 +64,10 @@ impl Scrubber<'_> {
         let mut unbacked = &found.intact - &found.backed_up;
         self.remove_unflushed(&mut unbacked).await?;
 
-        // Search the other segments for copies of the versions that this segment does not back up. Skip the
-        // search if this segment is faulty and can be replaced, because writing its versions again is
-        // cheaper. Even an intact segment can fail to back up a version: it may have only a stub, if the
-        // body arrived after the flush.
+        // Search the other segments for copies of the versions that this segment does not back up.
+        // Skip the search if this segment is faulty and can be replaced, because writing its
+        // versions again is cheaper. Even an intact segment can fail to back up a version: it may
+        // have only a stub, if the body arrived after the flush.
         if found.fault.is_none() || !lost.is_empty() {
             self.remove_backed_up(&mut unbacked, |other| *other != key)
                 .await?;
@@ -100,8 +103,8 @@ impl Scrubber<'_> {
         Ok(Some(ScrubPosition::Segments(row.writer, row.counter + 1)))
     }
 
-    /// Reports the versions that are neither recorded for a segment nor queued for a flush. Checks a
-    /// bounded number of ids, starting after `after`.
+    /// Reports the versions that are neither recorded for a segment nor queued for a flush. Checks
+    /// a bounded number of ids, starting after `after`.
     pub(super) async fn check_coverage(
         &mut self,
         after: Option<[u8; 32]>,
@@ -119,8 +122,8 @@ impl Scrubber<'_> {
             }
         }
 
-        // Read the flush queue before the segments. A concurrent flush moves a version from the queue to
-        // a segment, so the opposite order could miss it in both.
+        // Read the flush queue before the segments. A concurrent flush moves a version from the
+        // queue to a segment, so the opposite order could miss it in both.
         self.remove_unflushed(&mut unlisted).await?;
         let mut from = ([0; 16], 0);
         while !unlisted.is_empty()
@@ -145,8 +148,8 @@ impl Scrubber<'_> {
         Ok(after.map(|id| ScrubPosition::Coverage(Some(*id.digest()))))
     }
 
-    /// Reports versions that the space lacks, but that exist in its quarantined rows or in segments that
-    /// the database does not record.
+    /// Reports versions that the space lacks, but that exist in its quarantined rows or in segments
+    /// that the database does not record.
     pub(super) async fn check_unrestored(&mut self, row: &KeptSpace) -> Result<(), BackupError> {
         let store = self.store;
         let space = self.space;
@@ -157,9 +160,9 @@ impl Scrubber<'_> {
         };
         self.report.redundant_segments = unrecorded.redundant;
 
-        // A restore normally recovers the versions of an unrecorded segment from the bucket. But if the
-        // last restore could not ingest the segment, another restore would fail too, so only a device can
-        // supply those versions.
+        // A restore normally recovers the versions of an unrecorded segment from the bucket. But if
+        // the last restore could not ingest the segment, another restore would fail too, so only a
+        // device can supply those versions.
         let unrestorable = row.unrestorable_segments.as_ref();
         for segment in unrecorded.newer {
             let source = match unrestorable {
@@ -171,9 +174,9 @@ impl Scrubber<'_> {
         }
 
         for segment in unrecorded.unreadable {
-            // An unreadable segment can be replaced only if its contents are known and still available. So
-            // a segment row from before a rebuild must list its versions, and the database must have all of
-            // them intact.
+            // An unreadable segment can be replaced only if its contents are known and still
+            // available. So a segment row from before a rebuild must list its versions, and the
+            // database must have all of them intact.
             let mut source = RepairSource::Devices;
             if let Some(former) = store.segment_row(space, &segment).await? {
                 let found = self.compare(&former).await?;
@@ -214,8 +217,8 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Removes from `versions` each version that a recorded segment backs up. Reads only the segments
-    /// that `is_candidate` accepts and whose rows list one of `versions`.
+    /// Removes from `versions` each version that a recorded segment backs up. Reads only the
+    /// segments that `is_candidate` accepts and whose rows list one of `versions`.
     pub(super) async fn remove_backed_up(
         &mut self,
         versions: &mut HashSet<ContentId>,
@@ -304,8 +307,8 @@ fn compare(
     };
     found.fault = (bytes.len() as u64 != row.bytes).then_some(SegmentFault::Length);
 
-    // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need not be
-    // parsed.
+    // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need
+    // not be parsed.
     let mut expected = SegmentWriter::new();
     for version in &intact {
         expected.push(&encode_version(version));
@@ -348,8 +351,8 @@ fn is_backup_of(copy: &Version, stored: &StoredVersion) -> bool {
         return false;
     }
     let Some(body) = &stored.body else {
-        // The database has only a stub, so any copy is sufficient. The copy may still have a body, if the
-        // version was superseded after the flush.
+        // The database has only a stub, so any copy is sufficient. The copy may still have a body,
+        // if the version was superseded after the flush.
         return true;
     };
     parts.body.as_ref() == Some(body)

@@ -1,5 +1,5 @@
-//! The survey that precedes a scrub: one listing of a space's objects. It can show that the space is
-//! unchanged since the last scrub, and lets the scrub skip some listings of its own.
+//! The survey that precedes a scrub: one listing of a space's objects. It can show that the space
+//! is unchanged since the last scrub, and lets the scrub skip some listings of its own.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -18,32 +18,32 @@ use crate::keys;
 /// The result of [`survey_space`].
 #[derive(Clone, Copy, Debug)]
 pub struct Survey {
-    /// A hash of the space's state. It changes if the space is written to or loses rows, and if any of
-    /// the space's objects is added, replaced or deleted.
+    /// A hash of the space's state. It changes if the space is written to or loses rows, and if any
+    /// of the space's objects is added, replaced or deleted.
     pub digest: i64,
     /// The checks that the scrub's first pass can skip.
     pub checked: CompletedChecks,
 }
 
-/// The checks that a space passed when `survey_space` listed its objects, and that the following scrub can
-/// therefore skip. The default skips nothing.
+/// The checks that a space passed when `survey_space` listed its objects, and that the following
+/// scrub can therefore skip. The default skips nothing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct CompletedChecks {
     /// Whether `survey_space` found a writer marker for every store writer that has segments.
     pub(super) markers: bool,
     /// Whether every segment that `survey_space` listed has a database row.
     pub(super) segments: bool,
-    /// Whether the scrub can skip listing the space's files. True if the space references no files, and
-    /// `survey_space` either found none or did not look.
+    /// Whether the scrub can skip listing the space's files. True if the space references no files,
+    /// and `survey_space` either found none or did not look.
     pub(super) files: bool,
 }
 
-/// Computes a digest of a space's counters and of its objects' metadata. Different values of `salt` give
-/// different digests.
+/// Computes a digest of a space's counters and of its objects' metadata. Different values of `salt`
+/// give different digests.
 ///
-/// The survey sends one listing request for the segments, and a HEAD request each for the metadata backup
-/// and for the marker of every store writer that has segments. It also lists the files if the space
-/// references any, or if `seeks_orphans` is set.
+/// The survey sends one listing request for the segments, and a HEAD request each for the metadata
+/// backup and for the marker of every store writer that has segments. It also lists the files if
+/// the space references any, or if `seeks_orphans` is set.
 ///
 /// # Errors
 /// The store or the bucket failed.

@@ -17,14 +17,15 @@ use super::report::{InconsistencyKind, RepairSource};
 use super::{REQUEST_BYTES, ScrubPosition, Scrubber};
 use crate::error::BackupError;
 
-/// The number of runs (groups of up to 128 versions) that one step checks for each validation thread.
+/// The number of runs (groups of up to 128 versions) that one step checks for each validation
+/// thread.
 const RUNS_PER_STEP: usize = 4;
 
 /// Runs per query, when only their sums are read.
 const RUNS_PER_QUERY: usize = 10_000;
 
-/// The maximum number of versions in a page. A page is also limited to [`PAGE_BYTES`], unless it has only
-/// one version.
+/// The maximum number of versions in a page. A page is also limited to [`PAGE_BYTES`], unless it
+/// has only one version.
 const PAGE_VERSIONS: usize = 500;
 const PAGE_BYTES: usize = 4 << 20;
 
@@ -59,8 +60,8 @@ impl Scrubber<'_> {
             .take(count)
             .enumerate()
             .map(|(index, run)| Span {
-                // Leave the start of the collection's first run open, because any items that sort before
-                // all runs belong to that run.
+                // Leave the start of the collection's first run open, because any items that sort
+                // before all runs belong to that run.
                 from: (index > 0 || from.is_some()).then_some(run.0),
                 to: ends(&runs, index),
             });
@@ -82,7 +83,8 @@ impl Scrubber<'_> {
         }
 
         if !differing.is_empty() {
-            // Read the runs again, and ignore a mismatch in any run that a concurrent commit has changed.
+            // Read the runs again, and ignore a mismatch in any run that a concurrent commit has
+            // changed.
             let now = store
                 .run_page(space, collection.number, from, count + 1)
                 .await?;
@@ -105,8 +107,8 @@ impl Scrubber<'_> {
         }))
     }
 
-    /// Whether a collection's stored sums differ from the total of its runs' sums. Returns false if a
-    /// commit changed the collection during the check.
+    /// Whether a collection's stored sums differ from the total of its runs' sums. Returns false if
+    /// a commit changed the collection during the check.
     async fn is_total_wrong(&self, collection: &CollectionRow) -> Result<bool, StoreError> {
         let store = self.store;
         let space = self.space;
@@ -189,8 +191,8 @@ impl Scrubber<'_> {
         Ok(())
     }
 
-    /// Reads the next page of the versions in `ids`, and advances `ids` past that page. Returns `None`
-    /// once `ids` is empty.
+    /// Reads the next page of the versions in `ids`, and advances `ids` past that page. Returns
+    /// `None` once `ids` is empty.
     pub(super) async fn next_page(
         &self,
         ids: &mut &[ContentId],

@@ -24,13 +24,13 @@ use crate::metadata::ensure_marked_writer;
 /// Small segments are merged once there are this many.
 const MERGE_THRESHOLD: usize = 8;
 
-/// The amount of data that one compaction step rewrites, as a multiple of the target segment size. A step
-/// always rewrites at least one segment, however large.
+/// The amount of data that one compaction step rewrites, as a multiple of the target segment size.
+/// A step always rewrites at least one segment, however large.
 const SEGMENTS_PER_STEP: u64 = 32;
 
-/// The minimum age of a writer marker, in seconds, before the marker may be deleted. The delay allows for a
-/// frozen process that resumes and writes another segment as that store writer. Without the marker, the
-/// host would not recognize that segment as its own.
+/// The minimum age of a writer marker, in seconds, before the marker may be deleted. The delay
+/// allows for a frozen process that resumes and writes another segment as that store writer.
+/// Without the marker, the host would not recognize that segment as its own.
 const MARKER_RETENTION_SECS: u64 = 86_400;
 
 /// The result of one compaction step.
@@ -44,8 +44,8 @@ pub struct CompactionStats {
     pub has_more: bool,
 }
 
-/// The compaction of one space. The work is planned once, so that new segments cannot prolong it. It runs
-/// in steps, so that other spaces are not starved.
+/// The compaction of one space. The work is planned once, so that new segments cannot prolong it.
+/// It runs in steps, so that other spaces are not starved.
 #[derive(Debug)]
 pub struct Compaction {
     space: ContentId,
@@ -68,10 +68,10 @@ impl Compaction {
     /// Selects the segments to rewrite: small ones, missing ones, and those that contain a dropped
     /// body or version. Only the host's own segments are considered. `now` is in Unix seconds.
     ///
-    /// The bucket is listed only if its contents [may differ](Store::needs_listing) from the database's
-    /// segment rows. After a listing, the plan also includes the segments that were written in an earlier
-    /// lease term but never recorded. An unrecorded segment with data that the database lacks is left
-    /// alone, because the database may have been rolled back.
+    /// The bucket is listed only if its contents [may differ](Store::needs_listing) from the
+    /// database's segment rows. After a listing, the plan also includes the segments that were
+    /// written in an earlier lease term but never recorded. An unrecorded segment with data that
+    /// the database lacks is left alone, because the database may have been rolled back.
     pub async fn plan(
         store: &Store,
         bucket: &HostBucket,
@@ -84,8 +84,8 @@ impl Compaction {
         let replaced = store.replaced_segments(space).await?;
         let writers = store.store_writers(space).await?;
         let mut own: BTreeMap<WriterId, u64> = writers.into_iter().map(|id| (id, now)).collect();
-        // If a segment's store writer is not recorded in the database, only the markers in the bucket can
-        // tell whether that writer is the host's own.
+        // If a segment's store writer is not recorded in the database, only the markers in the
+        // bucket can tell whether that writer is the host's own.
         let mut named = segments
             .iter()
             .map(|segment| segment.writer)
@@ -187,8 +187,8 @@ impl Compaction {
             }
             stats.written = new.len() as u64;
 
-            // An interrupted compaction may already have written a segment that is identical to a new one.
-            // Both have the same key, so that old segment must not be deleted.
+            // An interrupted compaction may already have written a segment that is identical to a
+            // new one. Both have the same key, so that old segment must not be deleted.
             let is_new = |old: &SegmentKey| new.iter().any(|new| SegmentKey::from(new) == *old);
             replacement = SegmentReplacement {
                 old: old
@@ -202,8 +202,8 @@ impl Compaction {
             stats.has_more = !self.steps.is_empty();
         }
 
-        // Delete only the segments that the database has queued for deletion, and only after this write
-        // has checked the lease. A process that was paused and has lost its lease fails here.
+        // Delete only the segments that the database has queued for deletion, and only after this
+        // write has checked the lease. A process that was paused and has lost its lease fails here.
         store.replace_segments(lease, space, &replacement).await?;
         let mut replaced = store.replaced_segments(space).await?;
         replaced.retain(|segment| self.own_writers.contains(&segment.writer));
@@ -265,7 +265,8 @@ fn split_into_steps(segments: Vec<SegmentRow>, max_step_bytes: u64) -> Vec<Vec<S
     steps
 }
 
-/// Reads the versions that the `old` segments list from the database, and packs them into new segments.
+/// Reads the versions that the `old` segments list from the database, and packs them into new
+/// segments.
 async fn repack(
     store: &Store,
     space: &ContentId,
@@ -283,8 +284,8 @@ async fn repack(
         while !batch.is_empty() {
             let versions = store.versions(space, batch, segment_bytes).await?;
             if versions.iter().any(StoredVersion::is_damaged) {
-                // Fail the compaction, because the old segment may have the only intact copy of the damaged
-                // version.
+                // Fail the compaction, because the old segment may have the only intact copy of the
+                // damaged version.
                 return Err(StoreError::Corrupt(
                     "a stored version is damaged".to_owned(),
                 ));

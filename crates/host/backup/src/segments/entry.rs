@@ -28,11 +28,11 @@ impl SegmentEntry {
     }
 }
 
-/// Parses a segment into its versions, as JSON. Returns `None` if the segment is malformed or has an
-/// unknown format.
+/// Parses a segment into its versions, as JSON. Returns `None` if the segment is malformed or has
+/// an unknown format.
 ///
-/// The protocol's parser treats a malformed or unknown segment as empty. The host must distinguish such a
-/// segment from an empty one, because only an empty segment is safe to delete.
+/// The protocol's parser treats a malformed or unknown segment as empty. The host must distinguish
+/// such a segment from an empty one, because only an empty segment is safe to delete.
 pub fn parse_segment(bytes: &[u8]) -> Option<Vec<Value>> {
     let mut segment = json::from_slice(bytes, json::MAX_PARSE_DEPTH)
         .ok()?

@@ -34,9 +34,9 @@ pub struct FlushStats {
 /// `new_writer_id` is 16 random bytes, used if the term has no store writer yet. `now` is in Unix
 /// seconds.
 ///
-/// The segment is recorded in the database only after it is uploaded, so a crash in between loses nothing.
-/// The retry writes to the same object name if the versions and the lease term are unchanged. Otherwise it
-/// creates a harmless duplicate, which compaction removes.
+/// The segment is recorded in the database only after it is uploaded, so a crash in between loses
+/// nothing. The retry writes to the same object name if the versions and the lease term are
+/// unchanged. Otherwise it creates a harmless duplicate, which compaction removes.
 pub async fn flush_space(
     store: &Store,
     bucket: &HostBucket,
@@ -56,13 +56,13 @@ pub async fn flush_space(
         .await
 }
 
-/// A segment that is packed but not yet uploaded. It splits [`flush_space`] into two calls, so that the
-/// caller can account for the segment's memory in between.
+/// A segment that is packed but not yet uploaded. It splits [`flush_space`] into two calls, so that
+/// the caller can account for the segment's memory in between.
 pub struct PendingSegment(Option<PackedSegment>);
 
 impl PendingSegment {
-    /// Packs as many of a space's unflushed versions as fit in one segment. The rest wait for the next
-    /// flush, so that only the last segment of a backlog is small.
+    /// Packs as many of a space's unflushed versions as fit in one segment. The rest wait for the
+    /// next flush, so that only the last segment of a backlog is small.
     pub fn pack(versions: &[StoredVersion], segment_bytes: usize) -> PendingSegment {
         let mut segmenter = Segmenter::new(segment_bytes);
         let full = versions.iter().find_map(|version| segmenter.push(version));
@@ -109,10 +109,10 @@ impl PendingSegment {
 
 /// Uploads a segment and returns the row that the caller must record.
 ///
-/// Before the upload, the segment is queued for deletion in the database, and recording the row later
-/// removes it from that queue. The reason is that an upload can create the object and still report a
-/// failure, in which case no row is recorded. The queue entry ensures that such an object is deleted, even
-/// if a stale listing of the bucket does not show it.
+/// Before the upload, the segment is queued for deletion in the database, and recording the row
+/// later removes it from that queue. The reason is that an upload can create the object and still
+/// report a failure, in which case no row is recorded. The queue entry ensures that such an object
+/// is deleted, even if a stale listing of the bucket does not show it.
 pub(super) async fn upload_segment(
     store: &Store,
     bucket: &HostBucket,

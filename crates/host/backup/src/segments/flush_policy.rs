@@ -35,7 +35,8 @@ impl FlushBacklog {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Records that `bytes` of the backlog were flushed. The rest of the backlog keeps its deadline.
+    /// Records that `bytes` of the backlog were flushed. The rest of the backlog keeps its
+    /// deadline.
     pub fn record_flush(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_sub(bytes);
     }

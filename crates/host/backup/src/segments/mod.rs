@@ -31,7 +31,8 @@ pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
 pub(crate) use unrecorded::unrecorded_segments_within;
 pub use unrecorded::{UnrecordedSegments, unrecorded_segments};
 
-/// The size limit of a segment, in bytes. A larger object counts as corrupt and is not read into memory.
+/// The size limit of a segment, in bytes. A larger object counts as corrupt and is not read into
+/// memory.
 pub const MAX_SEGMENT_BYTES: u64 = MAX_OBJECT_BYTES;
 
 /// Versions per store query.
@@ -46,8 +47,8 @@ pub struct ListedSegment {
     pub name: SegmentName,
     /// Size in bytes.
     pub bytes: u64,
-    /// The modification time in Unix seconds, as reported by the bucket. Use it only to choose the order in
-    /// which segments are read.
+    /// The modification time in Unix seconds, as reported by the bucket. Use it only to choose the
+    /// order in which segments are read.
     pub modified_at: i64,
 }
 
@@ -100,8 +101,8 @@ impl HostBucket {
         }
     }
 
-    /// Like [`HostBucket::get_segment`], but a segment that stays unreadable while the bucket answers
-    /// other requests counts as corrupt.
+    /// Like [`HostBucket::get_segment`], but a segment that stays unreadable while the bucket
+    /// answers other requests counts as corrupt.
     pub async fn get_segment_or_fault(
         &self,
         space: &ContentId,

@@ -106,8 +106,8 @@ pub(super) async fn classify_unrecorded(
         let found = store.read(space, &wanted).await?;
 
         for entry in batch {
-            // `found` omits a version whose row is damaged, so such a version is treated as missing from
-            // the database.
+            // `found` omits a version whose row is damaged, so such a version is treated as missing
+            // from the database.
             let Some(stored) = found.versions.get(&entry.id) else {
                 if removed.contains(&entry.id) {
                     versions.push(entry.id);

@@ -1,5 +1,5 @@
-//! Objects that other programs leave in a bucket are ignored by every listing. Entries that may hide the
-//! host's own data are reported as misnamed.
+//! Objects that other programs leave in a bucket are ignored by every listing. Entries that may
+//! hide the host's own data are reported as misnamed.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -161,7 +161,8 @@ fn write_file(path: &Path) {
     std::fs::write(path, "x").unwrap();
 }
 
-/// A bucket in `folder` with one ledger entry. Also returns the bucket's root and the entry's file name.
+/// A bucket in `folder` with one ledger entry. Also returns the bucket's root and the entry's file
+/// name.
 async fn with_ledger_entry(folder: &Path) -> (HostBucket, PathBuf, String) {
     let root = folder.join("bucket");
     let objects = FolderStore::open(&root, "tests").await.unwrap();

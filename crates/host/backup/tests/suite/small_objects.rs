@@ -264,7 +264,8 @@ fn file_location() -> FileLocation {
     }
 }
 
-/// Tries every kind of change through `bucket`, and returns the errors. Asserts that no object changes.
+/// Tries every kind of change through `bucket`, and returns the errors. Asserts that no object
+/// changes.
 async fn refused_changes(setup: &Setup, bucket: &HostBucket) -> Vec<BucketError> {
     let location = file_location();
     let upload = setup.bucket.begin_upload(&location).await.unwrap();

@@ -1,5 +1,5 @@
-//! Which requests are hedged when an S3 server leaves one unanswered. An operation that is not hedged
-//! fails at the HTTP client's timeout.
+//! Which requests are hedged when an S3 server leaves one unanswered. An operation that is not
+//! hedged fails at the HTTP client's timeout.
 
 use std::sync::Arc;
 use std::time::Duration;

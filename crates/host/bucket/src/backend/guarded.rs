@@ -19,8 +19,8 @@ use crate::error::BucketError;
 
 /// Decides whether a [`Bucket`](crate::Bucket) may be changed.
 pub trait WriteGuard: fmt::Debug + Send + Sync + 'static {
-    /// Runs before each write, copy and deletion, so it should usually answer from memory. If it fails, the
-    /// request is not sent, and fails with the same error.
+    /// Runs before each write, copy and deletion, so it should usually answer from memory. If it
+    /// fails, the request is not sent, and fails with the same error.
     fn permit_write(&self) -> BoxFuture<'_, Result<(), BucketError>>;
 }
 
@@ -59,8 +59,8 @@ impl ObjectStore for GuardedBackend {
         self.inner.put_opts(path, data, opts).await
     }
 
-    /// Asks the guard only at the start of the upload. Only the probes use this kind of upload; files use
-    /// [`MultipartStore`].
+    /// Asks the guard only at the start of the upload. Only the probes use this kind of upload;
+    /// files use [`MultipartStore`].
     async fn put_multipart_opts(
         &self,
         path: &Path,

@@ -29,7 +29,8 @@ pub struct BucketMetrics {
     stalled_writes: Arc<AtomicU64>,
 }
 
-/// A write of up to [`SMALL_WRITE_BYTES`] counts as stalled after this time. A larger one may only be slow.
+/// A write of up to [`SMALL_WRITE_BYTES`] counts as stalled after this time. A larger one may only
+/// be slow.
 const STALL_TIME: Duration = Duration::from_secs(15);
 const SMALL_WRITE_BYTES: u64 = 1 << 20;
 
@@ -64,8 +65,8 @@ impl BucketMetrics {
         })
     }
 
-    /// The number of requests that have failed, or that their caller stopped waiting for. It includes the
-    /// small writes that have stalled, because those take minutes to fail.
+    /// The number of requests that have failed, or that their caller stopped waiting for. It
+    /// includes the small writes that have stalled, because those take minutes to fail.
     pub fn failures(&self) -> u64 {
         let count =
             |name| self.operations.count(name, "error") + self.operations.count(name, "cancelled");

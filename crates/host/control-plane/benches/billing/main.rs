@@ -1,8 +1,8 @@
-//! Times billing rounds, the leader's jobs and console pages on Postgres, with many subscriptions of which few have
-//! changed.
+//! Times billing rounds, the leader's jobs and console pages on Postgres, with many subscriptions
+//! of which few have changed.
 //!
-//! `cargo bench -p control-plane --bench billing [SUBSCRIPTIONS]` defaults to 1,000,000. The database shares
-//! this machine.
+//! `cargo bench -p control-plane --bench billing [SUBSCRIPTIONS]` defaults to 1,000,000. The
+//! database shares this machine.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 

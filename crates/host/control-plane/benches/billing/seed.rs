@@ -43,7 +43,8 @@ const INSERT_UNPAID: &str = r#"
 
 /// The subscription of account `number`, counted from 1.
 pub(crate) fn subscription_id(number: u64) -> SubscriptionId {
-    // Half of all x coordinates are on the curve, and testing one is far cheaper than deriving a key.
+    // Half of all x coordinates are on the curve, and testing one is far cheaper than deriving a
+    // key.
     let candidate = |attempt: u64| {
         let x = ContentId::of(format!("{number} {attempt}").as_bytes());
         let key = [&[0x80, 0x24, 0x02][..], x.digest()].concat();

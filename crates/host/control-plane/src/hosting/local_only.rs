@@ -1,9 +1,9 @@
 //! Rejects remote requests to a host that offers free hosting to any account.
 //!
-//! A host that offers free hosting to any account listens only on the loopback interface. A reverse proxy,
-//! a tunnel or DNS rebinding can still bring in remote requests, and this middleware rejects those that it
-//! can recognise. It does not check the `Origin` header, because a legitimate app is a web page from a
-//! public origin that runs in a local browser.
+//! A host that offers free hosting to any account listens only on the loopback interface. A reverse
+//! proxy, a tunnel or DNS rebinding can still bring in remote requests, and this middleware rejects
+//! those that it can recognise. It does not check the `Origin` header, because a legitimate app is
+//! a web page from a public origin that runs in a local browser.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
@@ -46,8 +46,8 @@ async fn reject_remote(State(warning): State<Arc<Once>>, request: Request, next:
          `hosting.free = false`"
     );
     warning.call_once(|| tracing::warn!("rejected a hosting request (logged once): {message}"));
-    // Reject the request with an HTTP error, and not with a signed status that reports no subscription.
-    // Such a status would make the client stop using this host (06 §4).
+    // Reject the request with an HTTP error, and not with a signed status that reports no
+    // subscription. Such a status would make the client stop using this host (06 §4).
     let error = ApiError::new(StatusCode::FORBIDDEN, message);
     with_route(error.into_response(), "host")
 }
@@ -59,12 +59,12 @@ pub(crate) fn detect_remote_request(request: &Request) -> Option<&'static str> {
     if headers.keys().any(is_proxy_header) {
         Some("has a header added by a proxy, such as Forwarded, X-Forwarded-For or Via")
     } else if request.version() < Version::HTTP_11 {
-        // With a minimal `proxy_pass` configuration, nginx rewrites `Host` and adds no header. The only
-        // sign of the proxy is then that it forwards requests with HTTP/1.0.
+        // With a minimal `proxy_pass` configuration, nginx rewrites `Host` and adds no header. The
+        // only sign of the proxy is then that it forwards requests with HTTP/1.0.
         Some("uses HTTP/1.0, as reverse proxies do")
     } else if headers.get(CONNECTION).is_some_and(is_upgrade) {
-        // The usual nginx configuration for WebSockets sets `Connection: upgrade` on every request that it
-        // forwards.
+        // The usual nginx configuration for WebSockets sets `Connection: upgrade` on every request
+        // that it forwards.
         Some("has `Connection: upgrade`, which WebSocket proxies add")
     } else if headers
         .get(CONNECTION)

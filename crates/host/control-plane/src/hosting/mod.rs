@@ -44,8 +44,8 @@ pub struct Settings {
     pub name: String,
     /// The host's public origin without a trailing slash, for links; empty if it is not configured.
     pub url: String,
-    /// The price text that the host advertises. If this is empty, the host advertises its configured price
-    /// per GB instead, if it has one.
+    /// The price text that the host advertises. If this is empty, the host advertises its
+    /// configured price per GB instead, if it has one.
     pub price: String,
     /// The URL of the terms of service; empty to omit it.
     pub terms: String,
@@ -65,8 +65,8 @@ pub struct Settings {
     pub new_subscriptions_per_day: u32,
 }
 
-/// Returns the last ten characters of an account's DID, which a user gives to the operator to ask for
-/// approval. A shorter code could be forged by creating accounts until one matches.
+/// Returns the last ten characters of an account's DID, which a user gives to the operator to ask
+/// for approval. A shorter code could be forged by creating accounts until one matches.
 pub fn approval_code(did: &str) -> &str {
     did.get(did.len().saturating_sub(10)..).unwrap_or_default()
 }

@@ -46,8 +46,8 @@ impl ApiError {
         }
     }
 
-    /// Returns the 503 for a request that failed because the database, the bucket or another process is
-    /// unavailable.
+    /// Returns the 503 for a request that failed because the database, the bucket or another
+    /// process is unavailable.
     pub(super) fn unavailable() -> ApiError {
         ApiError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -95,8 +95,8 @@ impl From<PayError> for ApiError {
 
 impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> ApiError {
-        // Log only at debug level. Clients could otherwise flood the log with failing requests, and the
-        // background jobs already report an outage.
+        // Log only at debug level. Clients could otherwise flood the log with failing requests, and
+        // the background jobs already report an outage.
         tracing::debug!(%error, "a hosting request failed");
         ApiError::unavailable()
     }

@@ -1,8 +1,9 @@
 //! The interface to a payment provider (08 §18), and its implementation for Stripe.
 //!
-//! An implementation of the interface stores nothing in the host. It translates the provider's webhooks
-//! and records into ledger postings. Each posting's key identifies an object at the provider, so the
-//! ledger ends up the same even if the postings arrive out of order or more than once.
+//! An implementation of the interface stores nothing in the host. It translates the provider's
+//! webhooks and records into ledger postings. Each posting's key identifies an object at the
+//! provider, so the ledger ends up the same even if the postings arrive out of order or more than
+//! once.
 
 mod stripe;
 
@@ -32,14 +33,14 @@ pub trait PaymentProvider: Debug + Send + Sync {
     /// Verifies and interprets a webhook. Returns `None` if it concerns no balance at this host.
     async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError>;
 
-    /// Lists the provider's records for `host`. They comprise the settled payments that were started at or
-    /// after `since`, their refunds and disputes, all monthly payments, and the payments that are under
-    /// way at `now`. Both times are in seconds since 1970.
+    /// Lists the provider's records for `host`. They comprise the settled payments that were
+    /// started at or after `since`, their refunds and disputes, all monthly payments, and the
+    /// payments that are under way at `now`. Both times are in seconds since 1970.
     async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError>;
 
     /// Returns the subscription that a payment to `host` was for. `id` is the payment's id as the
-    /// provider's dashboard shows it, which the ledger does not store. Returns `None` if `id` identifies
-    /// no payment to `host`.
+    /// provider's dashboard shows it, which the ledger does not store. Returns `None` if `id`
+    /// identifies no payment to `host`.
     async fn find_payee(
         &self,
         host: Did,
@@ -49,32 +50,32 @@ pub trait PaymentProvider: Debug + Send + Sync {
     /// Stops a monthly payment at once. Succeeds if it has already ended.
     async fn cancel_renewal(&self, id: &str) -> Result<(), ProviderError>;
 
-    /// Pauses the monthly payment `id` if `is_paused` is true, and resumes it otherwise. Charges that fall
-    /// due while it is paused are skipped, and are not collected later.
+    /// Pauses the monthly payment `id` if `is_paused` is true, and resumes it otherwise. Charges
+    /// that fall due while it is paused are skipped, and are not collected later.
     async fn pause_renewal(&self, id: &str, is_paused: bool) -> Result<(), ProviderError>;
 
-    /// Checks that the configured credentials may read the provider's records. Returns `true` for live
-    /// credentials, which move real money, and `false` for test credentials.
+    /// Checks that the configured credentials may read the provider's records. Returns `true` for
+    /// live credentials, which move real money, and `false` for test credentials.
     async fn check(&self) -> Result<bool, ProviderError>;
 }
 
-/// Maps each subscription that has an unfinished payment or dispute to the kind of that attempt to pay. If
-/// a subscription has several attempts, the map keeps the greatest [`PaymentAttempt`], which is the
-/// strongest evidence that money will arrive.
+/// Maps each subscription that has an unfinished payment or dispute to the kind of that attempt to
+/// pay. If a subscription has several attempts, the map keeps the greatest [`PaymentAttempt`],
+/// which is the strongest evidence that money will arrive.
 pub type PaymentAttempts = BTreeMap<SubscriptionId, PaymentAttempt>;
 
 /// The payment provider's records of one host's payments.
 #[derive(Clone, Debug, Default)]
 pub struct Records {
-    /// The payments, followed by the refunds and disputes. Each list from the provider is ordered oldest
-    /// first.
+    /// The payments, followed by the refunds and disputes. Each list from the provider is ordered
+    /// oldest first.
     pub transfers: Vec<Transfer>,
     /// The monthly payments that have not ended, oldest first.
     pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
     /// The subscriptions with a payment that is under way, or whose dispute is undecided.
     pub attempts: PaymentAttempts,
-    /// The number of the provider's records for this host that cannot be applied to a ledger, for example
-    /// because of their currency.
+    /// The number of the provider's records for this host that cannot be applied to a ledger, for
+    /// example because of their currency.
     pub invalid: u64,
 }
 
@@ -115,8 +116,9 @@ pub struct Checkout {
     pub product: String,
     /// The text to show next to the pay button.
     pub note: Option<String>,
-    /// The part of the payment that pays for the time offline of spaces that the subscription did not host
-    /// before, as the checkout page tells the payer. `None` if the page makes no such offer.
+    /// The part of the payment that pays for the time offline of spaces that the subscription did
+    /// not host before, as the checkout page tells the payer. `None` if the page makes no such
+    /// offer.
     pub offer: Option<Money>,
     /// The payer's destination after paying.
     pub success_url: String,
@@ -141,13 +143,14 @@ pub struct Webhook<'a> {
 pub struct Transfer {
     /// The subscription whose balance or monthly payment has changed.
     pub subscription: SubscriptionId,
-    /// The ledger postings for the event that the provider reported, preceded by the postings for the
-    /// events that it implies. For example, a refund is preceded by the payment that it refunds.
+    /// The ledger postings for the event that the provider reported, preceded by the postings for
+    /// the events that it implies. For example, a refund is preceded by the payment that it
+    /// refunds.
     pub postings: Vec<Posting>,
     /// The change to the subscription's monthly payment, if any.
     pub renewal: Option<RenewalChange>,
-    /// What the payer meant the payment for. `None` unless a person started this payment on a checkout
-    /// page, so automatic monthly charges, refunds and disputes have `None`.
+    /// What the payer meant the payment for. `None` unless a person started this payment on a
+    /// checkout page, so automatic monthly charges, refunds and disputes have `None`.
     pub purpose: Option<PaymentPurpose>,
 }
 

@@ -1,5 +1,5 @@
-//! Formats numbers for templates. The formatters are trait methods, because templates pass a function's
-//! arguments by reference.
+//! Formats numbers for templates. The formatters are trait methods, because templates pass a
+//! function's arguments by reference.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use std::time::Duration;
 pub trait FormatNumber {
     /// Formats the number with thousands separators: `1,234`.
     fn grouped(self) -> String;
-    /// Formats the number followed by `noun`, which must form its plural with `s`: `1 day`, `30 days`.
+    /// Formats the number followed by `noun`, which must form its plural with `s`: `1 day`,
+    /// `30 days`.
     fn counted(self, noun: &str) -> String;
     /// Formats a number of bytes in decimal units, which prices use too: `1.25 GB`.
     fn size(self) -> String;
@@ -54,8 +55,8 @@ impl FormatNumber for u64 {
 
 /// Formats millionths of a dollar.
 pub trait FormatMoney {
-    /// Formats an amount in millionths of a dollar as dollars, such as `−$1,250.50`. The amount is rounded
-    /// to `decimals` decimal places, which must be 1 to 6.
+    /// Formats an amount in millionths of a dollar as dollars, such as `−$1,250.50`. The amount is
+    /// rounded to `decimals` decimal places, which must be 1 to 6.
     fn dollars(self, decimals: u32) -> String;
 }
 

@@ -1,4 +1,5 @@
-//! Server-rendered pages. The templates are in this crate's `templates/`, and are compiled into the binary.
+//! Server-rendered pages. The templates are in this crate's `templates/`, and are compiled into the
+//! binary.
 //!
 //! The console in the `admin` crate shares `base.html`, the assets and the formatting traits.
 
@@ -16,8 +17,8 @@ pub use format::{FormatMoney, FormatNumber};
 pub(crate) use prices::{PriceList, describe_paid_time};
 pub use public::{Site, public_routes};
 
-/// The content security policy of every page, which allows only the host's own stylesheet, images and
-/// forms.
+/// The content security policy of every page, which allows only the host's own stylesheet, images
+/// and forms.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; img-src 'self'; \
     form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 

@@ -1,7 +1,7 @@
 //! Describes what a payment buys, for pages, mails and the checkout page.
 //!
-//! These texts depend only on the host's policy, so anyone may see them. The examples use the tariff and
-//! the balance that compute the real charges.
+//! These texts depend only on the host's policy, so anyone may see them. The examples use the
+//! tariff and the balance that compute the real charges.
 
 use minca_hosting::billing::{Balance, Change, MONTH_SECONDS, Money, Tariff};
 use minca_hosting::policy::Policy;
@@ -74,8 +74,8 @@ impl PriceList {
         )
     }
 
-    /// Returns sentences that say how long a balance of `amount` lasts, for a few sizes in ascending
-    /// order. The sizes exceed the free allowance and fit into the quota.
+    /// Returns sentences that say how long a balance of `amount` lasts, for a few sizes in
+    /// ascending order. The sizes exceed the free allowance and fit into the quota.
     pub(crate) fn examples(&self, amount: Money) -> Vec<String> {
         let quota = self.quota.unwrap_or(u64::MAX);
         let sizes =
@@ -113,7 +113,8 @@ impl PriceList {
     }
 }
 
-/// Describes how long a balance lasts, such as `about 3 months`. A balance reports at most ten years.
+/// Describes how long a balance lasts, such as `about 3 months`. A balance reports at most ten
+/// years.
 pub(crate) fn describe_paid_time(seconds: u64) -> String {
     let (length, unit) = if seconds < DAY_SECONDS {
         return "less than a day".to_owned();

@@ -1,7 +1,7 @@
 //! The pages on the public port: the host's offer, and the return from a payment.
 //!
-//! These pages are built from the host's settings alone and read no stored data. They therefore need no
-//! rate limit, and it is harmless that the front-end's CORS headers let any site read them.
+//! These pages are built from the host's settings alone and read no stored data. They therefore
+//! need no rate limit, and it is harmless that the front-end's CORS headers let any site read them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -118,9 +118,10 @@ impl Site {
         Some(examples.first()?.trim_end_matches('.').to_owned())
     }
 
-    /// Returns the URL that users enter in an app to add this host: the configured URL, or else one built
-    /// from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other host name
-    /// therefore gets `https`, even if this process has no TLS, since a proxy may terminate it.
+    /// Returns the URL that users enter in an app to add this host: the configured URL, or else one
+    /// built from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other
+    /// host name therefore gets `https`, even if this process has no TLS, since a proxy may
+    /// terminate it.
     ///
     /// Returns `None` if the header is invalid, or if a proxy replaced it with a loopback address.
     fn address(&self, request: &Request) -> Option<String> {

@@ -1,5 +1,5 @@
-//! A subscription's backup waits neither for maintenance nor for another subscription, and a shard that
-//! moves fails no job.
+//! A subscription's backup waits neither for maintenance nor for another subscription, and a shard
+//! that moves fails no job.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -80,7 +80,8 @@ fn settings() -> Settings {
     }
 }
 
-/// The state of an admin port on `store`. Its exports read the SQLite database in the folder `data`.
+/// The state of an admin port on `store`. Its exports read the SQLite database in the folder
+/// `data`.
 async fn admin_context(
     store: &Arc<Store>,
     service: &Arc<SubscriptionService>,

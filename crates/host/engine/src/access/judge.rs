@@ -70,7 +70,8 @@ pub struct CorruptAccessError;
 pub struct Roster {
     /// Every named account, and whether it is currently a member.
     pub accounts: Vec<(Text, bool)>,
-    /// The members, the former members and the replaced read keys, each with whether it has lost its access.
+    /// The members, the former members and the replaced read keys, each with whether it has lost
+    /// its access.
     pub readers: BTreeMap<Did, bool>,
     /// Whether a key change has replaced a read key.
     pub has_replaced_keys: bool,
@@ -250,7 +251,8 @@ impl Judge {
             if let Some(did) = self.dids.get(account)
                 && (*is_member || self.is_former_member(&did))
             {
-                // A key change can name a member's DID as the replaced read key. The account's entry prevails.
+                // A key change can name a member's DID as the replaced read key. The account's
+                // entry prevails.
                 readers.insert(did, !is_member);
             }
         }

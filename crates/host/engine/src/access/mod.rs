@@ -226,8 +226,8 @@ impl ReadAccess {
     }
 }
 
-/// Whether a session of `account` may read without the `current` read key. A history that lacks that
-/// key is behind, and may also lack the account's removal.
+/// Whether a session of `account` may read without the `current` read key. A history that lacks
+/// that key is behind, and may also lack the account's removal.
 fn may_use_earlier_key(judge: &mut Judge, current: &Did, session: &Did, account: &Did) -> bool {
     judge.is_known_read_key(current)
         && judge.is_member(account)

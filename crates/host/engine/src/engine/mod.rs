@@ -47,8 +47,8 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Opens a space from its stored state. `host` is the host's DID, and `judge` has loaded the stored access
-    /// changes.
+    /// Opens a space from its stored state. `host` is the host's DID, and `judge` has loaded the
+    /// stored access changes.
     pub fn new(
         host: Did,
         stored: OpenedSpace,
@@ -356,19 +356,22 @@ impl Engine {
             .joining_rank(session, read_key, &mut self.judge, now)
     }
 
-    /// The number of access changes in the history. `None` while any of them is uncommitted or still being replayed.
+    /// The number of access changes in the history. `None` while any of them is uncommitted or
+    /// still being replayed.
     pub fn committed_access_changes(&self) -> Option<usize> {
         let is_committed = self.judge.is_settled() && !self.judge.has_uncommitted();
         is_committed.then(|| self.judge.change_count())
     }
 
-    /// Whether `account` is a member. `None` under the same condition as [`Engine::committed_access_changes`].
+    /// Whether `account` is a member. `None` under the same condition as
+    /// [`Engine::committed_access_changes`].
     pub fn is_committed_member(&mut self, account: &Did) -> Option<bool> {
         self.committed_access_changes()?;
         Some(self.judge.is_member(account))
     }
 
-    /// The space's present and former readers. `None` under the same condition as [`Engine::committed_access_changes`].
+    /// The space's present and former readers. `None` under the same condition as
+    /// [`Engine::committed_access_changes`].
     pub fn committed_roster(&mut self) -> Option<Roster> {
         self.committed_access_changes()?;
         Some(self.judge.roster())

@@ -1,4 +1,5 @@
-//! Lets the peers' sockets outlive this engine: keeps their tickets current, and offers to park them.
+//! Lets the peers' sockets outlive this engine: keeps their tickets current, and offers to park
+//! them.
 
 use minca_record::did::Did;
 
@@ -21,8 +22,8 @@ const MAX_PARKED_COLLECTIONS: usize = 64;
 const MAX_REPLY_BYTES: usize = 4 << 10;
 
 impl Engine {
-    /// Records that a peer has gained read access. Until then, nothing that it does counts as activity,
-    /// because a removed member's app redials for as long as it runs.
+    /// Records that a peer has gained read access. Until then, nothing that it does counts as
+    /// activity, because a removed member's app redials for as long as it runs.
     pub(super) fn on_new_reader(&mut self, now: Millis) {
         self.out.push_first(Effect::WakeParked);
         self.ingest.restore_wait_mut().on_new_reader(now);
@@ -49,8 +50,8 @@ impl Engine {
         is_member.then_some(PeerRank::Member(account))
     }
 
-    /// The account that a connected peer has proved, or else its session key. `None` while the peer is
-    /// on probation, or its `who` is awaited or being checked.
+    /// The account that a connected peer has proved, or else its session key. `None` while the peer
+    /// is on probation, or its `who` is awaited or being checked.
     pub fn identity(&self, peer: PeerId, now: Millis) -> Option<Did> {
         self.peers.get(peer)?.connection.presence().identity(now)
     }
@@ -72,8 +73,8 @@ impl Engine {
         });
     }
 
-    /// Offers to park all peers that may read, or none. A peer that stayed attached could write without warning,
-    /// and the parked peers would then receive the write later than a push.
+    /// Offers to park all peers that may read, or none. A peer that stayed attached could write
+    /// without warning, and the parked peers would then receive the write later than a push.
     pub(super) fn offer_parking(&mut self, now: Millis) {
         if !self.quiet.take_due(now) || self.peers.is_empty() {
             return;

@@ -52,7 +52,8 @@ impl Engine {
                 self.ingest.on_retry_read(&ids, &rows, now, &mut self.out);
             }
             Some((Read::Lookup(Lookup::Grouping(id, ids)), Some(rows))) => {
-                // The ids come from the items, which may have been cached before the rows were lost.
+                // The ids come from the items, which may have been cached before the rows were
+                // lost.
                 if ids.iter().any(|id| !rows.chains.contains_key(id)) {
                     self.out.push(Effect::ReportMissingRows);
                     return self.out.push(Effect::Abandon);

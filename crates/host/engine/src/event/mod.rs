@@ -71,7 +71,8 @@ pub enum CpuAccount {
     Address(u64),
 }
 
-/// Which versions of a message fit, with their files, under the ceiling of one of the space's payers.
+/// Which versions of a message fit, with their files, under the ceiling of one of the space's
+/// payers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum StorageGrant {
     /// All of them.
@@ -118,8 +119,8 @@ pub enum Event {
         /// The ticket from the previous engine of the peer's socket; `None` after a handshake.
         ticket: Option<Box<Ticket>>,
     },
-    /// A peer was refused because the space is full. This postpones parking, which would free a slot for that
-    /// peer's next dial.
+    /// A peer was refused because the space is full. This postpones parking, which would free a
+    /// slot for that peer's next dial.
     PeerRefused,
     /// A peer disconnected. Its state is dropped (05 §6.1).
     PeerLeft { peer: PeerId },
@@ -129,10 +130,11 @@ pub enum Event {
         message: PeerMessage,
         bytes: usize,
     },
-    /// The driver has started to restore the space from the bucket. This event precedes the first peer.
+    /// The driver has started to restore the space from the bucket. This event precedes the first
+    /// peer.
     ///
-    /// Pushed writes are still stored. For up to a minute, peers are asked only for access changes and
-    /// missing dependencies. Peers are asked for files after [`Event::RestoreComplete`].
+    /// Pushed writes are still stored. For up to a minute, peers are asked only for access changes
+    /// and missing dependencies. Peers are asked for files after [`Event::RestoreComplete`].
     RestoreStarted,
     /// Versions restored from the bucket, to be ingested like a peer's. [`Effect::Handled`] for
     /// [`PeerId::BUCKET`] follows once each is stored, waiting or refused.
@@ -146,8 +148,9 @@ pub enum Event {
     },
     /// The peer's socket accepted `bytes` bytes of the messages sent to it.
     Credit { peer: PeerId, bytes: usize },
-    /// The driver started or stopped limiting the rate at which it sends to a peer. It may delay a slowed peer's
-    /// reads for minutes, so that peer gets no pushes, and its `want`s do not hold back its writes.
+    /// The driver started or stopped limiting the rate at which it sends to a peer. It may delay a
+    /// slowed peer's reads for minutes, so that peer gets no pushes, and its `want`s do not hold
+    /// back its writes.
     Slowed { peer: PeerId, is_slowed: bool },
     /// The result of [`Effect::Verify`]: one outcome per version, in order, and the value of
     /// [`Validator::take_notes_checked`](crate::Validator::take_notes_checked).
@@ -246,7 +249,8 @@ pub enum Effect {
         lane: Lane,
         in_carry_space: bool,
         is_new: bool,
-        /// The sender's [`Interests::checks_files`]. If it is set, the versions need no room for their files.
+        /// The sender's [`Interests::checks_files`]. If it is set, the versions need no room for
+        /// their files.
         checks_files: bool,
         versions: Vec<Value>,
         micros: u64,
@@ -301,8 +305,8 @@ pub enum Effect {
     /// Give the peer's front-end a [`Ticket`], or withdraw it with `None`. `number`
     /// counts from 1 for each peer.
     ///
-    /// A ticket must not overtake the messages sent before it. A withdrawal must not be overtaken by
-    /// any later message or credit.
+    /// A ticket must not overtake the messages sent before it. A withdrawal must not be overtaken
+    /// by any later message or credit.
     Ticket {
         peer: PeerId,
         number: u64,
@@ -313,7 +317,8 @@ pub enum Effect {
         peer: PeerId,
         offer: Box<ParkingOffer>,
     },
-    /// Wake the space's parked sockets, because a peer has gained read access and may be about to write.
+    /// Wake the space's parked sockets, because a peer has gained read access and may be about to
+    /// write.
     WakeParked,
     /// Record a metric.
     Metric(Metric),
@@ -321,7 +326,8 @@ pub enum Effect {
     ReadKeyChanged(Did),
     /// A read returned fewer versions than the sums count: have the space checked and repaired.
     ReportMissingRows,
-    /// This process lost the space, or its rows are damaged: close every connection and drop the engine.
+    /// This process lost the space, or its rows are damaged: close every connection and drop the
+    /// engine.
     Abandon,
 }
 
@@ -334,8 +340,8 @@ pub struct ParkingOffer {
     pub interests: Interests,
     /// The host's reply to a hello, as a complete data message.
     pub reply: Bytes,
-    /// Whether the peer's unchanged hellos get no reply. A reply would make the peer ask again for a
-    /// version that it cannot get.
+    /// Whether the peer's unchanged hellos get no reply. A reply would make the peer ask again for
+    /// a version that it cannot get.
     pub is_silent: bool,
 }
 

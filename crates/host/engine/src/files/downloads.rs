@@ -109,7 +109,8 @@ impl Reply {
         self.last_position = io.send_priority(message);
     }
 
-    /// Records that the peer has taken a frame. A started chunk that waits for its turn stays alive.
+    /// Records that the peer has taken a frame. A started chunk that waits for its turn stays
+    /// alive.
     fn on_peer_progress(&mut self, now: Millis) {
         if !self.is_between_chunks() && self.reader != Reader::Reading {
             self.expires_at = now + REPLY_TIMEOUT;
@@ -195,7 +196,8 @@ impl Downloads {
         self.throttled_until.into_iter().chain(self.sweep_at).min()
     }
 
-    /// Approximate heap memory in bytes, without the frames that the driver has reserved memory for.
+    /// Approximate heap memory in bytes, without the frames that the driver has reserved memory
+    /// for.
     pub(crate) fn memory(&self) -> usize {
         let unbuffered = self.active.iter().filter(|reply| reply.is_unbuffered);
         let ready = unbuffered.flat_map(|reply| &reply.ready);

@@ -565,8 +565,9 @@ impl Fetch {
         self.parts.iter().any(has_chunks)
     }
 
-    /// An incomplete part that could give up its budget, because it has exceeded [`PART_TIMEOUT`] or
-    /// nobody is sending it. If `can_continue`, a part without a request only waits for its turn.
+    /// An incomplete part that could give up its budget, because it has exceeded [`PART_TIMEOUT`]
+    /// or nobody is sending it. If `can_continue`, a part without a request only waits for its
+    /// turn.
     pub(super) fn spare_part(&self, can_continue: bool, now: Millis) -> Option<u32> {
         let mut parts = (0..).zip(&self.parts);
         parts.find_map(|(part, state)| match state {

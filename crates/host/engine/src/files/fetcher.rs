@@ -278,9 +278,9 @@ impl Fetcher {
         self.rescan.schedule(now);
     }
 
-    /// Gives up budget while nothing can be uploaded, because the cause may concern only this space.
-    /// Idle fetches of one chunk are removed at once. A larger part takes longer to fetch again, so
-    /// it is kept until another space waits for its budget.
+    /// Gives up budget while nothing can be uploaded, because the cause may concern only this
+    /// space. Idle fetches of one chunk are removed at once. A larger part takes longer to fetch
+    /// again, so it is kept until another space waits for its budget.
     fn pause(&mut self, now: Millis, out: &mut Outbox) {
         self.is_paused = true;
 
@@ -301,7 +301,8 @@ impl Fetcher {
         }
     }
 
-    /// Removes a fetch that has nothing in flight and nothing worth keeping. Returns whether it did.
+    /// Removes a fetch that has nothing in flight and nothing worth keeping. Returns whether it
+    /// did.
     fn remove_if_idle(&mut self, index: usize, out: &mut Outbox) -> bool {
         let fetch = &self.fetches[index];
         if fetch.is_busy() {

@@ -45,8 +45,8 @@ impl IngestFilter {
         &self.holds
     }
 
-    /// Whether nothing but an attachment hosts the space. Anyone with an invite can attach it, which
-    /// must not make validation stricter for its other payers.
+    /// Whether nothing but an attachment hosts the space. Anyone with an invite can attach it,
+    /// which must not make validation stricter for its other payers.
     pub(super) fn is_only_carry_space(&self) -> bool {
         matches!(self.policy.mode, IngestMode::SystemOnly)
     }

@@ -23,8 +23,8 @@
 //!   in the store, so that each row is summed exactly once.
 //! - A message's bytes are returned as credit only when each of its versions is committed, durably
 //!   waiting or refused. This is the backpressure on writers.
-//! - Credit never overtakes an earlier message of versions from the same peer. A front-end relies on
-//!   this order when it drops its oldest messages.
+//! - Credit never overtakes an earlier message of versions from the same peer. A front-end relies
+//!   on this order when it drops its oldest messages.
 
 mod batch;
 mod candidates;
@@ -329,8 +329,8 @@ impl Ingest {
         self.config.costs.validation(count, bytes)
     }
 
-    /// Refuses the invalid versions of a batch, drops those at the `discarded` positions, and queues
-    /// the others to be judged.
+    /// Refuses the invalid versions of a batch, drops those at the `discarded` positions, and
+    /// queues the others to be judged.
     pub(crate) fn on_verified(
         &mut self,
         job: JobId,
@@ -485,8 +485,8 @@ impl Ingest {
         }
     }
 
-    /// Returns the credit for a finished message once the peer's earlier batches are finished. `batch` is
-    /// the message's own batch. A message without a batch follows all of them.
+    /// Returns the credit for a finished message once the peer's earlier batches are finished.
+    /// `batch` is the message's own batch. A message without a batch follows all of them.
     pub(crate) fn return_credit(
         &mut self,
         peer: PeerId,

@@ -4,8 +4,8 @@ use minca_record::requirement::ACCESS_COLLECTIONS;
 
 use crate::event::Millis;
 
-/// The longest wait for the bucket. It covers one retry of a failed restore, and ends before the 60 s
-/// after which Holdfast's client gives up on a sync.
+/// The longest wait for the bucket. It covers one retry of a failed restore, and ends before the 60
+/// s after which Holdfast's client gives up on a sync.
 const MAX_WAIT: Millis = 50_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,8 @@ enum State {
     Overdue,
 }
 
-/// The state of a space's restore. All peers share one deadline, so a redial does not extend the wait.
+/// The state of a space's restore. All peers share one deadline, so a redial does not extend the
+/// wait.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreWait {
     state: State,

@@ -27,7 +27,8 @@ const MAX_SEARCHED_EDGES: usize = 20_000;
 /// The share that an entry is charged to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    /// Versions of non-members that no member sent. Anyone can generate keys, so they have one share.
+    /// Versions of non-members that no member sent. Anyone can generate keys, so they have one
+    /// share.
     Strangers,
     /// Versions that a member sent for accounts that the access history does not name yet.
     Unnamed,
@@ -239,7 +240,8 @@ impl WaitingSet {
         version: impl FnOnce() -> Vec<u8>,
     ) -> usize {
         match self.unlink(&row.id) {
-            // Copies of one version differ in size only if one lacks the body. The first whole copy stays.
+            // Copies of one version differ in size only if one lacks the body. The first whole copy
+            // stays.
             Some(old) if old.bytes >= row.bytes => {
                 row.bytes = old.bytes;
                 let refused = old.refused.clone();

@@ -75,7 +75,8 @@ impl Inbox {
         });
     }
 
-    /// Adds `bytes` to the credit of the last queued message of versions. Returns false if there is none.
+    /// Adds `bytes` to the credit of the last queued message of versions. Returns false if there is
+    /// none.
     pub(crate) fn defer_credit(&mut self, bytes: usize) -> bool {
         let mut entries = self.queue.iter_mut();
         let Some(write) = entries.rfind(|entry| has_versions(&entry.message)) else {

@@ -1,12 +1,13 @@
 //! Sends each version to a partial copy about once (05 §9).
 //!
-//! The reference client sorts a message by `seq`, and takes in one version at a time. A partial copy
-//! at once asks for each predecessor that it lacks, even if that version is later in the same message
-//! or is still in transit.
+//! The reference client sorts a message by `seq`, and takes in one version at a time. A partial
+//! copy at once asks for each predecessor that it lacks, even if that version is later in the same
+//! message or is still in transit.
 //!
-//! The host therefore puts each message in the order of the writers' lines, which prevents most of those
-//! requests. It predicts the others, and sends such a version only the first time that it is due.
-//! A wrong prediction costs one round trip: after an empty answer, the host sends the version again.
+//! The host therefore puts each message in the order of the writers' lines, which prevents most of
+//! those requests. It predicts the others, and sends such a version only the first time that it is
+//! due. A wrong prediction costs one round trip: after an empty answer, the host sends the version
+//! again.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,13 +18,15 @@ use rows::StoredVersion;
 use crate::event::Millis;
 use crate::memory;
 
-/// The most predictions per peer. Above it, the host starts again, and some versions are sent twice.
+/// The most predictions per peer. Above it, the host starts again, and some versions are sent
+/// twice.
 const MAX_PREDICTIONS: usize = 32_768;
 
 /// The predictions for a level peer are dropped after this long without a transfer.
 const LIFETIME: Millis = 10_000;
 
-/// The state of a version that the peer is expected to ask for in addition to its ordinary transfer.
+/// The state of a version that the peer is expected to ask for in addition to its ordinary
+/// transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Prediction {
     Unsent,
@@ -69,8 +72,8 @@ impl Deliveries {
         self.predictions.len() * memory::TRACKED_ID
     }
 
-    /// Returns the `versions` that the peer has not been sent, in the order in which it should take them
-    /// in, and records them as sent.
+    /// Returns the `versions` that the peer has not been sent, in the order in which it should take
+    /// them in, and records them as sent.
     pub(super) fn select<'a>(
         &mut self,
         versions: &'a [StoredVersion],

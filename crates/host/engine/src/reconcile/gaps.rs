@@ -1,9 +1,10 @@
 //! Stops a client from asking without end for a version that it cannot get (05 §9).
 //!
-//! A writer's line has a *gap* if a version's `log.prev` names one that the client lacks, for example
-//! because a ceiling discarded it. The reference client asks for that version whenever it finds itself
-//! level on the collection: when a hello matches, and when its last open `want` is answered. Each
-//! answer would therefore cause another `want`, and would also confirm the client's pending writes.
+//! A writer's line has a *gap* if a version's `log.prev` names one that the client lacks, for
+//! example because a ceiling discarded it. The reference client asks for that version whenever it
+//! finds itself level on the collection: when a hello matches, and when its last open `want` is
+//! answered. Each answer would therefore cause another `want`, and would also confirm the client's
+//! pending writes.
 //!
 //! The host leaves such a `want` open until it expires in the client. While a peer has a gap, three
 //! rules limit the side effects:
@@ -70,8 +71,8 @@ impl Gaps {
             + self.open.capacity() * size_of::<OpenWant>()
     }
 
-    /// Records a `want` for which `found` versions are stored, and returns whether the same answer has
-    /// repeatedly made the peer ask again.
+    /// Records a `want` for which `found` versions are stored, and returns whether the same answer
+    /// has repeatedly made the peer ask again.
     pub(super) fn is_looping(&mut self, want: &Want, found: usize) -> bool {
         let digest = digest(&(&want.ids, found));
         let mut earlier = self.answered.iter_mut();
@@ -92,8 +93,9 @@ impl Gaps {
         false
     }
 
-    /// Records that `want` stays open. If the client is running out of slots, returns an older request
-    /// to complete. That answer confirms nothing, because `want` is for the same collection.
+    /// Records that `want` stays open. If the client is running out of slots, returns an older
+    /// request to complete. That answer confirms nothing, because `want` is for the same
+    /// collection.
     pub(super) fn leave_open(&mut self, want: &Want) -> Option<RequestId> {
         let first_id = *want.ids.first()?;
         let is_replaced = |open: &OpenWant| want.ids.contains(&open.first_id);
@@ -111,7 +113,8 @@ impl Gaps {
         replaced.map(|open| open.request)
     }
 
-    /// Records the arrival of a hello. `has_new_interests` is whether it changes what the peer holds.
+    /// Records the arrival of a hello. `has_new_interests` is whether it changes what the peer
+    /// holds.
     pub(super) fn on_hello(&mut self, hello: &Hello, has_new_interests: bool) {
         if has_new_interests {
             self.answered.clear();

@@ -303,7 +303,8 @@ impl PeerSync {
             hellos.has_news = false;
         }
 
-        // A new peer gets all pages. Otherwise it could count as synced before it knew every collection.
+        // A new peer gets all pages. Otherwise it could count as synced before it knew every
+        // collection.
         let is_first = hellos.greeted_at.is_none();
         hellos.greeted_at.get_or_insert(io.now());
         let pages = if is_first { MAX_PAGES } else { 1 };

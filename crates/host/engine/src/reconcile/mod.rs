@@ -22,8 +22,8 @@
 //! - The host never completes a request in a way that confirms a write it discarded
 //!   (`confirmation`).
 //! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
-//! - During a restore, sessions that could cause an upload stay queued for up to a minute. The peer's
-//!   own requests for those collections stay open, so they confirm nothing.
+//! - During a restore, sessions that could cause an upload stay queued for up to a minute. The
+//!   peer's own requests for those collections stay open, so they confirm nothing.
 //! - A peer does not time out while the host has unhandled input from it (04 §7.2).
 
 mod collections;
@@ -228,8 +228,8 @@ impl PeerSync {
             + self.deliveries.memory()
     }
 
-    /// Whether another engine could take the peer over: neither side waits for a reply, and no state
-    /// is needed to avoid confirming a discarded write.
+    /// Whether another engine could take the peer over: neither side waits for a reply, and no
+    /// state is needed to avoid confirming a discarded write.
     pub(crate) fn is_between_exchanges(&self) -> bool {
         self.is_quiet()
             && !self.is_responding()

@@ -3,9 +3,9 @@
 //! Collections go in order of [`Priority`], and their versions newest first. The versions of one
 //! record share a message, so the receiver never has to wait for a first version.
 //!
-//! Versions are read in that order and sent as they are, until a read contains an edit whose earlier
-//! versions may be in a later message. Only then does the host look up the records of the remaining
-//! ids, to group them.
+//! Versions are read in that order and sent as they are, until a read contains an edit whose
+//! earlier versions may be in a later message. Only then does the host look up the records of the
+//! remaining ids, to group them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 

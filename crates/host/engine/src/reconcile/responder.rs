@@ -137,7 +137,8 @@ impl PeerSync {
         if arrived_at.is_none() {
             self.response = Response::None;
         }
-        // A client accepts unsolicited versions, but need not accept the answer to an expired request.
+        // A client accepts unsolicited versions, but need not accept the answer to an expired
+        // request.
         let is_expired = arrived_at.is_some_and(|at| at + REQUEST_LIFETIME <= io.now());
         let is_open = is_expired
             || self.defer_want_for_restore(want.id, versions, ingest)
@@ -165,8 +166,8 @@ impl PeerSync {
         io.wake();
     }
 
-    /// Leaves a `want` open if it is for a gap, and returns whether it did. `found` is the number of its
-    /// versions that are stored.
+    /// Leaves a `want` open if it is for a gap, and returns whether it did. `found` is the number
+    /// of its versions that are stored.
     fn leave_gap_open(
         &mut self,
         want: &Want,
@@ -286,7 +287,8 @@ impl PeerSync {
             // The peer had no writes when it began, but may have pushed one since.
             Round::FirstDownload => needs_control && self.unconfirmed.affects(&collection),
             Round::Repeat => true,
-            // A partial copy reconciles again while it downloads, and would request every answer's ids.
+            // A partial copy reconciles again while it downloads, and would request every answer's
+            // ids.
             Round::Other if self.hellos.is_partial_peer() && !self.interests().checks_files => true,
             // An answer would make the peer upload everything that is not restored yet.
             Round::Other => needs_control || ingest.restore_wait().may_supply(&collection),

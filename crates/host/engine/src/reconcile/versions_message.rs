@@ -19,10 +19,12 @@ pub(super) fn send_unsolicited(versions: &[&StoredVersion], io: &mut PeerIo<'_>)
     }
 }
 
-/// Sends the `selected` ones of the versions that were `found` for `want`, and completes that request.
+/// Sends the `selected` ones of the versions that were `found` for `want`, and completes that
+/// request.
 ///
-/// The peer asks again for the ids after an answer's last version, unless the answer is empty (05 §6.4).
-/// Versions in another order than the request's therefore travel in a message of their own.
+/// The peer asks again for the ids after an answer's last version, unless the answer is empty
+/// (05 §6.4). Versions in another order than the request's therefore travel in a message of their
+/// own.
 pub(super) fn send_answer(
     want: &Want,
     found: &[StoredVersion],

@@ -26,8 +26,8 @@ const MAX_MESSAGE: usize = 16 << 20;
 /// Shorter than every timeout and periodic hello, so that a stall is never waited out.
 const QUIET: u64 = 20_000;
 
-/// Connects a client until the link is quiet, and returns the bytes moved. Above `budget`, the client
-/// leaves at once, and the messages in transit are lost.
+/// Connects a client until the link is quiet, and returns the bytes moved. Above `budget`, the
+/// client leaves at once, and the messages in transit are lost.
 fn sync(host: &mut Host, client: &mut SyncClient, budget: usize) -> usize {
     let mut uplink: VecDeque<Vec<u8>> = VecDeque::new();
     let mut traffic = 0;

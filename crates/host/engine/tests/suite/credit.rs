@@ -1,4 +1,5 @@
-//! Credit never overtakes a write, because a front-end forgets its oldest messages as credit arrives.
+//! Credit never overtakes a write, because a front-end forgets its oldest messages as credit
+//! arrives.
 
 use engine::{Effect, EngineConfig, Event, PeerId, PeerMessage};
 use minca_record::json::Object;

@@ -1,5 +1,5 @@
-//! A partial copy requests the gaps in writers' lines (05 §9). Those requests cause no loop, no false
-//! confirmation and few duplicates.
+//! A partial copy requests the gaps in writers' lines (05 §9). Those requests cause no loop, no
+//! false confirmation and few duplicates.
 #![allow(clippy::print_stdout, reason = "the counts show with --no-capture")]
 
 use engine::{EngineConfig, Event, StorageGrant};

@@ -170,8 +170,8 @@ fn an_access_change_does_not_wait_for_the_bucket() {
     }
 }
 
-/// Syncs Holdfast's own client as peer 1 for `duration`, starting with its pending `effects`. Returns the
-/// bytes that it has sent.
+/// Syncs Holdfast's own client as peer 1 for `duration`, starting with its pending `effects`.
+/// Returns the bytes that it has sent.
 fn run_replica(
     host: &mut Host,
     replica: &mut Replica,

@@ -116,7 +116,8 @@ impl Attachment {
         }
     }
 
-    /// Reports written output to the relay, queues the relay's own replies, and updates the metrics.
+    /// Reports written output to the relay, queues the relay's own replies, and updates the
+    /// metrics.
     fn update<S>(&mut self, peer: &mut Peer<S>) {
         self.relay.on_written(std::mem::take(&mut peer.written));
         while let Some(reply) = self.relay.next_for_device(Instant::now().into_std()) {
@@ -142,7 +143,8 @@ impl Attachment {
         }
     }
 
-    /// Leaves the current connection and gets another, or fails with the reason to close the socket.
+    /// Leaves the current connection and gets another, or fails with the reason to close the
+    /// socket.
     async fn change_connection<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -203,9 +205,9 @@ impl Attachment {
         })
     }
 
-    /// Delays the close of a socket that cannot be re-attached by its [`jitter`], unless the host can
-    /// serve a redial sooner. During a database outage, every active socket is in that state when its
-    /// worker gives it up. After a crash, every socket that was in mid-exchange is.
+    /// Delays the close of a socket that cannot be re-attached by its [`jitter`], unless the host
+    /// can serve a redial sooner. During a database outage, every active socket is in that state
+    /// when its worker gives it up. After a crash, every socket that was in mid-exchange is.
     async fn wait_for_turn_to_close<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -228,7 +230,8 @@ impl Attachment {
         }
     }
 
-    /// Applies the connection's last signals. Nothing that its worker sends later reaches the socket.
+    /// Applies the connection's last signals. Nothing that its worker sends later reaches the
+    /// socket.
     fn stop_receiving(&mut self, inbox: &Inbox) {
         if let Some(route) = &self.route {
             route.stop_delivery();
@@ -319,8 +322,8 @@ fn reattaching(applicant: &Applicant, shared: &Shared, urgency: Urgency) -> Call
     Caller::new(applicant.address, limit, urgency)
 }
 
-/// The delay that keeps the sockets of a shard without an owner from closing all at once. It is up to a
-/// quarter of the timeout for re-attachment.
+/// The delay that keeps the sockets of a shard without an owner from closing all at once. It is up
+/// to a quarter of the timeout for re-attachment.
 fn jitter(applicant: &Applicant, shared: &Shared) -> Duration {
     // The socket's id is random.
     (shared.timeouts.reattach / 4).mul_f64(applicant.socket.0 as f64 / u64::MAX as f64)

@@ -21,8 +21,8 @@ where
     close_with_delivery(peer, disconnect, None).await;
 }
 
-/// Like [`close`]. If the host closes in good order or the connection is lost, `delivery` gets the peer's
-/// unread writes.
+/// Like [`close`]. If the host closes in good order or the connection is lost, `delivery` gets the
+/// peer's unread writes.
 pub(super) async fn close_with_delivery<S>(
     peer: &mut Peer<S>,
     disconnect: Disconnect,
@@ -52,7 +52,8 @@ async fn exchange_close_frames<S>(
             if reason == DropReason::ConnectionLost
                 && let Some(delivery) = delivery
             {
-                // A device that exits resets the connection, and its last writes may still be unread.
+                // A device that exits resets the connection, and its last writes may still be
+                // unread.
                 peer.stop_sending();
                 let deadline = Instant::now() + peer.shared.timeouts.close;
                 let _ = read_last_writes(peer, delivery, deadline, &mut None).await;
@@ -124,8 +125,9 @@ async fn exchange_close_frames<S>(
     .await;
 }
 
-/// Writes queued output and passes input to `delivery`, until the delivery is full or a deadline passes.
-/// Sets `reply_by`, the deadline for the peer's close frame, once the host has sent its own.
+/// Writes queued output and passes input to `delivery`, until the delivery is full or a deadline
+/// passes. Sets `reply_by`, the deadline for the peer's close frame, once the host has sent its
+/// own.
 async fn read_last_writes<S>(
     peer: &mut Peer<S>,
     delivery: &mut Delivery,

@@ -1,5 +1,5 @@
-//! Delivers the writes of a socket that has closed. A device counts a write as kept once it is sent,
-//! and may then exit (05 §9).
+//! Delivers the writes of a socket that has closed. A device counts a write as kept once it is
+//! sent, and may then exit (05 §9).
 
 use crate::connection::peer::{Disconnect, DropReason, Event, Peer};
 use crate::inbox::{CloseCommand, Inbox};
@@ -34,8 +34,8 @@ pub(super) struct Delivery {
     route: Option<Route>,
     /// The cause under which a drop counts the unhandled writes.
     cause: Abandonment,
-    /// Whether a worker in this process was stopping when the socket lost its connection. There may be
-    /// no next owner, so the delivery must not hold up the process for long.
+    /// Whether a worker in this process was stopping when the socket lost its connection. There may
+    /// be no next owner, so the delivery must not hold up the process for long.
     is_hurried: bool,
     /// Whether the socket's end allows its writes to be delivered. Otherwise they are only counted.
     may_deliver: bool,
@@ -64,8 +64,8 @@ impl Delivery {
         }
     }
 
-    /// Decides whether there are writes to deliver, and charges their memory to the socket. `failure` is
-    /// set if the socket closes because it could not get another worker.
+    /// Decides whether there are writes to deliver, and charges their memory to the socket.
+    /// `failure` is set if the socket closes because it could not get another worker.
     pub(super) fn start<S>(
         &mut self,
         end: Disconnect,
@@ -86,8 +86,8 @@ impl Delivery {
         self.relay.wants_input()
     }
 
-    /// Serves one event of the closing socket within its usual limits, and keeps a write that arrives.
-    /// Returns by `until`.
+    /// Serves one event of the closing socket within its usual limits, and keeps a write that
+    /// arrives. Returns by `until`.
     pub(super) async fn read<S>(
         &mut self,
         peer: &mut Peer<S>,
@@ -108,8 +108,9 @@ impl Delivery {
         Ok(())
     }
 
-    /// Sends the writes to the shard's owners until one has handled them. Gives up when an open socket
-    /// would be closed. The socket still counts against the limits, and can be evicted. Cancel-safe.
+    /// Sends the writes to the shard's owners until one has handled them. Gives up when an open
+    /// socket would be closed. The socket still counts against the limits, and can be evicted.
+    /// Cancel-safe.
     pub(super) async fn run<S>(&mut self, peer: &mut Peer<S>)
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -190,8 +191,8 @@ impl Delivery {
         }
     }
 
-    /// Gets a connection to the shard's owner. If the owner declines for now, an open socket's device
-    /// redials. Here the device may have left, so the front-end repeats the request itself.
+    /// Gets a connection to the shard's owner. If the owner declines for now, an open socket's
+    /// device redials. Here the device may have left, so the front-end repeats the request itself.
     async fn attach(&self, inbox: &Arc<Inbox>) -> Result<Route, Abandonment> {
         let timeouts = &self.shared.timeouts;
         let (limit, expired) = if self.is_hurried {

@@ -25,7 +25,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tracing::Instrument;
 
-/// A handshake is *held* (waiting for a busy or unavailable worker) once one reply has taken this long.
+/// A handshake is *held* (waiting for a busy or unavailable worker) once one reply has taken this
+/// long.
 const HOLD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// The state of a running handshake.

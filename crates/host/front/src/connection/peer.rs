@@ -257,7 +257,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
-    /// Makes [`Peer::next_event`] only read, so that a failed write does not hide the input that has arrived.
+    /// Makes [`Peer::next_event`] only read, so that a failed write does not hide the input that
+    /// has arrived.
     pub(crate) fn stop_sending(&mut self) {
         self.can_send = false;
         self.permit.inbox.discard_outgoing();

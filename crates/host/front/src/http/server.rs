@@ -41,8 +41,8 @@ use tower::ServiceExt as _;
 /// overtake the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The `Retry-After` during a shutdown. It is short because another process, or this one after its restart, will
-/// soon accept the client.
+/// The `Retry-After` during a shutdown. It is short because another process, or this one after its
+/// restart, will soon accept the client.
 const SHUTDOWN_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The `User-Agent` of the host's checks of its own public address. The metrics count these

@@ -168,7 +168,8 @@ impl Tls {
         *self.served.challenge.write() = challenge.map(Arc::new);
     }
 
-    /// Performs the handshake within `time_limit`. `None` if it fails, or only answered a challenge.
+    /// Performs the handshake within `time_limit`. `None` if it fails, or only answered a
+    /// challenge.
     pub(crate) async fn accept<S>(
         &self,
         io: S,

@@ -1,4 +1,5 @@
-//! Closes a stopping front-end's sockets in batches, so that their devices do not all redial at once.
+//! Closes a stopping front-end's sockets in batches, so that their devices do not all redial at
+//! once.
 
 use crate::inbox::{CloseCommand, Inbox};
 use minca_sync::close::Close;
@@ -9,13 +10,14 @@ use tokio::time::{Instant, sleep_until};
 /// The time between two batches.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The smallest batch. It makes the duration of a small drain proportional to the number of sockets.
+/// The smallest batch. It makes the duration of a small drain proportional to the number of
+/// sockets.
 const MIN_BATCH_SIZE: usize = 10;
 
 /// Closes `sockets` with `1001` after their queued output, at an even rate and within `period`.
 ///
-/// The first batch closes immediately. A socket that has closed for another reason takes no place in a
-/// batch. The references are weak, so that such a socket's queued output is freed.
+/// The first batch closes immediately. A socket that has closed for another reason takes no place
+/// in a batch. The references are weak, so that such a socket's queued output is freed.
 pub(super) async fn close_in_batches(mut sockets: Vec<Weak<Inbox>>, period: Duration) {
     let batch_size = batch_size(sockets.len(), period);
     let mut next_batch = Instant::now();

@@ -43,7 +43,8 @@ impl HttpConnections {
         }
     }
 
-    /// Registers a connection of `client`, or of a proxy. Also returns whether that evicted another.
+    /// Registers a connection of `client`, or of a proxy. Also returns whether that evicted
+    /// another.
     pub(crate) fn try_acquire(
         self: &Arc<Self>,
         client: Option<AddressKey>,

@@ -325,8 +325,8 @@ impl SocketPermit {
         async move { handshakes.acquire_owned().await.ok() }
     }
 
-    /// Waits until the address may queue for a signature thread. It has few places in that queue, so
-    /// addresses take turns.
+    /// Waits until the address may queue for a signature thread. It has few places in that queue,
+    /// so addresses take turns.
     pub(crate) fn verification_turn(
         &self,
     ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
@@ -355,8 +355,8 @@ impl SocketPermit {
         }
     }
 
-    /// Stops counting the socket as a pending handshake. In a full process, it displaces a socket of
-    /// a heavier payer. Returns false if there is none, and the socket must be refused.
+    /// Stops counting the socket as a pending handshake. In a full process, it displaces a socket
+    /// of a heavier payer. Returns false if there is none, and the socket must be refused.
     pub(crate) fn try_mark_admitted(&mut self) -> bool {
         let payer = self.inbox.take_payer();
         let capacity = self.sockets.limits.sockets;

@@ -1,8 +1,9 @@
 //! The admission queue of one link session, which limits the requests that a worker has to answer
 //! at a time.
 //!
-//! A worker that receives a whole crowd's requests at once finishes each of them late. Here a request
-//! waits for one of a few *places* instead. Urgent requests go first, and addresses take turns.
+//! A worker that receives a whole crowd's requests at once finishes each of them late. Here a
+//! request waits for one of a few *places* instead. Urgent requests go first, and addresses take
+//! turns.
 
 use crate::metrics::FrontMetrics;
 use link::Urgency;
@@ -15,13 +16,16 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Enough requests for the worker to share its statements between them, even with a distant database.
+/// Enough requests for the worker to share its statements between them, even with a distant
+/// database.
 const PLACES: usize = 128;
 
-/// The most places that one address may hold. The remaining places are always free for other addresses.
+/// The most places that one address may hold. The remaining places are always free for other
+/// addresses.
 const PLACES_PER_ADDRESS: usize = 96;
 
-/// An unanswered request loses its place after this long, so that slow spaces cannot block the queue.
+/// An unanswered request loses its place after this long, so that slow spaces cannot block the
+/// queue.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct AdmissionQueue {
@@ -78,8 +82,8 @@ impl AdmissionQueue {
         }
     }
 
-    /// Queues a request of `address`, which may have to open the space `opens`. The receiver resolves
-    /// when the request may be sent.
+    /// Queues a request of `address`, which may have to open the space `opens`. The receiver
+    /// resolves when the request may be sent.
     pub(super) fn enter(
         &self,
         address: u64,
@@ -205,8 +209,8 @@ impl Entry<'_> {
         });
     }
 
-    /// The time from entering the queue until a request ahead of this one was last answered. It does
-    /// not count against the request's deadline, because the request was making progress.
+    /// The time from entering the queue until a request ahead of this one was last answered. It
+    /// does not count against the request's deadline, because the request was making progress.
     pub(super) fn time_in_progress(&self) -> Duration {
         let state = self.queue.state.lock();
         let progressed_at = match state.sent.get(&self.id) {
@@ -218,8 +222,8 @@ impl Entry<'_> {
         })
     }
 
-    /// Records that the worker has given its final answer, which is progress for the requests behind
-    /// this one.
+    /// Records that the worker has given its final answer, which is progress for the requests
+    /// behind this one.
     pub(super) fn finish(self) {
         let now = Some(Instant::now());
         let mut state = self.queue.state.lock();

@@ -58,7 +58,8 @@ impl Applicant {
     }
 }
 
-/// How a socket waits for a worker. The requests of one handshake share a caller, and so a deadline.
+/// How a socket waits for a worker. The requests of one handshake share a caller, and so a
+/// deadline.
 pub(crate) struct Caller {
     address: u64,
     deadline: Mutex<Instant>,

@@ -122,8 +122,8 @@ impl Router {
         owner.is_some_and(|owner| owner != *worker)
     }
 
-    /// The space's read policy, never [`ReadPolicy::Unavailable`]. `read_keys` are the keys that the
-    /// peer claims, if its hello has arrived.
+    /// The space's read policy, never [`ReadPolicy::Unavailable`]. `read_keys` are the keys that
+    /// the peer claims, if its hello has arrived.
     pub(crate) async fn lookup(
         self: &Arc<Self>,
         space: ContentId,
@@ -174,7 +174,8 @@ impl Router {
         }
     }
 
-    /// Asks the space's current owner until it gives a final answer, or the caller's deadline passes.
+    /// Asks the space's current owner until it gives a final answer, or the caller's deadline
+    /// passes.
     async fn request(
         self: &Arc<Self>,
         operation: &Operation<'_, impl Fn(ConnectionId) -> ToWorker>,

@@ -170,7 +170,8 @@ impl Route {
         &self.session.link
     }
 
-    /// Drops the worker's further messages. The worker keeps the connection until the route is dropped.
+    /// Drops the worker's further messages. The worker keeps the connection until the route is
+    /// dropped.
     pub(crate) fn stop_delivery(&self) {
         self.session.table.lock().admitted.remove(&self.id);
     }

@@ -64,7 +64,8 @@ impl Heartbeat {
             return HeartbeatAction::Dead;
         }
         self.last_ping = now;
-        // A peer that is sending is alive, and has a full interval of silence before it must answer.
+        // A peer that is sending is alive, and has a full interval of silence before it must
+        // answer.
         self.awaits_answer = now >= self.last_read + interval;
         HeartbeatAction::Ping
     }

@@ -46,7 +46,8 @@ impl Fixture {
             })
             .await
             .unwrap();
-        // This message follows the ticket, so the front-end has the ticket once the message arrives.
+        // This message follows the ticket, so the front-end has the ticket once the message
+        // arrives.
         a.send(connection, "ticketed").await;
         expect(&mut client, "ticketed").await;
         Self {

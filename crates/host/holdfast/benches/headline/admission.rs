@@ -16,7 +16,8 @@ use crate::tenant::Tenant;
 use crate::{Run, host, scaled};
 
 const CROWD: usize = 2_700;
-/// The spaces that have two connected devices before the crowd arrives, and how many of them are written.
+/// The spaces that have two connected devices before the crowd arrives, and how many of them are
+/// written.
 const RESIDENT_SPACES: usize = 150;
 const WRITERS: usize = 5;
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,7 +38,8 @@ const MIN_SERVED_READERS: usize = 1_000;
 const BACKOFF_PERIOD: Duration = Duration::from_secs(35);
 const READERS_PERIOD: Duration = Duration::from_secs(30);
 
-/// 2,700 devices, each with its own space, dial a slow worker at once. That worker already has 300 devices.
+/// 2,700 devices, each with its own space, dial a slow worker at once. That worker already has 300
+/// devices.
 pub(crate) async fn crowd(run: Run, report: &mut Report) {
     let crowd_size = scaled(CROWD, run.scale);
     let size = crowd_size + scaled(RESIDENT_SPACES, run.scale).max(WRITERS);

@@ -1,8 +1,9 @@
 //! What idle devices cost one worker when each has its own space, and how soon a new worker takes
 //! them over.
 //!
-//! A process may be limited to 20,000 descriptors, so the devices are spread over several front-ends,
-//! and over as many *generators*: copies of this program that each hold one front-end's sockets.
+//! A process may be limited to 20,000 descriptors, so the devices are spread over several
+//! front-ends, and over as many *generators*: copies of this program that each hold one front-end's
+//! sockets.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -96,8 +97,8 @@ impl Scenario {
         }
     }
 
-    /// Connects all devices. Half of the takeover pairs connect first and half last, in case a takeover
-    /// follows the order of connection.
+    /// Connects all devices. Half of the takeover pairs connect first and half last, in case a
+    /// takeover follows the order of connection.
     async fn connect(&mut self, report: &mut Report) {
         self.start_pairs(LATENCY_PAIRS + TAKEOVER_PAIRS / 2).await;
         let started = Instant::now();
@@ -199,7 +200,8 @@ impl Scenario {
         report.add("peak memory of all front-ends then, MiB", peak, None);
     }
 
-    /// The allocator may keep freed memory resident, so the current figure can be close to the peak.
+    /// The allocator may keep freed memory resident, so the current figure can be close to the
+    /// peak.
     fn report_worker_memory(&self, name: &str, report: &mut Report) {
         let current = self.memory_mib(&[self.worker], "VmRSS");
         let measure = format!("memory of {name} when idle, MiB");
@@ -240,9 +242,9 @@ impl Scenario {
         }
     }
 
-    /// Waits until all devices are connected or no more connect. Returns their number, and the time at
-    /// which the last one connected. The devices are asked, because a connected device's space need not
-    /// be open in the worker.
+    /// Waits until all devices are connected or no more connect. Returns their number, and the time
+    /// at which the last one connected. The devices are asked, because a connected device's space
+    /// need not be open in the worker.
     async fn until_connected(&mut self) -> (usize, Instant) {
         let started = Instant::now();
         let mut most = 0;
@@ -327,11 +329,12 @@ impl Generator {
     }
 }
 
-/// Runs a generator. `arguments` are those that [`Generator::start`] passes. It prints its tenants' rows,
-/// and then follows one command per line until its input ends:
+/// Runs a generator. `arguments` are those that [`Generator::start`] passes. It prints its tenants'
+/// rows, and then follows one command per line until its input ends:
 ///
 /// - `connect` starts the devices.
-/// - `count` prints the number of devices that have received a matching hello since the last `reset`.
+/// - `count` prints the number of devices that have received a matching hello since the last
+///   `reset`.
 /// - `reset` starts that count again.
 pub(crate) async fn generate(arguments: &str) {
     let [from, to, front] = arguments.split(' ').collect::<Vec<_>>()[..] else {

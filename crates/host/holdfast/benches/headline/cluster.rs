@@ -116,7 +116,8 @@ pub(crate) async fn failover(run: Run, report: &mut Report) {
     load.process.kill().await.unwrap();
 }
 
-/// The time until every space accepts writes after the promotion of a standby that lacks 45 s of them.
+/// The time until every space accepts writes after the promotion of a standby that lacks 45 s of
+/// them.
 pub(crate) async fn rollback(run: Run, report: &mut Report) {
     // The frequent flushes put the bucket ahead of the standby.
     let flags = [

@@ -13,8 +13,8 @@ use crate::tenant::Tenant;
 /// Replaces the short lease of the tests' clusters.
 pub(crate) const DEFAULT_LEASE: &str = "--lease-ttl=15s";
 
-/// Hosts the spaces that a file lists, as if they had been added and backed up. The admin API would take
-/// longer than the measurement. The number of shards is a power of two.
+/// Hosts the spaces that a file lists, as if they had been added and backed up. The admin API would
+/// take longer than the measurement. The number of shards is a power of two.
 const HOST_SPACES: &str = "INSERT INTO spaces (id, shard, read_key, is_hosted, revision)
         SELECT decode(id, 'hex'), get_byte(decode(id, 'hex'), 7) % shards, read_key, true, 1 FROM listed, deployment;
     INSERT INTO constitutions

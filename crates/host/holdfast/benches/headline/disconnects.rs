@@ -1,5 +1,5 @@
-//! How many devices lose their socket when the workers change. Three workers serve 1,000 mostly idle
-//! devices, two per space and on different front-ends.
+//! How many devices lose their socket when the workers change. Three workers serve 1,000 mostly
+//! idle devices, two per space and on different front-ends.
 
 use testkit::cluster::Role;
 use tokio::time::{Duration, sleep};

@@ -1,5 +1,5 @@
-//! Writes per second with one, two and four workers. Each worker gets the same small share of a core,
-//! so that the workers limit the rate even though all processes run on one machine.
+//! Writes per second with one, two and four workers. Each worker gets the same small share of a
+//! core, so that the workers limit the rate even though all processes run on one machine.
 
 use std::ops::Range;
 
@@ -14,8 +14,8 @@ use crate::tenant::Tenant;
 use crate::{Run, scaled};
 
 const WORKER_CORES: f64 = 0.03;
-/// Each space has one write in flight. The load grows with the workers, so that each worker can group
-/// as many commits in every run.
+/// Each space has one write in flight. The load grows with the workers, so that each worker can
+/// group as many commits in every run.
 const SPACES_PER_WORKER: usize = 50;
 const WARM_UP: Duration = Duration::from_secs(3);
 const MEASURED_SECONDS: usize = 15;

@@ -46,8 +46,8 @@ const VERSION: &str = if cfg!(debug_assertions) {
     env!("CARGO_PKG_VERSION")
 };
 
-/// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end encrypted
-/// records without holding their keys.
+/// Holdfast hosts Minca spaces: it validates, stores and backs up their signed, end-to-end
+/// encrypted records without holding their keys.
 #[derive(Parser)]
 #[command(name = "holdfast", version = VERSION, max_term_width = 100)]
 #[cfg_attr(
@@ -153,8 +153,9 @@ pub(crate) enum Command {
     /// Restore the database from the bucket
     ///
     /// Workers must be stopped. This registers the spaces and subscriptions in the bucket; the host
-    /// then restores the spaces' data in the background after it starts. It also imports a reference
-    /// host's bucket, for which it needs the billing settings that the host will run with.
+    /// then restores the spaces' data in the background after it starts. It also imports a
+    /// reference host's bucket, for which it needs the billing settings that the host will run
+    /// with.
     Restore(restore::RestoreArgs),
     /// Verify the stored data and its backup in the bucket
     Verify(verify::VerifyArgs),

@@ -217,7 +217,8 @@ fn every_command_and_setting_accepts_the_same_sizes_and_durations() {
             let Some([value_name]) = argument.get_value_names() else {
                 continue;
             };
-            // Each argument has its own range, so one of the amounts must be valid in all its forms.
+            // Each argument has its own range, so one of the amounts must be valid in all its
+            // forms.
             let amounts: &[&[&str]] = match value_name.as_str() {
                 "SIZE" => &[
                     &[

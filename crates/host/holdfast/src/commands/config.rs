@@ -8,8 +8,8 @@ use server::storage::{data_folder, host_key};
 
 use super::output::print;
 
-/// Prints the effective settings before checking them, because they help to explain an error.
-/// Opens no connection and changes no file, so `doctor` checks the database and the bucket themselves.
+/// Prints the effective settings before checking them, because they help to explain an error. Opens
+/// no connection and changes no file, so `doctor` checks the database and the bucket themselves.
 ///
 /// # Errors
 /// The host could not start with these settings, its data folder or its host key file.

@@ -1,4 +1,5 @@
-//! `holdfast doctor`: reports the status of the running host, and runs the start-up checks, one line each.
+//! `holdfast doctor`: reports the status of the running host, and runs the start-up checks, one
+//! line each.
 //!
 //! It takes no lock or lease. Its only writes are probes of the bucket, which delete their objects.
 
@@ -643,7 +644,8 @@ impl Storage {
         })
     }
 
-    /// The probe cannot show this: a running process may have other access, and it writes other keys.
+    /// The probe cannot show this: a running process may have other access, and it writes other
+    /// keys.
     async fn backups(self: Arc<Self>) -> Result<Finding> {
         let not_running = Finding::Ok("no running worker to check".to_owned());
         let Some(database) = &self.database else {

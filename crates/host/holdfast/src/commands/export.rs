@@ -23,7 +23,8 @@ const FILE_MODE: u32 = 0o600;
 /// Arguments of `holdfast export`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ExportArgs {
-    /// Ids of the hosted or retained spaces to export. For a whole account, use `holdfast admin export`
+    /// Ids of the hosted or retained spaces to export. For a whole account, use
+    /// `holdfast admin export`
     #[arg(value_name = "SPACE", required = true)]
     spaces: Vec<String>,
 

@@ -1,5 +1,5 @@
-//! `holdfast health`: the status of the local host, or an HTTP health check for images that have no other
-//! HTTP client.
+//! `holdfast health`: the status of the local host, or an HTTP health check for images that have no
+//! other HTTP client.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ const MAX_BODY_BYTES: usize = 4096;
 /// Arguments of `holdfast health`.
 #[derive(Args, Debug)]
 pub struct HealthArgs {
-    /// URL to request instead of checking the local host: /ready or /live on a metrics port, or /health on
-    /// a public port
+    /// URL to request instead of checking the local host: /ready or /live on a metrics port, or
+    /// /health on a public port
     url: Option<Url>,
     /// Do not verify the server's TLS certificate
     #[arg(long)]
@@ -26,12 +26,13 @@ pub struct HealthArgs {
     config: ConfigArgs,
 }
 
-/// Checks the URL, or else the host that runs with the settings in `matches`. Returns a line that names
-/// what was checked.
+/// Checks the URL, or else the host that runs with the settings in `matches`. Returns a line that
+/// names what was checked.
 ///
 /// # Errors
-/// The request failed or its status is not 2xx; or the host is not running, or has a fault. A problem that
-/// may lie outside the process is only printed, because container engines act on the exit code.
+/// The request failed or its status is not 2xx; or the host is not running, or has a fault. A
+/// problem that may lie outside the process is only printed, because container engines act on the
+/// exit code.
 pub async fn run(args: &HealthArgs, matches: &ArgMatches) -> Result<String> {
     if let Some(url) = &args.url {
         return request(url, args).await;

@@ -48,8 +48,8 @@ type CheckedArchive = ArchiveReader<BufReader<File>>;
 /// An interrupted import can be repeated.
 ///
 /// # Errors
-/// The input is invalid, a space is taken down, or the admin API, the database or the bucket failed.
-/// Also fails after the import if it skipped a version or a file.
+/// The input is invalid, a space is taken down, or the admin API, the database or the bucket
+/// failed. Also fails after the import if it skipped a version or a file.
 pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
     let imported = import(config, &args.file).await?;
     for (space, uploaded) in &imported.spaces {

@@ -20,7 +20,8 @@ pub(super) enum LocalHost {
     Running(HostStatus),
     /// A Holdfast with another data folder or key.
     Other(HostStatus),
-    /// No Holdfast answered, although a process holds the data folder. The text is the request's error.
+    /// No Holdfast answered, although a process holds the data folder. The text is the request's
+    /// error.
     Unresponsive(String),
     /// No Holdfast answered. The text is the request's error.
     Absent(String),

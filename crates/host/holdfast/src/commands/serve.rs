@@ -26,8 +26,8 @@ pub struct ServeArgs {
     config: ConfigArgs,
 }
 
-/// Runs the host until SIGTERM or SIGINT, then shuts it down gracefully. SIGHUP reloads certificates
-/// and secrets. Returns false after a fatal error or an incomplete final flush.
+/// Runs the host until SIGTERM or SIGINT, then shuts it down gracefully. SIGHUP reloads
+/// certificates and secrets. Returns false after a fatal error or an incomplete final flush.
 ///
 /// # Errors
 /// The settings are invalid, or the host cannot start.

@@ -1,7 +1,8 @@
 //! Reports the host's state to systemd (`sd_notify(3)`). Does nothing without `NOTIFY_SOCKET`.
 //!
-//! A fault after the start changes only the status text. There is no watchdog, because a restart cures no
-//! fault of the database, the disk or the certificate, and would interrupt the reads that still work.
+//! A fault after the start changes only the status text. There is no watchdog, because a restart
+//! cures no fault of the database, the disk or the certificate, and would interrupt the reads that
+//! still work.
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ impl Notifier {
         notify(&[NotifyState::Stopping, NotifyState::Status("Stopping")]);
     }
 
-    /// Waits for the task's end, so that it cannot overwrite a later message. Returns whether there was one.
+    /// Waits for the task's end, so that it cannot overwrite a later message. Returns whether there
+    /// was one.
     async fn stop_task(&mut self) -> bool {
         let Some(task) = self.task.take() else {
             return false;
@@ -74,8 +76,9 @@ pub(super) fn report_failure(cause: &str) {
     notify(&[NotifyState::Status(&text)]);
 }
 
-/// A migration or a recovery may take any time, so the timeout is extended while the start-up works. A wait
-/// for a failed dependency gets no extension: it could block `systemctl start`, apt and the boot for ever.
+/// A migration or a recovery may take any time, so the timeout is extended while the start-up
+/// works. A wait for a failed dependency gets no extension: it could block `systemctl start`, apt
+/// and the boot for ever.
 async fn report_start_up(monitor: StatusMonitor) {
     loop {
         if !monitor.has_retried() {

@@ -1,4 +1,5 @@
-//! Writes `link`'s gRPC code from its schema. With `--check`, fails if the committed code is out of date.
+//! Writes `link`'s gRPC code from its schema. With `--check`, fails if the committed code is out of
+//! date.
 
 use std::path::Path;
 use std::{env, fs};

@@ -197,8 +197,9 @@ impl Unsent {
 /// The messages that the worker may not have handled.
 ///
 /// Credit is a byte count that returns out of order, so it does not identify a message. Every
-/// message is therefore in doubt until nothing is outstanding. But credit never overtakes a write, so
-/// the oldest message is not an unhandled write once the kept messages have credit for its length.
+/// message is therefore in doubt until nothing is outstanding. But credit never overtakes a write,
+/// so the oldest message is not an unhandled write once the kept messages have credit for its
+/// length.
 #[derive(Debug)]
 pub(super) struct Uncredited {
     window: Window,
@@ -276,8 +277,8 @@ impl Uncredited {
     }
 
     /// Whether an open socket may send the messages to the next worker. It may not if some were not
-    /// kept, or if it is unsafe to send one twice: a second reply to a request could end the device's
-    /// session early, and the note in a `who` may have expired.
+    /// kept, or if it is unsafe to send one twice: a second reply to a request could end the
+    /// device's session early, and the note in a `who` may have expired.
     pub(super) fn is_repeatable(&self) -> bool {
         let is_repeatable = |message: &Bytes| match Meaning::of(message) {
             Meaning::Hello(_) | Meaning::Write | Meaning::Ignored => true,

@@ -21,8 +21,8 @@
 //!
 //! Invariants:
 //!
-//! - An open socket leaves its worker only with a valid ticket. The worker withdraws the ticket while
-//!   either side waits for a reply, so no request is lost.
+//! - An open socket leaves its worker only with a valid ticket. The worker withdraws the ticket
+//!   while either side waits for a reply, so no request is lost.
 //! - Every message that a worker would act on reaches one in order, or the socket closes. A later
 //!   reply therefore never confirms a write that was lost.
 //! - The front-end answers a hello only while the shard's owner watches the socket's stamp.
@@ -129,7 +129,8 @@ enum Connection {
     /// The socket was parked, and now needs a worker.
     Woken,
     /// The worker no longer owns the shard, but may finish its work until this time. It is sent
-    /// nothing more, because it would answer under access rules that the new owner may have changed.
+    /// nothing more, because it would answer under access rules that the new owner may have
+    /// changed.
     Moved(Instant),
     /// The worker is gone. If the socket cannot be re-attached, it closes for this reason.
     Lost(Close),
@@ -161,8 +162,8 @@ pub struct Relay {
     is_woken: bool,
     unsent: Unsent,
     uncredited: Uncredited,
-    /// Whether a write is being resent after a worker's failure. A write that makes its worker fail must
-    /// not be offered to every other worker without the device's backoff.
+    /// Whether a write is being resent after a worker's failure. A write that makes its worker fail
+    /// must not be offered to every other worker without the device's backoff.
     is_resending: bool,
     /// Bytes written to the socket for which the worker has not been sent credit.
     credit: usize,
@@ -230,22 +231,22 @@ impl Relay {
         self.unsent.may_have_writes()
     }
 
-    /// Whether the front-end has answered a `want-file` without data. The reference client then does not
-    /// fetch that file in the background for ten minutes, unless it reconnects. The driver therefore
-    /// closes the socket once it has a worker again.
+    /// Whether the front-end has answered a `want-file` without data. The reference client then
+    /// does not fetch that file in the background for ten minutes, unless it reconnects. The driver
+    /// therefore closes the socket once it has a worker again.
     pub fn has_declined_file(&self) -> bool {
         self.has_declined_file
     }
 
-    /// The number of messages that may contain versions, and that no worker is known to have handled.
-    /// This method parses the messages.
+    /// The number of messages that may contain versions, and that no worker is known to have
+    /// handled. This method parses the messages.
     pub fn unhandled_writes(&self) -> usize {
         let messages = self.uncredited.messages().chain(self.unsent.messages());
         messages.filter(|message| may_write(message)).count()
     }
 
-    /// Records that the socket has closed. From now on, the relay sends only the device's writes and
-    /// its `who`. No reply can reach the device, so the relay needs no valid ticket.
+    /// Records that the socket has closed. From now on, the relay sends only the device's writes
+    /// and its `who`. No reply can reach the device, so the relay needs no valid ticket.
     pub fn on_closed(&mut self, now: Instant) {
         self.is_closed = true;
         self.wake();
@@ -454,13 +455,13 @@ impl Relay {
         }
     }
 
-    /// Ends the current connection. `unwritten` is the size in bytes of the output that is queued for
-    /// the socket.
+    /// Ends the current connection. `unwritten` is the size in bytes of the output that is queued
+    /// for the socket.
     ///
     /// # Errors
-    /// Returns the reason to close an open socket if it has no valid ticket, or if the worker may not
-    /// have handled a message that cannot be sent again. For any socket, fails if a second worker has
-    /// failed with the same write. After an error, the relay is unchanged.
+    /// Returns the reason to close an open socket if it has no valid ticket, or if the worker may
+    /// not have handled a message that cannot be sent again. For any socket, fails if a second
+    /// worker has failed with the same write. After an error, the relay is unchanged.
     pub fn leave(&mut self, unwritten: usize, now: Instant) -> Result<(), Close> {
         let (close, has_failed) = match self.connection {
             Connection::Lost(close) => (close, close != Close::ShuttingDown),

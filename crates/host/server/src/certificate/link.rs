@@ -12,7 +12,8 @@ use tokio_util::task::AbortOnDropHandle;
 use super::POLL_INTERVAL;
 use crate::config::LinkConfig;
 
-/// The credentials for new links. Open links keep theirs. The files are polled until the last clone is dropped.
+/// The credentials for new links. Open links keep theirs. The files are polled until the last clone
+/// is dropped.
 #[derive(Clone)]
 pub(crate) struct LinkCredentials {
     current: watch::Receiver<Credentials>,
@@ -20,7 +21,8 @@ pub(crate) struct LinkCredentials {
 }
 
 impl LinkCredentials {
-    /// Starts with `initial`. If `config` names certificate files, also keeps their expiry time in `expiry`.
+    /// Starts with `initial`. If `config` names certificate files, also keeps their expiry time in
+    /// `expiry`.
     pub(crate) fn start(
         initial: Credentials,
         config: &LinkConfig,

@@ -56,8 +56,8 @@ pub(crate) struct CertificateUpdater {
 }
 
 impl CertificateUpdater {
-    /// Keeps `tls` current, and its expiry time in `expiry`. The public port must be serving, because
-    /// the certificate authority connects to it.
+    /// Keeps `tls` current, and its expiry time in `expiry`. The public port must be serving,
+    /// because the certificate authority connects to it.
     pub(crate) fn start(source: CertificateSource, tls: Tls, expiry: &IntGaugeVec) -> Self {
         let (mut update, label) = match source {
             CertificateSource::Files { chain, key } => (Update::Files([chain, key], None), "files"),

@@ -39,8 +39,8 @@ pub(super) enum AcmeError {
     Unusable(#[from] TlsError),
 }
 
-/// Returns a new private key and its certificate chain, in PEM. Creates the account if the authority
-/// does not know its key. Leaves the challenge set in `tls`.
+/// Returns a new private key and its certificate chain, in PEM. Creates the account if the
+/// authority does not know its key. Leaves the challenge set in `tls`.
 pub(super) async fn order_certificate(
     directory_url: &str,
     (key, encoded): (Key, PrivatePkcs8KeyDer<'static>),

@@ -2,8 +2,8 @@
 //!
 //! The key `bucket.flush-interval` is `flush-interval` in the file's `[bucket]` table, the variable
 //! `HOLDFAST_BUCKET_FLUSH_INTERVAL` and the flag `--bucket-flush-interval`. Each setting is defined
-//! once, in a `table!`, as a clap argument whose id is its key. Its value parser validates all three
-//! sources.
+//! once, in a `table!`, as a clap argument whose id is its key. Its value parser validates all
+//! three sources.
 //!
 //! `settings/` has one file per table. To add a table, flatten its struct into [`Config`] and give
 //! its prefix a heading in `help.rs`.

@@ -52,7 +52,8 @@ pub enum LimitReport {
     Insufficient(String),
 }
 
-/// The descriptors that macOS grants to any process (`OPEN_MAX`). It accepts a higher limit, but may not honour it.
+/// The descriptors that macOS grants to any process (`OPEN_MAX`). It accepts a higher limit, but
+/// may not honour it.
 const MACOS_DESCRIPTORS: u64 = 10_240;
 
 /// What an operator raises to give the host more descriptors.
@@ -251,8 +252,8 @@ fn memory_needed(config: &Config, value: impl Fn(&Budget) -> u64) -> u64 {
     bytes.fold(BASE_MEMORY + downloads, u64::saturating_add)
 }
 
-/// The budget for downloads under a memory limit of `limit` bytes. The operator cannot set it, so it
-/// does not depend on what the settings leave over.
+/// The budget for downloads under a memory limit of `limit` bytes. The operator cannot set it, so
+/// it does not depend on what the settings leave over.
 fn download_memory(limit: u64) -> u64 {
     let spare = limit.saturating_sub(MIN_MEMORY_LIMIT);
     let small = spare.min(SMALL_HOST_MEMORY);

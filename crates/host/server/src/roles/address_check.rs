@@ -16,7 +16,8 @@ use crate::status::{StatusMonitor, check_url};
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The result of the latest check. Its label keeps an old address's successes from counting for a new one.
+/// The result of the latest check. Its label keeps an old address's successes from counting for a
+/// new one.
 pub(super) struct AddressGauge(IntGaugeVec);
 
 impl AddressGauge {

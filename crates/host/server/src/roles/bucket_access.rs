@@ -31,8 +31,9 @@ pub(super) struct BucketAccess {
 }
 
 impl BucketAccess {
-    /// Checks that key, database and bucket belong together, and recovers from a rollback. If the bucket
-    /// fails and this installation has used it before, marks the database as unverified instead.
+    /// Checks that key, database and bucket belong together, and recovers from a rollback. If the
+    /// bucket fails and this installation has used it before, marks the database as unverified
+    /// instead.
     pub(super) async fn open(
         config: &Config,
         process: &ProcessState,
@@ -90,8 +91,8 @@ pub(super) fn is_bucket_failure(error: &StorageError) -> bool {
     )
 }
 
-/// Keeps [`Health::bucket`] and the bucket's gauge current. While all requests succeed, it only reads one
-/// object per [`READ_INTERVAL`]. After a failure, it tests writes and deletions too.
+/// Keeps [`Health::bucket`] and the bucket's gauge current. While all requests succeed, it only
+/// reads one object per [`READ_INTERVAL`]. After a failure, it tests writes and deletions too.
 pub(super) struct BucketMonitor {
     store: Arc<Store>,
     guard: Arc<BucketGuard>,
@@ -107,7 +108,8 @@ pub(super) struct BucketMonitor {
 }
 
 impl BucketMonitor {
-    /// Runs the first test, so that a worker without the bucket never takes shards from a better one.
+    /// Runs the first test, so that a worker without the bucket never takes shards from a better
+    /// one.
     pub(super) async fn start(
         store: Arc<Store>,
         access: &BucketAccess,
@@ -157,8 +159,8 @@ impl BucketMonitor {
     }
 
     async fn update(&mut self) {
-        // A write to the bucket queries the database first. Without the database, only a read can show
-        // whether the bucket works.
+        // A write to the bucket queries the database first. Without the database, only a read can
+        // show whether the bucket works.
         let Some(cluster) = self.read_cluster().await else {
             return self.update_gauge_by_reading().await;
         };

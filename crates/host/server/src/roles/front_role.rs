@@ -83,7 +83,8 @@ impl FrontRole {
             FrontConfig {
                 extra_routes: extra_routes.into_iter().chain(pages).reduce(Router::merge),
                 suspended: services.suspended.clone(),
-                // This value cannot go stale, because the host restarts once it can verify the database.
+                // This value cannot go stale, because the host restarts once it can verify the
+                // database.
                 is_unverified: services.database.store().detector().is_unverified(),
                 ..front
             },

@@ -17,13 +17,13 @@ pub(crate) struct Health {
     pub(crate) bucket: BucketHealth,
     /// Returns why the worker's database operations are failing.
     pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
-    /// See [`store::ProcessReport::is_drain_suspended`]. The value is read for each report. `None` if the
-    /// process has no worker.
+    /// See [`store::ProcessReport::is_drain_suspended`]. The value is read for each report. `None`
+    /// if the process has no worker.
     pub(crate) drain_suspension: Option<watch::Receiver<bool>>,
 }
 
-/// The results of the process's latest checks of the database and the bucket. A part has no series until
-/// its first check. Clones share their values.
+/// The results of the process's latest checks of the database and the bucket. A part has no series
+/// until its first check. Clones share their values.
 #[derive(Clone)]
 pub(super) struct StorageGauges(IntGaugeVec);
 

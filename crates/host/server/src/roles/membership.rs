@@ -193,7 +193,8 @@ impl Reporter {
         Ok(())
     }
 
-    /// An idle or unhealthy worker attempts no commits, so their results cannot show that it is fit.
+    /// An idle or unhealthy worker attempts no commits, so their results cannot show that it is
+    /// fit.
     async fn write_fault(&mut self) -> Option<String> {
         let fault = self.store.check_writable().await.err();
         if let Some(error) = fault.as_ref().filter(|_| self.could_write) {
@@ -203,8 +204,8 @@ impl Reporter {
         fault.map(|error| error.to_string())
     }
 
-    /// A process cannot report while it is cut off from the database, so it reports that afterwards.
-    /// Only repeated interruptions add up to a lower rank.
+    /// A process cannot report while it is cut off from the database, so it reports that
+    /// afterwards. Only repeated interruptions add up to a lower rank.
     fn interruption(&mut self) -> Option<String> {
         if self.last.1.elapsed() > self.ttl * 2 / 3 {
             self.interrupted_until = Instant::now() + self.ttl / 3;
@@ -213,7 +214,8 @@ impl Reporter {
             .then(|| "its access to the database was just interrupted".to_owned())
     }
 
-    /// A process that started without hosting has none of its services, so it cannot follow the others.
+    /// A process that started without hosting has none of its services, so it cannot follow the
+    /// others.
     fn hosting_fault(&self) -> Option<String> {
         let is_needed = self
             .others

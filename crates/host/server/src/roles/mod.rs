@@ -317,8 +317,8 @@ impl Host {
     /// Fails readiness and closes a front-end's sockets gradually, before the process exits. Call
     /// [`Host::stop`] afterwards, or cancel the drain and call it earlier.
     ///
-    /// Does nothing in a process that has a worker. Such a process is usually the only server, so its
-    /// devices cannot reconnect until it has restarted.
+    /// Does nothing in a process that has a worker. Such a process is usually the only server, so
+    /// its devices cannot reconnect until it has restarted.
     pub async fn drain(&self) {
         if let (Some(front), None) = (&self.front, &self.worker) {
             tracing::info!("closing sockets gradually; a second signal closes the rest at once");

@@ -90,8 +90,8 @@ impl ProcessState {
         }
     }
 
-    /// Recovers the database if necessary, unless it is unverified. Returns the bucket with checkpoints
-    /// enabled.
+    /// Recovers the database if necessary, unless it is unverified. Returns the bucket with
+    /// checkpoints enabled.
     pub(super) async fn recover(
         &self,
         config: &Config,

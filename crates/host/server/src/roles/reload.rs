@@ -1,7 +1,7 @@
 //! Applies changed certificates and secrets to a running host.
 //!
-//! The components keep some secrets from their start, so a change to one restarts the host within its
-//! process, as a rollback does.
+//! The components keep some secrets from their start, so a change to one restarts the host within
+//! its process, as a rollback does.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! The worker that `holdfast verify --repair` runs while no host does.
 //!
-//! It has the scrub and restore jobs of a host. It opens no port and publishes no settings, and it neither
-//! bills, expires nor compacts anything.
+//! It has the scrub and restore jobs of a host. It opens no port and publishes no settings, and it
+//! neither bills, expires nor compacts anything.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ const SPACE_JOBS: [&str; 2] = ["scrub", "restore"];
 /// The other jobs that a repair waits for.
 const OTHER_JOBS: [&str; 2] = ["scrub_listing", "record_scrub"];
 
-/// The error of each store operation whose last call failed. A space's task does not pass such errors on
-/// to the job that waits for it.
+/// The error of each store operation whose last call failed. A space's task does not pass such
+/// errors on to the job that waits for it.
 #[derive(Default)]
 struct StoreFailures(Mutex<BTreeMap<&'static str, StoreError>>);
 
@@ -65,10 +65,12 @@ pub struct RepairWorker {
 }
 
 impl RepairWorker {
-    /// Adopts the bucket if it is empty, recovers the database if it was rolled back, and starts the jobs.
+    /// Adopts the bucket if it is empty, recovers the database if it was rolled back, and starts
+    /// the jobs.
     ///
     /// # Errors
-    /// The database, the bucket and the host key do not belong together, or one of them cannot be used.
+    /// The database, the bucket and the host key do not belong together, or one of them cannot be
+    /// used.
     pub async fn start(
         config: &Config,
         database: &Database,

@@ -34,8 +34,8 @@ pub enum Failure {
     Fatal(&'static str),
 }
 
-/// Shows in the status and in `gauge` that a starting process waits for a recovery. The database has
-/// that state, so it does not matter which process runs the recovery.
+/// Shows in the status and in `gauge` that a starting process waits for a recovery. The database
+/// has that state, so it does not matter which process runs the recovery.
 pub(super) async fn report_recovery(
     store: Arc<Store>,
     operator: &OperatorPorts,
@@ -139,8 +139,8 @@ impl Host {
     /// Stops the host after [`Failure::Stale`] and starts it again on the same addresses.
     ///
     /// # Errors
-    /// [`StorageError::HostKey`](crate::storage::StorageError::HostKey) if the database now belongs to another host. Other errors are
-    /// retried.
+    /// [`StorageError::HostKey`](crate::storage::StorageError::HostKey) if the database now belongs
+    /// to another host. Other errors are retried.
     pub fn restart(self, config: &Config) -> BoxFuture<'_, Result<Host, HostError>> {
         Box::pin(async move {
             if !self.services.database.store().detector().has_tripped() {

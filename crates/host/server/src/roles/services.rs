@@ -153,7 +153,8 @@ impl Services {
         })
     }
 
-    /// The subscription service. Without hosting, it only maintains the backups of the host records.
+    /// The subscription service. Without hosting, it only maintains the backups of the host
+    /// records.
     pub(super) fn records(&self) -> Arc<SubscriptionService> {
         self.subscriptions.clone().unwrap_or_else(|| {
             let store = Arc::clone(self.database.store());

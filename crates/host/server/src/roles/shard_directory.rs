@@ -153,8 +153,8 @@ impl ShardDirectory {
         }
     }
 
-    /// Records whether this front-end serves no shard, misses one that it is expected to reach, or has a
-    /// fault that another front-end does not have.
+    /// Records whether this front-end serves no shard, misses one that it is expected to reach, or
+    /// has a fault that another front-end does not have.
     fn observe(&self, snapshot: &ClusterSnapshot) {
         let own = ProcessReport {
             links: self.health.borrow().links.clone(),
@@ -200,8 +200,9 @@ impl ShardDirectory {
         }
     }
 
-    /// Fails once the map is older than `max_age`, or this front-end has recently been isolated for that long,
-    /// so that new devices go to other front-ends. Shorter gaps only make handshakes wait.
+    /// Fails once the map is older than `max_age`, or this front-end has recently been isolated for
+    /// that long, so that new devices go to other front-ends. Shorter gaps only make handshakes
+    /// wait.
     pub(crate) fn readiness(&self) -> Result<(), NotReady> {
         let freshness = self.freshness.lock();
         if (freshness.loaded_at).is_some_and(|at| at.elapsed() < self.max_age) {

@@ -126,7 +126,8 @@ impl WorkerRole {
         }
     }
 
-    /// A process that `has_front` can serve devices through other workers, and its front-end decides.
+    /// A process that `has_front` can serve devices through other workers, and its front-end
+    /// decides.
     pub(super) fn readiness(&self, has_front: bool) -> ReadyCheck {
         let check = if has_front {
             Worker::database_readiness

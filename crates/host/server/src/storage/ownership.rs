@@ -107,8 +107,8 @@ impl Ownership {
             {
                 // The bucket may still list a space that the database knows and no longer hosts.
                 found.lists_unknown_space = match database {
-                    // A database that a host has already run on was rolled back, and start-up recovers
-                    // it.
+                    // A database that a host has already run on was rolled back, and start-up
+                    // recovers it.
                     Some(database) if database.store().watermark().await?.checkpoint > 0 => false,
                     Some(database) => database.store().references(&listed).await?.is_none(),
                     None => true,
@@ -176,8 +176,8 @@ impl Ownership {
 
 /// The id of the machine's current boot, in the format of the kernel's file.
 ///
-/// A system container mounts its own id over that file. systemd gives a hardened service a new `/proc`
-/// without that mount, so the unit passes the id that commands see.
+/// A system container mounts its own id over that file. systemd gives a hardened service a new
+/// `/proc` without that mount, so the unit passes the id that commands see.
 fn boot_id() -> String {
     std::env::var("SERVICE_MANAGER_BOOT_ID")
         .ok()
@@ -260,8 +260,8 @@ pub fn guard(
 /// Checks that no other installation owns the bucket. Only reads.
 ///
 /// # Errors
-/// [`BucketError::OtherOwner`], unless the settings or the host key are wrong too, or the database or
-/// the bucket failed.
+/// [`BucketError::OtherOwner`], unless the settings or the host key are wrong too, or the database
+/// or the bucket failed.
 pub fn inspect<'a>(
     config: &'a Config,
     database: &'a Database,
@@ -285,8 +285,9 @@ pub fn inspect<'a>(
     })
 }
 
-/// Fails if running processes use another bucket. If its folder has another path or it looks outdated,
-/// they must show that they write to it. The reports of killed processes expire meanwhile.
+/// Fails if running processes use another bucket. If its folder has another path or it looks
+/// outdated, they must show that they write to it. The reports of killed processes expire
+/// meanwhile.
 pub(crate) async fn ensure_same_bucket(
     config: &Config,
     store: &Store,
@@ -319,7 +320,8 @@ pub(crate) async fn ensure_same_bucket(
     }
 }
 
-/// Runs the checks of a start for a command, and claims the bucket. Returns the guard and the host key.
+/// Runs the checks of a start for a command, and claims the bucket. Returns the guard and the host
+/// key.
 pub fn open<'a>(
     config: &'a Config,
     database: &'a Database,
@@ -335,8 +337,8 @@ pub fn open<'a>(
     })
 }
 
-/// `holdfast bucket take-over`: makes the configured database the bucket's owner, and waits until the
-/// previous owner's permission to write has expired.
+/// `holdfast bucket take-over`: makes the configured database the bucket's owner, and waits until
+/// the previous owner's permission to write has expired.
 ///
 /// # Errors
 /// The bucket or the host key belongs to another host, or the database or the bucket failed.

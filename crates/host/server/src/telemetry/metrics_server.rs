@@ -83,8 +83,8 @@ impl Caller {
         }
     }
 
-    /// Whether a program on this machine sent the request. A web page can reach a local port too, but only
-    /// reads the answer under a DNS name of its own.
+    /// Whether a program on this machine sent the request. A web page can reach a local port too,
+    /// but only reads the answer under a DNS name of its own.
     pub(crate) fn is_local(self, headers: &HeaderMap) -> bool {
         let host = headers.get(HOST);
         let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
@@ -162,7 +162,8 @@ impl MetricsServer {
     }
 }
 
-/// Requests that wait together share one encoding. It starts after they arrived, so it is never stale.
+/// Requests that wait together share one encoding. It starts after they arrived, so it is never
+/// stale.
 async fn metrics(State(state): State<ServerState>) -> Response {
     let respond = |text: Bytes| ([(CONTENT_TYPE, TEXT_FORMAT)], text).into_response();
     let arrived_at = Instant::now();

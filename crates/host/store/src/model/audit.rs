@@ -37,8 +37,8 @@ pub struct AuditEntry {
     pub number: u64,
     /// Who made the call, when, and with which arguments.
     pub call: AuditedCall,
-    /// How the call ended. `None` while the call is in progress, or if the host stopped before the call
-    /// finished.
+    /// How the call ended. `None` while the call is in progress, or if the host stopped before the
+    /// call finished.
     pub outcome: Option<CallOutcome>,
 }
 

@@ -19,13 +19,14 @@ pub struct BackedUpSpace {
     pub by_operator: bool,
 }
 
-/// Which spaces [`Store::schedule_restores`](crate::Store::schedule_restores) schedules for restore.
+/// Which spaces [`Store::schedule_restores`](crate::Store::schedule_restores) schedules for
+/// restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpacesToRestore {
     /// Only the spaces that have no row in the database.
     Unknown,
-    /// The spaces that have no row in the database, and also those that are already hosted, retained or
-    /// suspended.
+    /// The spaces that have no row in the database, and also those that are already hosted,
+    /// retained or suspended.
     UnknownAndKept,
 }
 
@@ -34,8 +35,8 @@ pub enum SpacesToRestore {
 pub struct PendingMetadata {
     /// The space's current row.
     pub row: HostedSpace,
-    /// Whether the space has any reference. A suspended space's references count too. If it has none, its
-    /// metadata backup must be deleted.
+    /// Whether the space has any reference. A suspended space's references count too. If it has
+    /// none, its metadata backup must be deleted.
     pub is_referenced: bool,
 }
 
@@ -109,20 +110,21 @@ pub struct BackupLag {
     pub compaction: Duration,
     /// The longest time that a file has been waiting for a device to upload it, in whole seconds.
     pub file_fetch: Duration,
-    /// The number of files that wait for a device to upload them. Counting stops at the limit that the
-    /// caller of the query gave.
+    /// The number of files that wait for a device to upload them. Counting stops at the limit that
+    /// the caller of the query gave.
     pub files_to_fetch: u64,
 }
 
 /// The result of a compaction (05 §16.4 "Compaction").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentReplacement {
-    /// The segments that the compaction uploaded. They contain everything that is kept from the segments
-    /// that they replace.
+    /// The segments that the compaction uploaded. They contain everything that is kept from the
+    /// segments that they replace.
     pub new: Vec<SegmentRow>,
-    /// The replaced segments, which must be deleted from the bucket. Some may have no row in the database.
+    /// The replaced segments, which must be deleted from the bucket. Some may have no row in the
+    /// database.
     pub old: Vec<SegmentKey>,
-    /// The ids of the versions whose removal this compaction completes in the bucket. Each version was
-    /// either stripped or reduced to a stub, and no segment contains the removed data any more.
+    /// The ids of the versions whose removal this compaction completes in the bucket. Each version
+    /// was either stripped or reduced to a stub, and no segment contains the removed data any more.
     pub dropped: Vec<ContentId>,
 }

@@ -1,5 +1,5 @@
-//! The registered workers, the health reports of processes, and `ClusterSnapshot`, which combines both
-//! with the shards' leases.
+//! The registered workers, the health reports of processes, and `ClusterSnapshot`, which combines
+//! both with the shards' leases.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -52,10 +52,11 @@ pub struct WorkerStatus {
     pub load: WorkerLoad,
     /// Whether the worker should hand over its shards and acquire none.
     pub is_draining: bool,
-    /// The rank that the worker has published. It changes only some time after a fault of the worker
-    /// begins or ends.
+    /// The rank that the worker has published. It changes only some time after a fault of the
+    /// worker begins or ends.
     pub rank: Rank,
-    /// Whether the worker takes no shards, because another worker that is not draining has a better rank.
+    /// Whether the worker takes no shards, because another worker that is not draining has a better
+    /// rank.
     pub is_unhealthy: bool,
     /// The time until the worker's heartbeat expires.
     pub expires_in: Duration,
@@ -69,8 +70,8 @@ impl WorkerStatus {
 }
 
 /// A process's report on its own health. The process writes the report through the same database
-/// connections that it uses to commit versions, so an unexpired report also shows that the process can
-/// commit.
+/// connections that it uses to commit versions, so an unexpired report also shows that the process
+/// can commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessReport {
@@ -83,11 +84,11 @@ pub struct ProcessReport {
     pub fault: Option<String>,
     /// Whether the process can use the bucket.
     pub bucket: BucketHealth,
-    /// The names of the settings that must be equal across the cluster, but for which another process has
-    /// a different value than this process.
+    /// The names of the settings that must be equal across the cluster, but for which another
+    /// process has a different value than this process.
     pub differing_settings: BTreeSet<String>,
-    /// Whether an operator drained the process's worker, but the worker takes shards because the other
-    /// workers have a fault. The worker is not marked as draining meanwhile.
+    /// Whether an operator drained the process's worker, but the worker takes shards because the
+    /// other workers have a fault. The worker is not marked as draining meanwhile.
     pub is_drain_suspended: bool,
 }
 
@@ -104,8 +105,8 @@ pub enum BucketHealth {
 }
 
 impl ProcessReport {
-    /// Returns the rank that the process's worst fault leads to, and the cause of that fault. Returns
-    /// `None` if the process has no fault.
+    /// Returns the rank that the process's worst fault leads to, and the cause of that fault.
+    /// Returns `None` if the process has no fault.
     pub fn worst_fault(&self) -> Option<(Rank, String)> {
         match (&self.fault, &self.bucket) {
             (Some(cause), _) => Some((Rank::NoSync, cause.clone())),
@@ -122,12 +123,13 @@ impl ProcessReport {
     }
 }
 
-/// The values that distinguish a Postgres database from its copies. All fields are empty or 0 on SQLite.
+/// The values that distinguish a Postgres database from its copies. All fields are empty or 0 on
+/// SQLite.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerIdentity {
     /// The Postgres system identifier, with the names of the database and the schema. Standbys and
-    /// file-level copies have the same value as the original database. A database that was loaded from a
-    /// dump has a different value.
+    /// file-level copies have the same value as the original database. A database that was loaded
+    /// from a dump has a different value.
     pub lineage: String,
     /// The Postgres timeline, which increases each time a standby is promoted.
     pub timeline: u64,
@@ -149,7 +151,8 @@ pub struct LeaseStatus {
 pub struct ClusterSnapshot {
     /// The live workers, sorted by id.
     pub workers: Vec<WorkerStatus>,
-    /// The lease of each shard, indexed by shard. An entry is `None` if the lease is free or has expired.
+    /// The lease of each shard, indexed by shard. An entry is `None` if the lease is free or has
+    /// expired.
     pub shards: Vec<Option<LeaseStatus>>,
     /// The lease of [`Shard::LEADER`].
     pub leader: Option<LeaseStatus>,
@@ -171,8 +174,8 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Returns the live worker that owns `shard`. Returns `None` if the shard has no unexpired lease, or
-    /// if the lease's holder is not a live worker, such as a command-line process.
+    /// Returns the live worker that owns `shard`. Returns `None` if the shard has no unexpired
+    /// lease, or if the lease's holder is not a live worker, such as a command-line process.
     pub fn owner(&self, shard: Shard) -> Option<&WorkerStatus> {
         self.worker(self.lease(shard)?.lease.holder)
     }
@@ -195,11 +198,13 @@ impl ClusterSnapshot {
             .is_some_and(|report| report.is_drain_suspended)
     }
 
-    /// Returns the workers that every front-end is expected to reach. At least one front-end reaches all
-    /// of them, unless no front-end reaches any worker. A broken link to one of these workers is the
-    /// front-end's fault, and a broken link to any other worker is that worker's fault.
+    /// Returns the workers that every front-end is expected to reach. At least one front-end
+    /// reaches all of them, unless no front-end reaches any worker. A broken link to one of these
+    /// workers is the front-end's fault, and a broken link to any other worker is that worker's
+    /// fault.
     pub fn reachable_workers(&self) -> Vec<Holder> {
-        // Removes the workers for which `is_preferred` is false, unless that would remove all of them.
+        // Removes the workers for which `is_preferred` is false, unless that would remove all of
+        // them.
         fn prefer(workers: &mut Vec<Holder>, is_preferred: impl Fn(&Holder) -> bool) {
             if workers.iter().any(&is_preferred) {
                 workers.retain(is_preferred);
@@ -216,9 +221,10 @@ impl ClusterSnapshot {
         prefer(&mut workers, |id| {
             2 * fronts.iter().filter(|front| front.reaches(*id)).count() >= fronts.len()
         });
-        // In a network partition, front-ends reach different workers, so choose one front-end as the
-        // standard. Prefer one that reaches a healthy worker, then the one that reaches the most workers,
-        // and then the one whose workers own the most shards. The order of the reports breaks a tie.
+        // In a network partition, front-ends reach different workers, so choose one front-end as
+        // the standard. Prefer one that reaches a healthy worker, then the one that reaches the
+        // most workers, and then the one whose workers own the most shards. The order of the
+        // reports breaks a tie.
         let best = fronts.into_iter().max_by_key(|front| {
             let reached = || workers.iter().filter(|id| front.reaches(**id));
             let shards: usize = reached().map(|id| self.shards_of(*id).count()).sum();
@@ -235,8 +241,8 @@ impl ClusterSnapshot {
     }
 
     /// Returns the rank that a worker's worst fault leads to, and the cause of that fault. Being
-    /// unreachable by front-ends counts as a fault. Returns `None` if the worker has no fault, or if no
-    /// process has a report.
+    /// unreachable by front-ends counts as a fault. Returns `None` if the worker has no fault, or
+    /// if no process has a report.
     pub fn worker_fault(&self, worker: Holder) -> Option<(Rank, String)> {
         let own = self.own_fault(worker);
         let cut_off = self.fronts().filter(|front| !front.reaches(worker)).count();
@@ -253,8 +259,8 @@ impl ClusterSnapshot {
         Some((Rank::NoSync, cause))
     }
 
-    /// Like [`ClusterSnapshot::worker_fault`], but for any process, and regardless of whether front-ends
-    /// reach it.
+    /// Like [`ClusterSnapshot::worker_fault`], but for any process, and regardless of whether
+    /// front-ends reach it.
     pub fn own_fault(&self, process: Holder) -> Option<(Rank, String)> {
         let cause = "it cannot write to the database; check the limit on connections";
         match self.report(process) {
@@ -263,10 +269,10 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Returns the best rank that `process` has demonstrated. `fault` is its worst known fault, whose rank
-    /// is returned if there is one. A process without a fault ranks as `Healthy` only if its tests of the
-    /// bucket have passed, and as `NoBucket` otherwise, because an idle process would not notice an outage
-    /// of the bucket.
+    /// Returns the best rank that `process` has demonstrated. `fault` is its worst known fault,
+    /// whose rank is returned if there is one. A process without a fault ranks as `Healthy` only if
+    /// its tests of the bucket have passed, and as `NoBucket` otherwise, because an idle process
+    /// would not notice an outage of the bucket.
     pub fn proven_rank(&self, process: Holder, fault: Option<(Rank, String)>) -> Rank {
         match fault {
             Some((rank, _)) => rank,

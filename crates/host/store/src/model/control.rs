@@ -1,5 +1,5 @@
-//! The database rows that [`Control`](crate::Control) uses: outbox rows, flush requests and the state of
-//! an operator's `bucket pause`.
+//! The database rows that [`Control`](crate::Control) uses: outbox rows, flush requests and the
+//! state of an operator's `bucket pause`.
 
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -60,7 +60,7 @@ pub struct FlushStatus {
 pub struct PauseState {
     /// Whether bucket maintenance is paused.
     pub is_paused: bool,
-    /// The version of this state, which every pause and resume increments. Workers acknowledge a pause by
-    /// its version.
+    /// The version of this state, which every pause and resume increments. Workers acknowledge a
+    /// pause by its version.
     pub version: i64,
 }

@@ -50,9 +50,9 @@ pub enum SuspensionTarget {
     Space(#[serde(with = "text")] ContentId),
     /// A client address: its connections are refused.
     Address(IpAddr),
-    /// One subscription, identified by its key. Suspending it leaves the account that it names unaffected.
-    /// That account may be innocent, because anyone with an invite to a space can attach the space in its
-    /// founder's name.
+    /// One subscription, identified by its key. Suspending it leaves the account that it names
+    /// unaffected. That account may be innocent, because anyone with an invite to a space can
+    /// attach the space in its founder's name.
     Subscription(#[serde(with = "text")] Did),
 }
 
@@ -96,9 +96,9 @@ impl Role {
     }
 }
 
-/// The list of erased data, from which a restore repeats the erasure. Each subscription and space is
-/// listed with a revision. Later revisions are not erased, so the erasure never affects data that was
-/// created under the same id afterwards.
+/// The list of erased data, from which a restore repeats the erasure. Each subscription and space
+/// is listed with a revision. Later revisions are not erased, so the erasure never affects data
+/// that was created under the same id afterwards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Erasure {
     pub(crate) subscriptions: Vec<ErasedSubscription>,
@@ -119,8 +119,8 @@ pub(crate) struct ErasedRecipient(#[serde(with = "text")] pub(crate) ContentId);
 /// Identifies a space without revealing its id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ErasedSpace {
-    /// The first four bytes of the space's id. A lookup uses them to find the possibly matching spaces in
-    /// an index, and then compares `digest`.
+    /// The first four bytes of the space's id. A lookup uses them to find the possibly matching
+    /// spaces in an index, and then compares `digest`.
     pub(crate) prefix: [u8; 4],
     /// The hash of the space's id, which is also the key of the space's tombstone.
     #[serde(with = "text")]
@@ -136,8 +136,8 @@ pub struct DecisionKey {
 }
 
 impl DecisionKey {
-    // The values of the column `decisions.kind`. They are chosen so that sorting suspensions by kind and
-    // name gives the same order as sorting their `SuspensionTarget` values.
+    // The values of the column `decisions.kind`. They are chosen so that sorting suspensions by
+    // kind and name gives the same order as sorting their `SuspensionTarget` values.
     pub(crate) const ACCOUNT: i64 = 0;
     const SPACE: i64 = 1;
     pub(crate) const IPV4: i64 = 2;
@@ -183,8 +183,9 @@ impl DecisionKey {
         Self::new(Self::SIGN_UP_CAP, "")
     }
 
-    /// Returns the id of the decision's host record. The id appears in object names in the bucket, so it is
-    /// a hash, which does not reveal the account, space or address that the decision concerns.
+    /// Returns the id of the decision's host record. The id appears in object names in the bucket,
+    /// so it is a hash, which does not reveal the account, space or address that the decision
+    /// concerns.
     pub fn id(&self) -> ContentId {
         ContentId::of(format!("decision {} {}", self.kind, self.name).as_bytes())
     }

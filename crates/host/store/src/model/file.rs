@@ -12,8 +12,8 @@ pub struct FileUpload {
     pub writer: [u8; 16],
     /// The bucket's multipart upload id, or `None` for a single PUT.
     pub upload: Option<String>,
-    /// The parts uploaded so far. Maps each part's index to the identifier (ETag) that the bucket returned
-    /// for that part.
+    /// The parts uploaded so far. Maps each part's index to the identifier (ETag) that the bucket
+    /// returned for that part.
     pub parts: BTreeMap<u32, String>,
 }
 
@@ -42,9 +42,9 @@ pub struct DroppedFile {
 pub struct FetchingSpace {
     /// The space's id.
     pub space: ContentId,
-    /// The space's sort key in the list of spaces with files to fetch. The first element is the time since
-    /// which the host has wanted the space's oldest missing file. The second is the space's number in the
-    /// database.
+    /// The space's sort key in the list of spaces with files to fetch. The first element is the
+    /// time since which the host has wanted the space's oldest missing file. The second is the
+    /// space's number in the database.
     pub(crate) position: (i64, i64),
 }
 
@@ -53,7 +53,7 @@ pub struct FetchingSpace {
 pub struct KeptFile {
     /// The file and its store writer.
     pub file: StoredFile,
-    /// Whether the file has failed a check since its upload. A lost file is not served, and is fetched
-    /// from devices again.
+    /// Whether the file has failed a check since its upload. A lost file is not served, and is
+    /// fetched from devices again.
     pub is_lost: bool,
 }

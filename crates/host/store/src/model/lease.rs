@@ -29,8 +29,8 @@ pub struct Lease {
     pub shard: Shard,
     /// The process that holds the lease.
     pub holder: Holder,
-    /// A counter that every takeover of the shard increments. Every write checks the term, so a former
-    /// owner cannot write.
+    /// A counter that every takeover of the shard increments. Every write checks the term, so a
+    /// former owner cannot write.
     pub term: u64,
 }
 

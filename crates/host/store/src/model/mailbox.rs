@@ -3,17 +3,17 @@
 use limits::Share;
 use minca_sync::relay::{MAX_BLOBS_PER_TOPIC, Post, Refusal};
 
-/// The bytes that each blob is charged in addition to its length. The charge bounds the number of rows
-/// that tiny blobs can create.
+/// The bytes that each blob is charged in addition to its length. The charge bounds the number of
+/// rows that tiny blobs can create.
 const ROW_OVERHEAD: usize = 512;
 
-/// The divisor for the share of the mailbox that one sending network may fill. In an otherwise empty
-/// mailbox, the share is the capacity divided by this number. The share shrinks as other networks fill the
-/// mailbox.
+/// The divisor for the share of the mailbox that one sending network may fill. In an otherwise
+/// empty mailbox, the share is the capacity divided by this number. The share shrinks as other
+/// networks fill the mailbox.
 const SOURCES_PER_MAILBOX: usize = 64;
 
-/// The most blobs that one sending network may store in one topic. This is an eighth of a topic's capacity,
-/// so that one network cannot fill a topic alone.
+/// The most blobs that one sending network may store in one topic. This is an eighth of a topic's
+/// capacity, so that one network cannot fill a topic alone.
 const MAX_BLOBS_PER_SOURCE_AND_TOPIC: usize = MAX_BLOBS_PER_TOPIC / 8;
 
 /// A blob to store.

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// The subject of a change notification, which tells listeners which part of the database has changed.
+/// The subject of a change notification, which tells listeners which part of the database has
+/// changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Topic {
     /// The worker registry or the ownership of a lease.
@@ -75,8 +76,8 @@ impl Notifier {
         }
     }
 
-    /// Wakes this process's listeners of `topic`. Call this method only after the change is committed, or
-    /// a listener may read the old state.
+    /// Wakes this process's listeners of `topic`. Call this method only after the change is
+    /// committed, or a listener may read the old state.
     pub(crate) fn wake(&self, topic: Topic) {
         self.wake_if(|other| other == topic);
     }

@@ -1,4 +1,5 @@
-//! Types for reserving storage under a payer's ceiling, and for reporting the resources that payers use.
+//! Types for reserving storage under a payer's ceiling, and for reporting the resources that payers
+//! use.
 
 use minca_hosting::allowances::RecentUsage;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -11,7 +12,8 @@ use super::SubscriptionMatch;
 pub struct SpacePayer {
     /// The subscription and its size.
     pub found: SubscriptionMatch,
-    /// The result of [`Store::recent_usage`](crate::Store::recent_usage), or `None` if it was not read.
+    /// The result of [`Store::recent_usage`](crate::Store::recent_usage), or `None` if it was not
+    /// read.
     pub usage: Option<RecentUsage>,
 }
 
@@ -24,25 +26,25 @@ pub struct StorageRequest<'a> {
     pub space: ContentId,
     /// The limit on the total current data of the payer's spaces, in bytes.
     pub limit: u64,
-    /// The time at which the payer's paid plan ended, if it had one. The size that the payer stored at
-    /// that time is added to `limit`.
+    /// The time at which the payer's paid plan ended, if it had one. The size that the payer stored
+    /// at that time is added to `limit`.
     pub paid_plan_ended_at: Option<u64>,
-    /// A threshold for the payer's current data, in bytes. Up to this size, the reservation ignores the
-    /// files that the host has yet to fetch. Above this size, those files count as if they were already
-    /// stored.
+    /// A threshold for the payer's current data, in bytes. Up to this size, the reservation ignores
+    /// the files that the host has yet to fetch. Above this size, those files count as if they were
+    /// already stored.
     pub ignores_pending_files_below: u64,
-    /// If `true`, the reservation may also use the part of the ceiling that the payer's retained data
-    /// occupies. Bytes in that part are uploaded at the minimum rate. If `false`, only bytes that can be
-    /// uploaded at full speed are reserved.
+    /// If `true`, the reservation may also use the part of the ceiling that the payer's retained
+    /// data occupies. Bytes in that part are uploaded at the minimum rate. If `false`, only bytes
+    /// that can be uploaded at full speed are reserved.
     pub may_slow: bool,
     /// The bytes that each of the payer's spaces may add without a reservation.
     pub slack: u64,
     /// The bytes to reserve, including those of earlier reservations that are not stored yet.
     pub bytes: u64,
-    /// Whether the reservation is for versions that delete records, which may exceed `limit`. All such
-    /// reservations together may exceed it by 1/32 of `limit` or of the payer's stored bytes, whichever is
-    /// more. A payer can therefore delete records even if it is far over its ceiling, for example after
-    /// its paid plan has ended.
+    /// Whether the reservation is for versions that delete records, which may exceed `limit`. All
+    /// such reservations together may exceed it by 1/32 of `limit` or of the payer's stored bytes,
+    /// whichever is more. A payer can therefore delete records even if it is far over its ceiling,
+    /// for example after its paid plan has ended.
     pub may_overdraw: bool,
 }
 
@@ -51,8 +53,8 @@ pub struct StorageRequest<'a> {
 pub struct AvailableStorage {
     /// The bytes that the payer's current data leaves free under the ceiling.
     pub bytes: u64,
-    /// The part of `bytes` that is free even when the payer's retained data is counted. The remainder can
-    /// be filled only at the minimum rate.
+    /// The part of `bytes` that is free even when the payer's retained data is counted. The
+    /// remainder can be filled only at the minimum rate.
     pub at_full_speed: u64,
     /// The size of the payer's files that are still to be fetched, in bytes.
     pub pending_files: u64,
@@ -61,8 +63,8 @@ pub struct AvailableStorage {
 /// A resource by which payers are ranked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource {
-    /// The bytes that the payer stores. For a payer with a ceiling, this includes retained and superseded
-    /// data.
+    /// The bytes that the payer stores. For a payer with a ceiling, this includes retained and
+    /// superseded data.
     Storage,
     /// The memory that open spaces use, in bytes.
     Memory,

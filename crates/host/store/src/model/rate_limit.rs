@@ -30,12 +30,12 @@ impl RateLimit {
         RateLimit { count, period: DAY }
     }
 
-    /// Converts `now`, in seconds since 1970, to the query parameters `[now, cost, low, high]`, all in
-    /// microseconds. `cost` is the time that it takes to regain one request.
+    /// Converts `now`, in seconds since 1970, to the query parameters `[now, cost, low, high]`, all
+    /// in microseconds. `cost` is the time that it takes to regain one request.
     ///
-    /// A key's `refilled_at` is the time at which it will have regained all of its requests. The key is
-    /// throttled if that time is in `(low, high]`. A time after `high` is ignored, because only a wrong
-    /// clock can produce it.
+    /// A key's `refilled_at` is the time at which it will have regained all of its requests. The
+    /// key is throttled if that time is in `(low, high]`. A time after `high` is ignored, because
+    /// only a wrong clock can produce it.
     pub(crate) fn parameters(self, now: u64) -> [i64; 4] {
         let now = to_integer(now).saturating_mul(SECOND);
         let cost = self.period / i64::from(self.count.max(1));
@@ -47,9 +47,9 @@ impl RateLimit {
         ]
     }
 
-    /// Returns the time until a key's next request is allowed, or `None` if the key is not throttled.
-    /// `refilled_at` is when the key will have regained all of its requests, in microseconds since 1970.
-    /// `now` is in seconds since 1970.
+    /// Returns the time until a key's next request is allowed, or `None` if the key is not
+    /// throttled. `refilled_at` is when the key will have regained all of its requests, in
+    /// microseconds since 1970. `now` is in seconds since 1970.
     pub(crate) fn wait(self, refilled_at: Option<i64>, now: u64) -> Option<Duration> {
         let [_, _, low, high] = self.parameters(now);
         let refilled_at = refilled_at.filter(|at| low < *at && *at <= high)?;

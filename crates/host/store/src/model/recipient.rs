@@ -14,12 +14,13 @@ pub struct RecipientRow {
     pub address_key: ContentId,
     /// The subscription, which need not exist.
     pub subscription: SubscriptionId,
-    /// A keyed hash that stands for the network of the client that requested the reminders. It is used to
-    /// limit how many addresses one client adds.
+    /// A keyed hash that stands for the network of the client that requested the reminders. It is
+    /// used to limit how many addresses one client adds.
     pub source: String,
     /// Incremented by every change to `sealed`.
     pub revision: u64,
-    /// The encrypted recipient, which includes the email address and the reminders that it has received.
+    /// The encrypted recipient, which includes the email address and the reminders that it has
+    /// received.
     pub sealed: Vec<u8>,
 }
 
@@ -44,10 +45,11 @@ pub struct RecipientLimits {
 /// The result of adding a recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Enrollment {
-    /// The address is a recipient of the subscription's reminders, with this id. An earlier confirmation
-    /// may already have added it.
+    /// The address is a recipient of the subscription's reminders, with this id. An earlier
+    /// confirmation may already have added it.
     Listed(ContentId),
-    /// The address was not added, because the subscription has reached one of its [`RecipientLimits`].
+    /// The address was not added, because the subscription has reached one of its
+    /// [`RecipientLimits`].
     Full,
     /// The address was not added, because a recipient with the same id was removed earlier.
     Removed,

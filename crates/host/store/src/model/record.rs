@@ -17,8 +17,8 @@ pub const BACKSTOP_PROGRESS: &str = "backstop_progress";
 pub enum RecordKind {
     /// An operator's decision. Its id is [`DecisionKey::id`](super::DecisionKey::id).
     Decision,
-    /// An entry of a ledger. The record's id is the subscription's id, a slash, and the content id of the
-    /// entry's key.
+    /// An entry of a ledger. The record's id is the subscription's id, a slash, and the content id
+    /// of the entry's key.
     LedgerEntry,
     /// A subscription. The record's id is a [`SubscriptionId`].
     Subscription,
@@ -31,9 +31,9 @@ pub enum RecordKind {
 }
 
 impl RecordKind {
-    /// All kinds, in the order in which a restore reads them. Decisions come first, because they include
-    /// the erasures, which list records that must not be restored. Ledger entries come before
-    /// subscriptions, because a subscription's balance is computed from those entries.
+    /// All kinds, in the order in which a restore reads them. Decisions come first, because they
+    /// include the erasures, which list records that must not be restored. Ledger entries come
+    /// before subscriptions, because a subscription's balance is computed from those entries.
     pub const ALL: [RecordKind; 6] = [
         Self::Decision,
         Self::LedgerEntry,
@@ -56,7 +56,8 @@ impl RecordKind {
     }
 }
 
-/// Identifies a host record, and is displayed as `<kind>/<id>`. It identifies a tenant: do not log it.
+/// Identifies a host record, and is displayed as `<kind>/<id>`. It identifies a tenant: do not log
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey {
     /// The record's kind.

@@ -1,8 +1,8 @@
 //! Detection of a database rollback.
 //!
-//! A store remembers the counter values that it has committed. If the database ever shows a lower value,
-//! the database has lost commits. Every later operation of the store then fails, and the process must
-//! discard all state that it derived from the database.
+//! A store remembers the counter values that it has committed. If the database ever shows a lower
+//! value, the database has lost commits. Every later operation of the store then fails, and the
+//! process must discard all state that it derived from the database.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,21 +19,22 @@ use crate::error::{StoreResult, unavailable};
 pub enum IntegrityCheck {
     /// The structure of every page.
     Pages,
-    /// The structure of every page, and that each index matches its table. This check takes several times
-    /// as long.
+    /// The structure of every page, and that each index matches its table. This check takes several
+    /// times as long.
     PagesAndIndexes,
 }
 
-/// The counters that show how far a database has advanced. The host compares them to detect a rollback.
+/// The counters that show how far a database has advanced. The host compares them to detect a
+/// rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watermark {
-    /// A counter that is incremented before each change to the bucket. It is 0 if no host has ever served
-    /// from the database.
+    /// A counter that is incremented before each change to the bucket. It is 0 if no host has ever
+    /// served from the database.
     pub checkpoint: u64,
     /// The number of times that a recovery from a database rollback has begun.
     pub epoch: u64,
-    /// Whether a recovery from a database rollback has begun and not finished. No host may serve until the
-    /// recovery has finished.
+    /// Whether a recovery from a database rollback has begun and not finished. No host may serve
+    /// until the recovery has finished.
     pub is_recovering: bool,
 }
 
@@ -66,8 +67,8 @@ pub struct SpaceRecoveryState {
     pub needs_restore: bool,
 }
 
-/// Detects a rollback of the database, by remembering the highest committed counters that this store has
-/// seen.
+/// Detects a rollback of the database, by remembering the highest committed counters that this
+/// store has seen.
 #[derive(Debug, Default)]
 pub struct RollbackDetector {
     seen: Mutex<Counters>,
@@ -79,32 +80,32 @@ pub struct RollbackDetector {
 struct Counters {
     checkpoint: i64,
     epoch: Option<i64>,
-    /// For each shard, the highest value of its `shard_writes` counter that this store has committed. Each
-    /// group commit increments that counter.
+    /// For each shard, the highest value of its `shard_writes` counter that this store has
+    /// committed. Each group commit increments that counter.
     writes: HashMap<i64, i64>,
 }
 
-/// A row of the counters that reveal a rollback: the checkpoint, the number of recoveries begun (the
-/// epoch), a shard's number, and that shard's write count.
+/// A row of the counters that reveal a rollback: the checkpoint, the number of recoveries begun
+/// (the epoch), a shard's number, and that shard's write count.
 pub(crate) type CounterRow = (i64, i64, Option<i64>, Option<i64>);
 
 impl RollbackDetector {
-    /// Remembers the checkpoint and the epoch of `watermark`. From now on, a database that shows a lower
-    /// checkpoint or a different epoch counts as rolled back.
+    /// Remembers the checkpoint and the epoch of `watermark`. From now on, a database that shows a
+    /// lower checkpoint or a different epoch counts as rolled back.
     pub fn arm(&self, watermark: Watermark) {
         self.record_checkpoint(to_integer(watermark.checkpoint));
         self.seen.lock().epoch = Some(to_integer(watermark.epoch));
     }
 
-    /// Records that the process could not compare the database with the bucket. The store stays unverified
-    /// until it is closed.
+    /// Records that the process could not compare the database with the bucket. The store stays
+    /// unverified until it is closed.
     pub fn set_unverified(&self) {
         self.is_unverified.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the database may be older than the bucket without the process knowing. While this is true,
-    /// the process may sync records, but must do nothing irreversible, because it might be acting on
-    /// outdated rows.
+    /// Whether the database may be older than the bucket without the process knowing. While this is
+    /// true, the process may sync records, but must do nothing irreversible, because it might be
+    /// acting on outdated rows.
     pub fn is_unverified(&self) -> bool {
         self.is_unverified.load(Ordering::Relaxed)
     }
@@ -114,8 +115,8 @@ impl RollbackDetector {
         self.has_tripped.load(Ordering::Relaxed)
     }
 
-    /// Records a rollback if `is_current` is false, which means that the caller found the database out of
-    /// date. Fails if this call or an earlier one has recorded a rollback.
+    /// Records a rollback if `is_current` is false, which means that the caller found the database
+    /// out of date. Fails if this call or an earlier one has recorded a rollback.
     pub(crate) fn ensure(&self, is_current: bool) -> StoreResult<()> {
         if !is_current {
             self.has_tripped.store(true, Ordering::Relaxed);
@@ -134,8 +135,9 @@ impl RollbackDetector {
         }
     }
 
-    /// Checks for a rollback. `query` reads the database's counters, and this method compares them with the
-    /// counters that the detector had seen before the query started. Fails if the database is behind.
+    /// Checks for a rollback. `query` reads the database's counters, and this method compares them
+    /// with the counters that the detector had seen before the query started. Fails if the database
+    /// is behind.
     pub(crate) async fn check(
         &self,
         query: impl Future<Output = StoreResult<Vec<CounterRow>>>,
@@ -159,8 +161,8 @@ impl RollbackDetector {
         self.ensure(is_current && seen.writes.is_empty())
     }
 
-    /// Returns the highest write count that this store has committed for `shard`. If a query that starts
-    /// after this call finds a lower count, the database was rolled back.
+    /// Returns the highest write count that this store has committed for `shard`. If a query that
+    /// starts after this call finds a lower count, the database was rolled back.
     pub(crate) fn writes(&self, shard: Shard) -> i64 {
         let seen = self.seen.lock();
         seen.writes.get(&shard.0.into()).copied().unwrap_or(0)

@@ -24,19 +24,19 @@ pub struct ChangedPass {
 pub struct PassTarget {
     /// The space, with its constitution's read key.
     pub space: NewSpace,
-    /// Whether the pass must wait for free quota before it hosts the space. The flag is ignored if the pass
-    /// is already active or withheld. The flag is also ignored if the space was restored and no
-    /// subscription has referenced the space since. A new pass for a space that the shared-space limit has
-    /// stopped waits regardless of the flag.
+    /// Whether the pass must wait for free quota before it hosts the space. The flag is ignored if
+    /// the pass is already active or withheld. The flag is also ignored if the space was restored
+    /// and no subscription has referenced the space since. A new pass for a space that the
+    /// shared-space limit has stopped waits regardless of the flag.
     pub is_waiting: bool,
-    /// Whether the space exceeds the payer's ceiling. A pass for a space that is stored but not served
-    /// normally does not wait for quota. If this flag is set, such a pass must wait too.
+    /// Whether the space exceeds the payer's ceiling. A pass for a space that is stored but not
+    /// served normally does not wait for quota. If this flag is set, such a pass must wait too.
     pub exceeds_ceiling: bool,
     /// The read key that the account held when it wrote the pass.
     pub reader_key: Option<Did>,
-    /// The current time in seconds since 1970 if the host charges for time offline, and `None` otherwise.
-    /// If it is set, a pass for an offline space hosts nothing until a review has charged for the time
-    /// offline.
+    /// The current time in seconds since 1970 if the host charges for time offline, and `None`
+    /// otherwise. If it is set, a pass for an offline space hosts nothing until a review has
+    /// charged for the time offline.
     pub unpaid_at: Option<u64>,
 }
 
@@ -48,7 +48,8 @@ pub struct SpaceReferences {
     /// Whether the operator references the space.
     pub by_operator: bool,
     /// The subscriptions' references to the space, each paired with a flag. The flag is true if the
-    /// reference waits for quota or is withheld, and so does not host the space. Otherwise it is false.
+    /// reference waits for quota or is withheld, and so does not host the space. Otherwise it is
+    /// false.
     pub by_subscriptions: Vec<(Reference, bool)>,
     /// Whether the operator suspended the space.
     pub is_suspended: bool,
@@ -61,8 +62,8 @@ pub struct SpaceReferences {
 pub struct RetainingSubscription {
     /// The subscription.
     pub subscription: Subscription,
-    /// Whether it belongs to a current member of the space, or to the space itself. Anyone who knows a
-    /// space's constitution can write a pass for it.
+    /// Whether it belongs to a current member of the space, or to the space itself. Anyone who
+    /// knows a space's constitution can write a pass for it.
     pub is_member: bool,
 }
 

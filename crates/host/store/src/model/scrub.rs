@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use minca_sync::shallow::Sums;
 use serde::{Deserialize, Serialize};
 
-/// The name of the row in `host_properties` in which the scrub of the host records saves its progress.
+/// The name of the row in `host_properties` in which the scrub of the host records saves its
+/// progress.
 pub const RECORD_SCRUB_PROGRESS: &str = "record_scrub_progress";
 
-/// The database row of a hosted, suspended or retained space, as a scrub reads it. The constitution and the
-/// read key are left undecoded, because they may be damaged.
+/// The database row of a hosted, suspended or retained space, as a scrub reads it. The constitution
+/// and the read key are left undecoded, because they may be damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptSpace {
     /// Canonical JSON of the constitution. Empty if the database has no constitution for the space.
@@ -34,9 +35,9 @@ pub struct KeptSpace {
     pub record_bytes: u64,
     /// The number of references from the space's versions to files.
     pub file_refs: u64,
-    /// The names of the segments that contain a version which the last restore could not store. `None` if
-    /// the space's number of versions has changed since that restore. The list is then out of date, because
-    /// another restore may be able to store more of those versions.
+    /// The names of the segments that contain a version which the last restore could not store.
+    /// `None` if the space's number of versions has changed since that restore. The list is then
+    /// out of date, because another restore may be able to store more of those versions.
     pub unrestorable_segments: Option<Vec<String>>,
     /// The state of the space's scrubs.
     pub schedule: ScrubSchedule,
@@ -47,11 +48,11 @@ pub struct KeptSpace {
 pub struct ScrubSchedule {
     /// When the last finished scrub began.
     pub scrubbed_at: u64,
-    /// When the scrub in progress began. If a scrub was requested and has not begun, the earliest time at
-    /// which it may begin. `None` if no scrub is in progress or requested.
+    /// When the scrub in progress began. If a scrub was requested and has not begun, the earliest
+    /// time at which it may begin. `None` if no scrub is in progress or requested.
     pub started_at: Option<u64>,
-    /// The saved position from which the space's unfinished scrub resumes, or `None` if no position is
-    /// saved.
+    /// The saved position from which the space's unfinished scrub resumes, or `None` if no position
+    /// is saved.
     pub cursor: Option<String>,
 }
 
@@ -66,17 +67,17 @@ pub struct CollectionRow {
     pub sums: Sums,
 }
 
-/// A position in the versions of a space's quarantined copies, which are the rows that the space had before
-/// a rebuild. The default value is the position before the first version.
+/// A position in the versions of a space's quarantined copies, which are the rows that the space
+/// had before a rebuild. The default value is the position before the first version.
 #[derive(Debug, Default)]
 pub struct QuarantineCursor {
     /// The number of the `spaces` row of the quarantined copy that is being read.
     pub(crate) copy: i64,
-    /// The number of the last quarantined version that was compared with the rebuilt space. `None` if the
-    /// comparison must continue with the next quarantined copy.
+    /// The number of the last quarantined version that was compared with the rebuilt space. `None`
+    /// if the comparison must continue with the next quarantined copy.
     pub(crate) after: Option<i64>,
-    /// The quarantined versions that the rebuilt space lacks and that have yet to be returned. Each entry
-    /// has a version's number and its size in bytes.
+    /// The quarantined versions that the rebuilt space lacks and that have yet to be returned. Each
+    /// entry has a version's number and its size in bytes.
     pub(crate) pending: VecDeque<(i64, u64)>,
 }
 
@@ -99,8 +100,8 @@ pub struct ScrubStatus {
     pub damaged_records: u64,
     /// An opaque number that changes whenever an unfinished scrub or restore advances.
     pub activity: u64,
-    /// The id and the scrub result (JSON) of each space in which the scrub found a problem. The list stays
-    /// empty until the scrubs of all requested spaces have finished.
+    /// The id and the scrub result (JSON) of each space in which the scrub found a problem. The
+    /// list stays empty until the scrubs of all requested spaces have finished.
     pub results: Vec<(String, String)>,
 }
 
@@ -116,9 +117,10 @@ impl ScrubStatus {
 pub struct ScrubEnd {
     /// The scrub's findings, as JSON. `None` if the space was intact.
     pub result: Option<String>,
-    /// Whether the scrub's final check still found damage. If so, the space's next scrub is not skipped.
+    /// Whether the scrub's final check still found damage. If so, the space's next scrub is not
+    /// skipped.
     pub is_damaged: bool,
-    /// Whether the space's quarantined copies (its rows from before a rebuild) may have data that the space
-    /// lacks. If this is false, the copies are deleted.
+    /// Whether the space's quarantined copies (its rows from before a rebuild) may have data that
+    /// the space lacks. If this is false, the copies are deleted.
     pub needs_copies: bool,
 }

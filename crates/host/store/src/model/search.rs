@@ -5,9 +5,10 @@ use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 /// The criteria of a search, and the position of a page in its results.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SubscriptionSearch<'a> {
-    /// The search text. A whole DID matches the subscription with that DID, or the subscriptions of the
-    /// account with that DID. A whole space id matches the subscriptions that reference the space. Other
-    /// text matches the start of a subscription's id, with or without `did:key:` or `space:`.
+    /// The search text. A whole DID matches the subscription with that DID, or the subscriptions of
+    /// the account with that DID. A whole space id matches the subscriptions that reference the
+    /// space. Other text matches the start of a subscription's id, with or without `did:key:` or
+    /// `space:`.
     pub text: &'a str,
     /// The state that a subscription must be in. `None` matches every state.
     pub state: Option<State>,

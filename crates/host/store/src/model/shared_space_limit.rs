@@ -23,8 +23,8 @@ pub enum UserAction {
     /// A member's version was committed.
     Write,
     /// A member's version was committed, but the version is dated before the period in which the
-    /// shared-space limit counts writers. The event is ignored while clients are still uploading the old
-    /// versions of a newly hosted space.
+    /// shared-space limit counts writers. The event is ignored while clients are still uploading
+    /// the old versions of a newly hosted space.
     WriteHistory,
     /// The account is not a member, so it no longer counts as a writer.
     Remove,

@@ -71,8 +71,8 @@ pub enum Bounded<T> {
 /// The size and the pending work of a carry space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CarrySpaceState {
-    /// The result of [`Store::bytes_used`](crate::Store::bytes_used), or `None` if that may be expensive
-    /// to compute and must be read on its own.
+    /// The result of [`Store::bytes_used`](crate::Store::bytes_used), or `None` if that may be
+    /// expensive to compute and must be read on its own.
     pub bytes_used: Option<u64>,
     /// Whether the space has changed passes that are not applied yet.
     pub has_changed_passes: bool,
@@ -85,13 +85,13 @@ pub struct SpaceSummary {
     pub state: Option<HostingState>,
     /// Whether the space must be restored from the bucket. The stored data may be incomplete.
     pub needs_restore: bool,
-    /// Whether the space is marked as damaged. Unlike [`Store::load_size`](crate::Store::load_size), the
-    /// summary does not look for missing rows.
+    /// Whether the space is marked as damaged. Unlike
+    /// [`Store::load_size`](crate::Store::load_size), the summary does not look for missing rows.
     pub is_damaged: bool,
     /// Whether the space has files to fetch.
     pub has_pending_files: bool,
-    /// The entries of [`rows::OpenedSpace::sums`], sorted by name. They are left out if the space has more
-    /// than 64 collections, or more than 8 KiB of collection names.
+    /// The entries of [`rows::OpenedSpace::sums`], sorted by name. They are left out if the space
+    /// has more than 64 collections, or more than 8 KiB of collection names.
     pub sums: Bounded<Vec<(String, Sums)>>,
 }
 
@@ -116,8 +116,8 @@ pub struct ReadPolicy {
 pub enum PendingDeletion {
     /// A space, with its objects in the bucket.
     Space,
-    /// The quarantined rows that a space had before it was rebuilt. These rows have no objects of their own
-    /// in the bucket.
+    /// The quarantined rows that a space had before it was rebuilt. These rows have no objects of
+    /// their own in the bucket.
     QuarantinedCopy,
 }
 
@@ -132,9 +132,9 @@ pub struct SpaceBatch {
 }
 
 impl SpaceBatch {
-    /// Packs the batch's versions in advance, so that the commit's transaction does not have to. Packing
-    /// takes time in proportion to the versions' size, so call this function on a blocking thread for a
-    /// large batch.
+    /// Packs the batch's versions in advance, so that the commit's transaction does not have to.
+    /// Packing takes time in proportion to the versions' size, so call this function on a blocking
+    /// thread for a large batch.
     pub fn new(space: ContentId, batch: impl Into<Arc<Batch>>) -> SpaceBatch {
         let batch = batch.into();
         let encoded = Arc::new(EncodedBatch::new(&space, &batch));
@@ -162,8 +162,8 @@ pub struct SpaceCounters {
     pub bytes: u64,
     /// The number of stored versions, including stubs.
     pub versions: u64,
-    /// The versions that have yet to be written to a segment, or to be written again because they have
-    /// gained a body.
+    /// The versions that have yet to be written to a segment, or to be written again because they
+    /// have gained a body.
     pub unflushed: Vec<ContentId>,
 }
 

@@ -12,7 +12,8 @@ pub struct AcceptedRequest {
     pub key: ReplayKey,
     /// The current time, in seconds since 1970.
     pub now: u64,
-    /// When the host may forget the request and stop detecting replays of it, in seconds since 1970.
+    /// When the host may forget the request and stop detecting replays of it, in seconds
+    /// since 1970.
     pub expires_at: u64,
 }
 
@@ -21,15 +22,15 @@ pub struct AcceptedRequest {
 pub struct SubscriptionChange<'a> {
     /// The new state of the subscription.
     pub subscription: &'a Subscription,
-    /// The stored revision that the change replaces, which must be lower than the new revision. `None`
-    /// for a new subscription.
+    /// The stored revision that the change replaces, which must be lower than the new revision.
+    /// `None` for a new subscription.
     pub replaces: Option<u64>,
     /// The signed request that caused the change, if any.
     pub request: Option<&'a AcceptedRequest>,
-    /// The space that the subscription references directly: its carry space, or a self-funded space. The
-    /// caller must set this field if the change replaces the subscription's carry space or its pass.
-    /// Setting it for another change is harmless: the host then merely processes the carry space's passes
-    /// again.
+    /// The space that the subscription references directly: its carry space, or a self-funded
+    /// space. The caller must set this field if the change replaces the subscription's carry space
+    /// or its pass. Setting it for another change is harmless: the host then merely processes the
+    /// carry space's passes again.
     pub space: Option<&'a NewSpace>,
     /// Whether the change comes from a backup in the bucket. If so, the space that the subscription
     /// references is restored too, unless the database already has a row for that space.
@@ -73,27 +74,27 @@ pub struct DueReview {
     pub id: SubscriptionId,
     /// The shard whose owner runs the review.
     pub shard: super::Shard,
-    /// How often this review had been requested when the entry was read from the queue. If the database
-    /// later has a higher count, the review was requested again in the meantime.
+    /// How often this review had been requested when the entry was read from the queue. If the
+    /// database later has a higher count, the review was requested again in the meantime.
     pub(crate) requests: u64,
 }
 
-/// A row of `host_properties` that records the progress of a recurring job. The row's value is normally a
-/// time, in seconds since 1970.
+/// A row of `host_properties` that records the progress of a recurring job. The row's value is
+/// normally a time, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Milestone {
-    /// The last time at which the billing job recorded that the host was running. All outages of the host
-    /// before this time are recorded.
+    /// The last time at which the billing job recorded that the host was running. All outages of
+    /// the host before this time are recorded.
     Heartbeat,
     /// The time of the last comparison of the ledgers with the payment provider's records.
     Reconciliation,
-    /// The time of the last request to scrub everything. The operator makes such a request, and so does the
-    /// host when it finds the bucket outdated.
+    /// The time of the last request to scrub everything. The operator makes such a request, and so
+    /// does the host when it finds the bucket outdated.
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,
-    /// A recent checkpoint that is known to have reached the bucket. This value is a counter and not a
-    /// time.
+    /// A recent checkpoint that is known to have reached the bucket. This value is a counter and
+    /// not a time.
     BucketCheckpoint,
 }
 

@@ -1,4 +1,5 @@
-//! The facts about spaces and planned erasures that an operator reads to answer a user's support request.
+//! The facts about spaces and planned erasures that an operator reads to answer a user's support
+//! request.
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -32,7 +33,8 @@ pub struct SpaceFacts {
     pub has_scrub_findings: bool,
     /// Whether nothing but an attachment hosts the space, so that only `sys.*` collections sync.
     pub is_only_carry_space: bool,
-    /// Whether such a space also stores other collections. It is then an ordinary space that is offline.
+    /// Whether such a space also stores other collections. It is then an ordinary space that is
+    /// offline.
     pub has_offline_records: bool,
 }
 
@@ -65,8 +67,8 @@ pub struct StalledSpace {
 /// What the erasure of some subscriptions deletes and keeps.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ErasurePlan {
-    /// The ids of the subscriptions to erase, in order. An id may belong to a subscription that no longer
-    /// exists, because a reminder address or a retained space can outlive its subscription.
+    /// The ids of the subscriptions to erase, in order. An id may belong to a subscription that no
+    /// longer exists, because a reminder address or a retained space can outlive its subscription.
     pub ids: Vec<SubscriptionId>,
     /// The subscriptions in `ids` that still exist.
     pub subscriptions: Vec<Subscription>,
@@ -83,8 +85,8 @@ pub struct PlannedSpace {
     pub space: ContentId,
     /// The size of the space's versions and files, in bytes.
     pub bytes: u64,
-    /// The time until which the host retains the space on behalf of references that have ended, in seconds
-    /// since 1970. 0 if no reference to the space has ended.
+    /// The time until which the host retains the space on behalf of references that have ended, in
+    /// seconds since 1970. 0 if no reference to the space has ended.
     pub retain_until: u64,
     /// Why the erasure keeps the space. `None` if it deletes the space.
     pub kept_because: Option<KeepReason>,
@@ -113,8 +115,8 @@ impl ErasurePlan {
             .filter(|planned| planned.kept_because.is_none())
     }
 
-    /// Returns a hash of the ids of the subscriptions and spaces that the erasure deletes. Two plans have
-    /// the same hash only if they delete the same subscriptions and spaces.
+    /// Returns a hash of the ids of the subscriptions and spaces that the erasure deletes. Two
+    /// plans have the same hash only if they delete the same subscriptions and spaces.
     pub fn fingerprint(&self) -> ContentId {
         let subscriptions = self.ids.iter().map(ToString::to_string);
         let spaces = self

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 /// One revision of an invoice, a transfer or a scan checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalletRecord {
-    /// Increases with each change. An invoice that reuses an amount continues above the deleted invoice.
+    /// Increases with each change. An invoice that reuses an amount continues above the deleted
+    /// invoice.
     pub revision: u64,
     /// Determines the record's key.
     pub content: WalletContent,
@@ -71,13 +72,13 @@ pub enum ChainRead {
     Second,
 }
 
-/// The last block that one read has passed for one receiver. The cursor has no backup, because a read can safely start
-/// again at the checkpoint.
+/// The last block that one read has passed for one receiver. The cursor has no backup, because a
+/// read can safely start again at the checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ScanCursor {
-    /// The cursor is valid only while the checkpoint has this revision. For the second read, the revision is that of
-    /// the [`Rescan`], or 0 without one.
+    /// The cursor is valid only while the checkpoint has this revision. For the second read, the
+    /// revision is that of the [`Rescan`], or 0 without one.
     pub checkpoint_revision: u64,
     /// The block's number.
     pub block: u64,
@@ -90,7 +91,8 @@ pub struct ScanCursor {
     pub skipped: Option<SkippedBlocks>,
 }
 
-/// A period with blocks whose transfers the node has refused to return. Times are in seconds since 1970.
+/// A period with blocks whose transfers the node has refused to return. Times are in seconds
+/// since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SkippedBlocks {
     /// The time of the first such block.

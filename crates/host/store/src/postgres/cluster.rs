@@ -1,7 +1,8 @@
 //! [`Coordinator`] on Postgres.
 //!
-//! Each change to the leases or the worker registry is one statement, so no lock is held between round
-//! trips. Group commits never lock a row of `leases` or `workers`, so they cannot delay such a change.
+//! Each change to the leases or the worker registry is one statement, so no lock is held between
+//! round trips. Group commits never lock a row of `leases` or `workers`, so they cannot delay such
+//! a change.
 
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 use crate::sql::row;
 
-/// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the row's
-/// `renewed_at` is more than a minute in the future, the database's clock must have been set back since the
-/// renewal. The expression is then 0, so the row counts as expired.
+/// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the
+/// row's `renewed_at` is more than a minute in the future, the database's clock must have been set
+/// back since the renewal. The expression is then 0, so the row counts as expired.
 const REMAINING_TTL: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
@@ -60,11 +61,11 @@ fn heartbeat_sql() -> String {
     )
 }
 
-/// Returns the statement that acquires or renews the leases of the shards `$2` for the holder `$1`, for
-/// `$3` milliseconds. Starting a new term needs the shard's exclusive advisory lock. If another transaction
-/// holds that lock, the statement does not acquire the shard, but still revokes the old lease by clearing
-/// its holder. New transactions of the old term then fail the fence, so they cannot keep blocking the next
-/// attempt.
+/// Returns the statement that acquires or renews the leases of the shards `$2` for the holder `$1`,
+/// for `$3` milliseconds. Starting a new term needs the shard's exclusive advisory lock. If another
+/// transaction holds that lock, the statement does not acquire the shard, but still revokes the old
+/// lease by clearing its holder. New transactions of the old term then fail the fence, so they
+/// cannot keep blocking the next attempt.
 fn acquire_sql() -> String {
     let notify = notify_sql(Topic::Cluster);
     let try_lock = format!("pg_try_advisory_xact_lock({SHARD_LOCKS}, shard)");
@@ -103,11 +104,12 @@ fn acquire_sql() -> String {
     )
 }
 
-/// Returns the statement that terminates the Postgres sessions that block the takeover of the unowned
-/// shards in `$1`. A session blocks a takeover if it holds the shard's advisory lock or has locked the
-/// lease's row. Postgres's timeouts do not end the session of a client that froze during a COPY or while
-/// sending a statement, so without this statement such a session would keep its locks. Transactions younger
-/// than a second are spared, because after a planned handover they end by themselves.
+/// Returns the statement that terminates the Postgres sessions that block the takeover of the
+/// unowned shards in `$1`. A session blocks a takeover if it holds the shard's advisory lock or has
+/// locked the lease's row. Postgres's timeouts do not end the session of a client that froze during
+/// a COPY or while sending a statement, so without this statement such a session would keep its
+/// locks. Transactions younger than a second are spared, because after a planned handover they end
+/// by themselves.
 fn terminate_blockers_sql() -> String {
     format!(
         "WITH unowned AS MATERIALIZED (
@@ -141,8 +143,8 @@ fn notifying(statement: &str) -> Sql {
 }
 
 impl PostgresBackend {
-    /// Runs a statement on the connection that is reserved for lease and worker registry changes. Returns
-    /// whether the statement changed a row.
+    /// Runs a statement on the connection that is reserved for lease and worker registry changes.
+    /// Returns whether the statement changed a row.
     async fn coordinate(&self, sql: Sql, params: Params<'_>) -> StoreResult<bool> {
         Ok(query::execute_pooled(&self.pool, Traffic::Coordination, sql, params).await? > 0)
     }
@@ -177,8 +179,9 @@ impl Coordinator for PostgresBackend {
             let mut current = leases.to_vec();
             current.retain(|lease| renewed.contains(&(lease.shard, lease.term)));
             if current.len() < leases.len() {
-                // A lease was not renewed. Either another worker took it over, or the database was rolled
-                // back. Check the rollback detector's counters, so that a rollback is reported as an error.
+                // A lease was not renewed. Either another worker took it over, or the database was
+                // rolled back. Check the rollback detector's counters, so that a rollback is
+                // reported as an error.
                 check_counters(connection, self.pool.detector()).await?;
             }
             Ok(current)

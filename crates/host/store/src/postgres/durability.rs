@@ -1,10 +1,10 @@
 //! Keeps this process from relying on rows that are visible on the primary but have not reached the
 //! synchronous standby.
 //!
-//! If a commit's wait for the standby is interrupted, the transaction stays committed on the primary. To
-//! make such a commit durable, the process runs a later write transaction, the *barrier*. The barrier waits
-//! until the standby has all earlier WAL, so everything that was read before the barrier began is then
-//! durable (decision 0028).
+//! If a commit's wait for the standby is interrupted, the transaction stays committed on the
+//! primary. To make such a commit durable, the process runs a later write transaction, the
+//! *barrier*. The barrier waits until the standby has all earlier WAL, so everything that was read
+//! before the barrier began is then durable (decision 0028).
 //!
 //! A commit keeps waiting for the standby after its client has left, and so keeps its session.
 //! After abandoning a write, the process therefore sends no other until a barrier has succeeded.
@@ -16,32 +16,32 @@ use tokio::time::Instant;
 
 use crate::error::{StoreError, StoreResult};
 
-/// The barrier: a write that waits until the synchronous standby has all earlier WAL. The statement writes
-/// nothing if the server has no such standby. Every barrier locks the same row. If the standby is lost,
-/// only one barrier therefore waits for the standby, and the barriers of other sessions time out on the row
-/// lock.
+/// The barrier: a write that waits until the synchronous standby has all earlier WAL. The statement
+/// writes nothing if the server has no such standby. Every barrier locks the same row. If the
+/// standby is lost, only one barrier therefore waits for the standby, and the barriers of other
+/// sessions time out on the row lock.
 pub(super) const BARRIER: &str = "INSERT INTO host_properties (name, value)
     SELECT 'barrier', '' WHERE current_setting('synchronous_standby_names') <> ''
     ON CONFLICT (name) DO UPDATE SET value = '' RETURNING true";
 
-/// Tracks whether this process has sent a write that may be committed on the primary without having reached
-/// the synchronous standby.
+/// Tracks whether this process has sent a write that may be committed on the primary without having
+/// reached the synchronous standby.
 pub(super) struct Durability {
     /// How long the server may keep executing a write that its client has abandoned.
     max_write_time: Duration,
-    /// The latest time at which a write of unknown outcome may commit, or `None` if there is no such write.
-    /// The field is cleared by a successful barrier (a write that waits for the synchronous standby) that
-    /// began after this time.
+    /// The latest time at which a write of unknown outcome may commit, or `None` if there is no
+    /// such write. The field is cleared by a successful barrier (a write that waits for the
+    /// synchronous standby) that began after this time.
     in_doubt_until: Mutex<Option<Instant>>,
     /// When a write was last abandoned. A successful barrier that began later clears the field.
     abandoned_at: Mutex<Option<Instant>>,
-    /// When the last successful barrier (a write that waits for the synchronous standby) began. The mutex
-    /// is held during a barrier, so that concurrent callers can share one barrier.
+    /// When the last successful barrier (a write that waits for the synchronous standby) began. The
+    /// mutex is held during a barrier, so that concurrent callers can share one barrier.
     confirmed_at: tokio::sync::Mutex<Option<Instant>>,
 }
 
-/// A guard for a write in flight. If the guard is dropped without [`PendingWrite::finish`], the write's
-/// outcome counts as unknown.
+/// A guard for a write in flight. If the guard is dropped without [`PendingWrite::finish`], the
+/// write's outcome counts as unknown.
 pub(super) struct PendingWrite<'a>(Option<&'a Durability>);
 
 impl Durability {
@@ -64,8 +64,9 @@ impl Durability {
         *until = (*until).max(Some(Instant::now()));
     }
 
-    /// Whether this process has sent a write that may be visible on the primary without having reached the
-    /// synchronous standby. If so, a read may have returned data that a failover would lose.
+    /// Whether this process has sent a write that may be visible on the primary without having
+    /// reached the synchronous standby. If so, a read may have returned data that a failover would
+    /// lose.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.in_doubt_until.lock().is_some()
     }
@@ -75,9 +76,9 @@ impl Durability {
         self.abandoned_at.lock().is_some()
     }
 
-    /// Ensures that all earlier commits have reached the synchronous standby, by running `barrier`, a write
-    /// that waits for the standby. Concurrent callers share the work: `barrier` is skipped if another
-    /// caller's barrier began after this call and succeeded.
+    /// Ensures that all earlier commits have reached the synchronous standby, by running `barrier`,
+    /// a write that waits for the standby. Concurrent callers share the work: `barrier` is skipped
+    /// if another caller's barrier began after this call and succeeded.
     pub(super) async fn confirm(
         &self,
         barrier: impl Future<Output = StoreResult<()>>,
@@ -98,8 +99,9 @@ impl Durability {
 }
 
 impl PendingWrite<'_> {
-    /// Records the write's result and returns it. After [`StoreError::Unavailable`], it remains unknown
-    /// whether the write committed. Any other error is the server's report that the write was rolled back.
+    /// Records the write's result and returns it. After [`StoreError::Unavailable`], it remains
+    /// unknown whether the write committed. Any other error is the server's report that the write
+    /// was rolled back.
     pub(super) fn finish<T>(mut self, result: StoreResult<T>) -> StoreResult<T> {
         if !matches!(result, Err(StoreError::Unavailable(_))) {
             self.0 = None;

@@ -1,7 +1,7 @@
 //! Translates Postgres, pooler, TLS and network errors into a cause and a remedy.
 //!
-//! The server's own message is used to classify an error, but is left out of the result, because it can
-//! quote a row or login details. The only exception is [`login_failed`].
+//! The server's own message is used to classify an error, but is left out of the result, because it
+//! can quote a row or login details. The only exception is [`login_failed`].
 
 use std::io::{self, ErrorKind};
 
@@ -40,9 +40,9 @@ enum Kind {
     Data,
 }
 
-/// The rules that translate a server error. A rule matches an error by its first two fields: a prefix of
-/// the SQLSTATE, and a fragment of the server's message. The last two fields are the kind and the text of
-/// the translated error. The first matching rule applies. See
+/// The rules that translate a server error. A rule matches an error by its first two fields: a
+/// prefix of the SQLSTATE, and a fragment of the server's message. The last two fields are the kind
+/// and the text of the translated error. The first matching rule applies. See
 /// <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 #[rustfmt::skip]
 const STATES: &[(&str, &str, Kind, &str)] = &[
@@ -100,8 +100,8 @@ pub(super) fn store_error(error: Error) -> StoreError {
     }
 }
 
-/// Translates a failure to log in. If no rule matches, the result quotes the server's message, which cannot
-/// contain a row before the first statement.
+/// Translates a failure to log in. If no rule matches, the result quotes the server's message,
+/// which cannot contain a row before the first statement.
 pub(super) fn login_failed(error: Error) -> OpenError {
     let quoted = error
         .as_database_error()

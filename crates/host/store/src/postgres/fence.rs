@@ -1,9 +1,9 @@
 //! Begins transactions with their advisory locks and the lease check.
 //!
-//! A fenced transaction first takes the advisory locks of its shards in shared mode. It then reads the
-//! leases' terms in a separate statement, so that it sees every takeover that committed before it got the
-//! locks. A takeover needs the shard's lock in exclusive mode to raise the term, so the term cannot change
-//! during the transaction.
+//! A fenced transaction first takes the advisory locks of its shards in shared mode. It then reads
+//! the leases' terms in a separate statement, so that it sees every takeover that committed before
+//! it got the locks. A takeover needs the shard's lock in exclusive mode to raise the term, so the
+//! term cannot change during the transaction.
 
 use minca_record::hex;
 
@@ -14,16 +14,17 @@ use crate::sql::backend::{Fence, LockPolicy, LockedSpace, LockedSpaces, Transact
 use crate::sql::param::column;
 use crate::sql::row::FromRow;
 
-/// The first of the two integer keys that identify a shard's advisory lock. It is "shrd" in ASCII. The
-/// second key is the shard's number.
+/// The first of the two integer keys that identify a shard's advisory lock. It is "shrd" in ASCII.
+/// The second key is the shard's number.
 pub(super) const SHARD_LOCKS: i32 = 0x7368_7264;
 
-/// The first key of the advisory lock that a transaction takes before it changes references to spaces. It
-/// is "rsns" in ASCII. See [`TransactionKind`].
+/// The first key of the advisory lock that a transaction takes before it changes references to
+/// spaces. It is "rsns" in ASCII. See [`TransactionKind`].
 const REFERENCE_LOCK: i32 = 0x7273_6e73;
 
-/// Begins a transaction and takes the advisory locks for `kind`, in one round trip. If `fence` is given,
-/// its leases stay current until the transaction ends, and the locked rows of its spaces are returned too.
+/// Begins a transaction and takes the advisory locks for `kind`, in one round trip. If `fence` is
+/// given, its leases stay current until the transaction ends, and the locked rows of its spaces are
+/// returned too.
 pub(super) async fn begin<'a>(
     pool: &'a Pool,
     kind: TransactionKind,
@@ -57,13 +58,13 @@ pub(super) async fn begin<'a>(
         return Ok((transaction, locked));
     }
 
-    // Skip the results of the statements that took advisory locks, which are one row each. The remaining
-    // rows come from the lease check.
+    // Skip the results of the statements that took advisory locks, which are one row each. The
+    // remaining rows come from the lease check.
     let rows = rows.split_off(lock_count.min(rows.len()));
     if rows.is_empty() {
-        // The lease check failed, either because of a takeover or because the database was rolled back.
-        // Check the rollback detector's counters first, so that a database rollback is not reported as a
-        // lost lease.
+        // The lease check failed, either because of a takeover or because the database was rolled
+        // back. Check the rollback detector's counters first, so that a database rollback is not
+        // reported as a lost lease.
         transaction
             .run(async move |connection| check_counters(connection, pool.detector()).await)
             .await?;
@@ -80,9 +81,9 @@ pub(super) async fn begin<'a>(
     Ok((transaction, locked))
 }
 
-/// Returns the statement that calls the SQL function `fence`, which checks the leases and locks the spaces'
-/// rows. The arguments are written into the text, which is safe because they are only numbers, hex strings
-/// and a boolean.
+/// Returns the statement that calls the SQL function `fence`, which checks the leases and locks the
+/// spaces' rows. The arguments are written into the text, which is safe because they are only
+/// numbers, hex strings and a boolean.
 fn check(pool: &Pool, fence: Fence<'_>) -> StoreResult<String> {
     let leases = fence.leases;
     let counter = |lease: &Lease| pool.detector().writes(lease.shard).to_string();

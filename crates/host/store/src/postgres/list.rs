@@ -1,4 +1,5 @@
-//! Runs each `ListStatement` on Postgres. Such a statement applies to a whole list of rows in one call.
+//! Runs each `ListStatement` on Postgres. Such a statement applies to a whole list of rows in one
+//! call.
 
 use sqlx::{AssertSqlSafe, PgConnection};
 
@@ -11,12 +12,13 @@ use crate::sql::list::{Binding, ListStatement, ROWS, names};
 use crate::sql::param::SqlType;
 use crate::sql::row::Row;
 
-/// An insert of at least this many rows uses `COPY`. `COPY` halves the cost per row, but needs two extra
-/// round trips, and each round trip costs about as much as inserting this many rows.
+/// An insert of at least this many rows uses `COPY`. `COPY` halves the cost per row, but needs two
+/// extra round trips, and each round trip costs about as much as inserting this many rows.
 const MIN_COPY_ROWS: usize = 100;
-/// An insert uses `COPY` if its byte strings total at least this many bytes. Without `COPY` the rows are
-/// sent as array parameters, which Postgres spills to disk once they exceed `work_mem`. This threshold is a
-/// quarter of the default `work_mem`, so that arrays below the threshold stay in memory.
+/// An insert uses `COPY` if its byte strings total at least this many bytes. Without `COPY` the
+/// rows are sent as array parameters, which Postgres spills to disk once they exceed `work_mem`.
+/// This threshold is a quarter of the default `work_mem`, so that arrays below the threshold stay
+/// in memory.
 const MIN_COPY_BYTES: usize = 1 << 20;
 
 pub(super) async fn fetch(
@@ -29,8 +31,8 @@ pub(super) async fn fetch(
     Ok(rows.into_iter().map(Row::Postgres).collect())
 }
 
-/// Runs the statements that have rows. A large insert uses `COPY`. The other statements are combined into
-/// one to save round trips, because sqlx cannot pipeline statements.
+/// Runs the statements that have rows. A large insert uses `COPY`. The other statements are
+/// combined into one to save round trips, because sqlx cannot pipeline statements.
 pub(super) async fn write(
     connection: &mut PgConnection,
     statements: &[ListStatement<'_>],
@@ -70,7 +72,8 @@ fn blob_bytes(statement: &ListStatement<'_>) -> usize {
 }
 
 /// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
-/// preceding statements. This statement's parameters are numbered after them, and added to the count.
+/// preceding statements. This statement's parameters are numbered after them, and added to the
+/// count.
 fn text(statement: &ListStatement<'_>, binding: Binding, parameters: &mut usize) -> String {
     let columns = statement.columns.iter().map(|column| {
         *parameters += 1;

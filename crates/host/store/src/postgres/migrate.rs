@@ -19,10 +19,11 @@ static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema
 /// spread evenly.
 pub const DEFAULT_SHARDS: u32 = 64;
 
-/// Sets `backend_flush_after` for the database, so that Postgres backends, including autovacuum, write back
-/// dirty pages early. Otherwise the next fsync flushes all those pages at once, which stalls commits during
-/// large uploads. The statement does nothing if the operator has chosen a value, if the role lacks the
-/// privilege, if the platform lacks the setting, or if a concurrent migration is making the same change.
+/// Sets `backend_flush_after` for the database, so that Postgres backends, including autovacuum,
+/// write back dirty pages early. Otherwise the next fsync flushes all those pages at once, which
+/// stalls commits during large uploads. The statement does nothing if the operator has chosen a
+/// value, if the role lacks the privilege, if the platform lacks the setting, or if a concurrent
+/// migration is making the same change.
 const EARLY_WRITEBACK: &str = "DO $$ BEGIN
     IF (SELECT source FROM pg_settings WHERE name = 'backend_flush_after') = 'default' THEN
         EXECUTE format('ALTER DATABASE %I SET backend_flush_after = %L', current_database(), '256kB');
@@ -108,8 +109,8 @@ fn apply<'a>(
     })
 }
 
-/// Whether any migration after the schema version `from` breaks older releases of Holdfast. A migration
-/// counts as breaking unless it inserts a row into `schema_compatibility`.
+/// Whether any migration after the schema version `from` breaks older releases of Holdfast. A
+/// migration counts as breaking unless it inserts a row into `schema_compatibility`.
 fn has_breaking_migration(migrations: &Migrator, from: i64) -> bool {
     let mut pending = migrations
         .iter()
@@ -131,8 +132,8 @@ async fn has_live_leases(connection: &mut PgConnection) -> StoreResult<bool> {
     .map_err(store_error)
 }
 
-/// Returns the version of the database's schema. Fails if the schema is older than this program's. Also
-/// fails if the schema is newer, unless it is declared compatible with this program.
+/// Returns the version of the database's schema. Fails if the schema is older than this program's.
+/// Also fails if the schema is newer, unless it is declared compatible with this program.
 pub(super) async fn check_schema(connection: &mut PgConnection) -> StoreResult<i64> {
     let found = database_version(&mut *connection).await?;
     let known = program_version();

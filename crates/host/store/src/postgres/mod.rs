@@ -1,7 +1,7 @@
 //! The Postgres backend, which several processes can share.
 //!
-//! A round trip to Postgres costs more than processing a row. Statements therefore take their rows as
-//! arrays, and a group commit needs the same few statements for any number of batches.
+//! A round trip to Postgres costs more than processing a row. Statements therefore take their rows
+//! as arrays, and a group commit needs the same few statements for any number of batches.
 
 mod cluster;
 mod connect;
@@ -49,9 +49,9 @@ pub use open::OpenError;
 pub use options::{PostgresOptions, RESERVED_CONNECTIONS};
 pub use reader::PostgresReader;
 
-/// Statements that test whether a commit would succeed. They take the table locks that a commit takes, and
-/// then write a row that needs new disk pages. A lease renewal cannot serve as this test, because it reuses
-/// its page and so succeeds even on a full disk.
+/// Statements that test whether a commit would succeed. They take the table locks that a commit
+/// takes, and then write a row that needs new disk pages. A lease renewal cannot serve as this
+/// test, because it reuses its page and so succeeds even on a full disk.
 const PROBE: &str = "LOCK spaces, collections, runs, versions, records IN ROW EXCLUSIVE MODE;
     SELECT FROM spaces, collections, runs, versions, records WHERE false;
     INSERT INTO host_properties (name, value)
@@ -81,16 +81,17 @@ impl Backend for PostgresBackend {
         self.pool.detector()
     }
 
-    /// Runs `body` under the operation timeout, and waits until any write that it may have read is durable.
-    /// The server's statement timeout is shorter than the operation timeout, so the operation timeout
-    /// expires only if the server is unreachable or waits for its synchronous standby.
+    /// Runs `body` under the operation timeout, and waits until any write that it may have read is
+    /// durable. The server's statement timeout is shorter than the operation timeout, so the
+    /// operation timeout expires only if the server is unreachable or waits for its synchronous
+    /// standby.
     fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a> {
         let confirmed = async move {
             body.await?;
-            // Cluster operations do not wait for the synchronous standby to confirm earlier writes. No
-            // acknowledgement to a client depends on a lease or a shard map being durable. The confirmation
-            // would also need a connection that client traffic uses, and cluster operations must not wait
-            // for one.
+            // Cluster operations do not wait for the synchronous standby to confirm earlier writes.
+            // No acknowledgement to a client depends on a lease or a shard map being durable. The
+            // confirmation would also need a connection that client traffic uses, and cluster
+            // operations must not wait for one.
             if operation.group != "cluster" && self.pool.is_in_doubt() {
                 Box::pin(self.pool.confirm_durable()).await?;
             }

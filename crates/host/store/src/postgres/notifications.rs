@@ -1,8 +1,8 @@
-//! Receives notifications with LISTEN, on one connection per store. The same connection periodically
-//! checks the pool's [sessions](super::sessions).
+//! Receives notifications with LISTEN, on one connection per store. The same connection
+//! periodically checks the pool's [sessions](super::sessions).
 //!
-//! Postgres commits the transactions that send a notification one at a time. Ordinary commits must not send
-//! one, because they would then all wait for each other.
+//! Postgres commits the transactions that send a notification one at a time. Ordinary commits must
+//! not send one, because they would then all wait for each other.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,13 +23,14 @@ use super::{OpenError, PostgresOptions};
 use crate::error::{StoreResult, unavailable};
 use crate::model::{Listener, Notifier, Topic};
 
-/// The Postgres `LISTEN` channel that carries the notifications of every `Topic`. A notification's payload
-/// is the name of its topic.
+/// The Postgres `LISTEN` channel that carries the notifications of every `Topic`. A notification's
+/// payload is the name of its topic.
 const CHANNEL: &str = "holdfast";
 const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(50);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// The lower bound of the keepalive period, which paces and limits the health checks on the listening
-/// connection. The period is a third of the lease duration, clamped between this value and `MAX_KEEPALIVE`.
+/// The lower bound of the keepalive period, which paces and limits the health checks on the
+/// listening connection. The period is a third of the lease duration, clamped between this value
+/// and `MAX_KEEPALIVE`.
 const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 const MAX_KEEPALIVE: Duration = Duration::from_secs(10);
 
@@ -88,9 +89,9 @@ fn unchecked_session(options: &PostgresOptions) -> Session {
     }
 }
 
-/// Opens a new connection once per lease period, to find out whether it reaches a different server than the
-/// existing connections. The existing connections cannot reveal a failover by themselves, because the
-/// former primary may keep answering them as if nothing had happened.
+/// Opens a new connection once per lease period, to find out whether it reaches a different server
+/// than the existing connections. The existing connections cannot reveal a failover by themselves,
+/// because the former primary may keep answering them as if nothing had happened.
 async fn follow_primary(options: PostgresOptions, pool: Arc<Pool>) {
     let keepalive = keepalive(&options);
     loop {
@@ -120,8 +121,8 @@ async fn run(options: PostgresOptions, pool: Arc<Pool>, notifier: Notifier) {
             .await
         {
             Ok((connection, session)) => {
-                // Wake every listener, because notifications that were sent during the disconnection are
-                // lost.
+                // Wake every listener, because notifications that were sent during the
+                // disconnection are lost.
                 notifier.wake_if(|_| true);
                 let Err(error) =
                     forward(connection, &session, sessions, &notifier, keepalive).await;
@@ -153,9 +154,9 @@ async fn connect(
     Ok((listener, session))
 }
 
-/// Forwards the notifications from `listener` to `notifier`, and periodically checks the pool's `sessions`
-/// for stuck requests. Returns an error when the listening connection fails, or when its own session `own`
-/// is abandoned.
+/// Forwards the notifications from `listener` to `notifier`, and periodically checks the pool's
+/// `sessions` for stuck requests. Returns an error when the listening connection fails, or when its
+/// own session `own` is abandoned.
 async fn forward(
     mut listener: PgListener,
     own: &ServerSession,
@@ -163,9 +164,9 @@ async fn forward(
     notifier: &Notifier,
     keepalive: Duration,
 ) -> StoreResult<Infallible> {
-    // Check the pool's sessions twice per keepalive period, so that a request that gets no answer is
-    // abandoned within one lease period. The checks run on the listening connection, and the interval
-    // leaves enough time to replace that connection if it has stopped answering too.
+    // Check the pool's sessions twice per keepalive period, so that a request that gets no answer
+    // is abandoned within one lease period. The checks run on the listening connection, and the
+    // interval leaves enough time to replace that connection if it has stopped answering too.
     let interval = keepalive / 2;
     loop {
         let check_at = Instant::now() + interval;

@@ -35,7 +35,8 @@ pub enum OpenError {
         /// The cause and the remedy. It omits the parameter's value, which may be secret.
         problem: String,
     },
-    /// The server is unreachable, is starting, is out of connections or other resources, or is read-only.
+    /// The server is unreachable, is starting, is out of connections or other resources, or is
+    /// read-only.
     #[error("{0}")]
     NotReady(String),
     /// The server was reached, but TLS, the login or the session setup failed.
@@ -54,8 +55,8 @@ pub enum OpenError {
         /// The actual value.
         found: String,
     },
-    /// The database's encoding is not UTF-8, so it cannot store every name that the protocol allows. The
-    /// value is the actual encoding.
+    /// The database's encoding is not UTF-8, so it cannot store every name that the protocol
+    /// allows. The value is the actual encoding.
     #[error(
         "the database's encoding is {0}, but must be UTF8; create another with `createdb --encoding UTF8 \
          --template template0`"

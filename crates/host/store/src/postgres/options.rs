@@ -12,20 +12,22 @@ use crate::metrics::PoolMetrics;
 /// notifications.
 pub const RESERVED_CONNECTIONS: u32 = 3;
 
-/// The server's time limit for one statement. A statement that takes this long is assumed to be stuck.
+/// The server's time limit for one statement. A statement that takes this long is assumed to be
+/// stuck.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest time limit for one operation. An operation has only a few statements, and a running server
-/// cancels a slow statement well before this limit. An operation that exceeds the limit therefore indicates
-/// that the server is unreachable.
+/// The longest time limit for one operation. An operation has only a few statements, and a running
+/// server cancels a slow statement well before this limit. An operation that exceeds the limit
+/// therefore indicates that the server is unreachable.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The operation timeout as a multiple of the lease duration, up to [`MAX_OPERATION_TIMEOUT`].
 const LEASES_PER_OPERATION: u32 = 4;
-/// The lease duration is divided by this number to get Postgres's `idle_in_transaction_session_timeout`.
+/// The lease duration is divided by this number to get Postgres's
+/// `idle_in_transaction_session_timeout`.
 const IDLE_TIMEOUTS_PER_LEASE: u32 = 3;
-/// Postgres's `lock_timeout` as a fraction (numerator, denominator) of the lease duration. The fraction is
-/// below 1, so a worker stops waiting for a lock before its lease expires. The timeout is longer than the
-/// idle-in-transaction timeout, so Postgres ends a stalled transaction before a shard's new owner gives up
-/// waiting for that transaction's locks.
+/// Postgres's `lock_timeout` as a fraction (numerator, denominator) of the lease duration. The
+/// fraction is below 1, so a worker stops waiting for a lock before its lease expires. The timeout
+/// is longer than the idle-in-transaction timeout, so Postgres ends a stalled transaction before a
+/// shard's new owner gives up waiting for that transaction's locks.
 const LOCK_TIMEOUT_FRACTION: (u32, u32) = (2, 5);
 
 /// The options for connecting to Postgres. The `Debug` output omits the address and credentials.
@@ -38,12 +40,12 @@ pub struct PostgresOptions {
 }
 
 impl PostgresOptions {
-    /// Creates the options from `url`, a libpq connection string. Omitted parameters come from libpq's
-    /// environment variables and default files.
+    /// Creates the options from `url`, a libpq connection string. Omitted parameters come from
+    /// libpq's environment variables and default files.
     ///
-    /// At most `connections` are open at a time, including the [`RESERVED_CONNECTIONS`]. A value below 4
-    /// counts as 4. A store that listens for notifications briefly opens one more connection in each lease
-    /// period.
+    /// At most `connections` are open at a time, including the [`RESERVED_CONNECTIONS`]. A value
+    /// below 4 counts as 4. A store that listens for notifications briefly opens one more
+    /// connection in each lease period.
     ///
     /// `lease` is the duration of a lease. The transaction and lock timeouts are fractions of it.
     ///
@@ -53,8 +55,8 @@ impl PostgresOptions {
         Self::from_source(Source::Text(url.to_owned()), connections, lease)
     }
 
-    /// Like [`PostgresOptions::new`], but reads the connection string from the file at `path`. The file is
-    /// read again for each new connection.
+    /// Like [`PostgresOptions::new`], but reads the connection string from the file at `path`. The
+    /// file is read again for each new connection.
     ///
     /// # Errors
     /// The errors of `PostgresOptions::new`, and [`OpenError::UrlFile`] if the file cannot be read.
@@ -109,11 +111,12 @@ impl PostgresOptions {
         ];
 
         let fixed = [
-            // Suppress the server's notices and warnings, which sqlx would log verbatim. The pool later
-            // enables warnings on its own connections, where it intercepts them before they are logged.
+            // Suppress the server's notices and warnings, which sqlx would log verbatim. The pool
+            // later enables warnings on its own connections, where it intercepts them before they
+            // are logged.
             ("client_min_messages", "error"),
-            // With these TCP keepalives, Postgres frees the connection slots and locks of a client machine
-            // that has vanished after a minute instead of hours.
+            // With these TCP keepalives, Postgres frees the connection slots and locks of a client
+            // machine that has vanished after a minute instead of hours.
             ("tcp_keepalives_idle", "30"),
             ("tcp_keepalives_interval", "10"),
             ("tcp_keepalives_count", "3"),
@@ -121,14 +124,14 @@ impl PostgresOptions {
             // Hex is the only text form of `bytea` that sqlx decodes.
             ("bytea_output", "hex"),
             // Force index lookups, because every statement finds its rows by key. Left to its cost
-            // estimates, the planner would scan a table of 100,000 rows to find 1,000 keys, and commits
-            // would slow down as the table grows.
+            // estimates, the planner would scan a table of 100,000 rows to find 1,000 keys, and
+            // commits would slow down as the table grows.
             ("enable_seqscan", "off"),
             ("enable_hashjoin", "off"),
             ("enable_mergejoin", "off"),
             ("enable_bitmapscan", "off"),
-            // Join tables in the written order, and plan each prepared statement only once. Planning a
-            // statement costs more than running its index lookups.
+            // Join tables in the written order, and plan each prepared statement only once.
+            // Planning a statement costs more than running its index lookups.
             ("join_collapse_limit", "1"),
             ("plan_cache_mode", "force_generic_plan"),
         ];

@@ -1,7 +1,7 @@
 //! The connection pool. A connection is reused only after its work has completed successfully.
 //!
-//! sqlx's own pool is not used, because it waits without a timeout when a connection is returned to it,
-//! and reports a refused login as a timeout.
+//! sqlx's own pool is not used, because it waits without a timeout when a connection is returned to
+//! it, and reports a refused login as a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,24 +31,24 @@ const CHECKOUT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle this long is pinged before use.
 const PING_AFTER: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a connection may stay idle in the pool. This limit and [`MAX_LIFETIME`] are checked when a
-/// connection is returned to the pool, and not by a timer. The connections that are reserved for heartbeats
-/// and coordination have no maximum lifetime.
+/// How long a connection may stay idle in the pool. This limit and [`MAX_LIFETIME`] are checked
+/// when a connection is returned to the pool, and not by a timer. The connections that are reserved
+/// for heartbeats and coordination have no maximum lifetime.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 const MAX_LIFETIME: Duration = Duration::from_secs(1_800);
 /// The initial backoff after a failure to connect.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-/// After a pooler has given a connection another client's session, each new connection checks whether the
-/// pooler is in transaction mode. The checks continue for this long.
+/// After a pooler has given a connection another client's session, each new connection checks
+/// whether the pooler is in transaction mode. The checks continue for this long.
 const POOLER_CHECK_PERIOD: Duration = Duration::from_secs(60);
-/// The name of a session setting that holds a random number. A connection reads the number to check that
-/// a pooler has not given it another client's session.
+/// The name of a session setting that holds a random number. A connection reads the number to check
+/// that a pooler has not given it another client's session.
 const SESSION_TOKEN: &str = "holdfast.session";
 const POOL_EXHAUSTED: &str =
     "all connections to Postgres are busy; check the server's load, then raise `store.connections`";
 
-/// The class of a request. `Coordination` and `Heartbeat` each have a reserved connection, and may also
-/// use the general connections.
+/// The class of a request. `Coordination` and `Heartbeat` each have a reserved connection, and may
+/// also use the general connections.
 #[derive(Clone, Copy)]
 pub(super) enum Traffic {
     /// A statement that changes nothing.
@@ -58,24 +58,24 @@ pub(super) enum Traffic {
     Heartbeat,
 }
 
-/// A pool of Postgres connections. One connection is reserved for heartbeats and one for other cluster
-/// coordination. All requests share the remaining, general connections.
+/// A pool of Postgres connections. One connection is reserved for heartbeats and one for other
+/// cluster coordination. All requests share the remaining, general connections.
 pub(super) struct Pool {
     connector: Connector,
     session: Session,
-    /// How long a caller keeps retrying when it cannot connect. This applies only if the previous attempt
-    /// to connect succeeded: once the server is known to be down, callers do not retry.
+    /// How long a caller keeps retrying when it cannot connect. This applies only if the previous
+    /// attempt to connect succeeded: once the server is known to be down, callers do not retry.
     retry_for: Duration,
-    /// The cause of the last failure to connect, and the earliest time for another attempt. `None` if the
-    /// last attempt succeeded.
+    /// The cause of the last failure to connect, and the earliest time for another attempt. `None`
+    /// if the last attempt succeeded.
     last_failure: Mutex<Option<(String, Instant)>>,
     general: Partition,
-    /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring and
-    /// releasing leases.
+    /// The connection that is reserved for the worker registry, cluster snapshots, and acquiring
+    /// and releasing leases.
     coordination: Partition,
     /// The connection that is reserved for heartbeats. Heartbeats do not share the `coordination`
-    /// connection, because clients can keep that connection busy by causing reads of the cluster's state.
-    /// Heartbeats would then be late, and leases could expire.
+    /// connection, because clients can keep that connection busy by causing reads of the cluster's
+    /// state. Heartbeats would then be late, and leases could expire.
     heartbeat: Partition,
     sessions: Sessions,
     durability: Durability,
@@ -87,9 +87,9 @@ pub(super) struct Pool {
     metrics: Option<PoolMetrics>,
 }
 
-/// The connections for one class of traffic. Each partition keeps its own connections open. Reserving only
-/// the right to open a connection would not be enough, because a server at its connection limit would
-/// refuse the new connection.
+/// The connections for one class of traffic. Each partition keeps its own connections open.
+/// Reserving only the right to open a connection would not be enough, because a server at its
+/// connection limit would refuse the new connection.
 struct Partition {
     /// The `pool` label in metrics.
     name: &'static str,
@@ -138,13 +138,13 @@ impl OpenConnection {
         Ok(rows.into_iter().map(Row::Postgres).collect())
     }
 
-    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. `setup` is sent as it
-    /// is, so it must contain no untrusted input.
+    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. `setup` is sent
+    /// as it is, so it must contain no untrusted input.
     ///
-    /// Behind a pooler, this method also checks that the session has this connection's random token. Every
-    /// connection gives its prepared statements the same names, so in another client's session a name could
-    /// mean a different statement. A pooler keeps a transaction in one session, so one check covers the
-    /// whole transaction.
+    /// Behind a pooler, this method also checks that the session has this connection's random
+    /// token. Every connection gives its prepared statements the same names, so in another client's
+    /// session a name could mean a different statement. A pooler keeps a transaction in one
+    /// session, so one check covers the whole transaction.
     async fn begin(&mut self, setup: &str) -> StoreResult<Vec<Row>> {
         let is_behind_pooler = self.session.is_behind_pooler();
         let check = if is_behind_pooler {
@@ -152,9 +152,9 @@ impl OpenConnection {
         } else {
             String::new()
         };
-        // Set the isolation level explicitly: a stricter default would read from one snapshot, taken
-        // before the transaction has its locks. Do not add READ WRITE, which would override the read-only
-        // setting that fences a demoted primary.
+        // Set the isolation level explicitly: a stricter default would read from one snapshot,
+        // taken before the transaction has its locks. Do not add READ WRITE, which would override
+        // the read-only setting that fences a demoted primary.
         let sql = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {check} {setup}");
         let mut rows = self.run_text(sql).await?.into_iter();
         if is_behind_pooler {
@@ -179,8 +179,8 @@ impl Pool {
         Pool {
             connector: options.connector.clone(),
             session: options.session(),
-            // Stop retrying a failed connection before a lease renewal would time out. A renewal that
-            // cannot connect then reports the connection error instead of a timeout.
+            // Stop retrying a failed connection before a lease renewal would time out. A renewal
+            // that cannot connect then reports the connection error instead of a timeout.
             retry_for: (options.lease / 5).clamp(PING_TIMEOUT, CHECKOUT_TIMEOUT),
             last_failure: Mutex::default(),
             general: partition("general", options.connections - RESERVED_CONNECTIONS),
@@ -213,22 +213,22 @@ impl Pool {
         self.durability.is_in_doubt()
     }
 
-    /// Waits until every commit that is visible now has reached the synchronous standby, if the server has
-    /// one.
+    /// Waits until every commit that is visible now has reached the synchronous standby, if the
+    /// server has one.
     pub(super) async fn confirm_durable(&self) -> StoreResult<()> {
         self.durability.confirm(self.barrier()).await
     }
 
     async fn barrier(&self) -> StoreResult<()> {
-        // Check out the connection as for a read, although the barrier statement writes a row. Nothing
-        // depends on whether that row is durable.
+        // Check out the connection as for a read, although the barrier statement writes a row.
+        // Nothing depends on whether that row is durable.
         let mut pooled = self.take_connection(Traffic::Read).await?;
         let open = &mut pooled.open;
         let has_standby = !open.run_text(BARRIER.to_owned()).await?.is_empty();
         if has_standby && open.session.has_warned() {
-            // A warning means either that the wait for the standby was cancelled, or that a trigger has
-            // raised it. To tell these apart, repeat the barrier with all triggers run before a separate
-            // COMMIT. A warning from that COMMIT cannot come from a trigger.
+            // A warning means either that the wait for the standby was cancelled, or that a trigger
+            // has raised it. To tell these apart, repeat the barrier with all triggers run before a
+            // separate COMMIT. A warning from that COMMIT cannot come from a trigger.
             let setup = format!("SET CONSTRAINTS ALL IMMEDIATE; {BARRIER}");
             open.begin(&setup).await?;
             open.run_text("COMMIT".to_owned()).await?;
@@ -259,9 +259,9 @@ impl Pool {
             result = open.run_text("COMMIT".to_owned()).await.and(result);
         }
         if !matches!(traffic, Traffic::Read) && open.session.has_warned() {
-            // A warning may mean that the commit did not wait for the synchronous standby. Record the
-            // doubt, so that `PostgresBackend::supervise` waits for the standby before the operation
-            // returns.
+            // A warning may mean that the commit did not wait for the synchronous standby. Record
+            // the doubt, so that `PostgresBackend::supervise` waits for the standby before the
+            // operation returns.
             self.durability.doubt_finished_write();
         }
         let output = match write {
@@ -272,9 +272,9 @@ impl Pool {
         Ok(output)
     }
 
-    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. Returns the transaction
-    /// and the rows that the statements selected. `setup` is sent as it is, so it must contain no untrusted
-    /// input.
+    /// Begins a transaction and runs the SQL statements `setup`, in one round trip. Returns the
+    /// transaction and the rows that the statements selected. `setup` is sent as it is, so it must
+    /// contain no untrusted input.
     pub(super) async fn begin(
         &self,
         setup: &str,
@@ -288,7 +288,8 @@ impl Pool {
     /// Otherwise each attempt would leave another session waiting for a stuck standby.
     async fn checkout(&self, traffic: Traffic) -> StoreResult<PoolConnection<'_>> {
         let pooled = self.take_connection(traffic).await?;
-        // Check after the wait for a connection, because an abandoned write may have freed this one.
+        // Check after the wait for a connection, because an abandoned write may have freed this
+        // one.
         if !matches!(traffic, Traffic::Write) || !self.durability.has_abandoned_write() {
             return Ok(pooled);
         }
@@ -338,8 +339,9 @@ impl Pool {
         let open = match self.take_idle(partition).await {
             Some(idle) => idle,
             None => {
-                // After a failover, a new connection may reach a different server, which may lack recent
-                // commits. Check the rollback detector's counters before using the connection.
+                // After a failover, a new connection may reach a different server, which may lack
+                // recent commits. Check the rollback detector's counters before using the
+                // connection.
                 let mut new = self.connect().await?;
                 let check = check_counters(&mut new.connection, &self.detector);
                 new.session.run(check).await?;
@@ -364,8 +366,9 @@ impl Pool {
         [&self.general, &self.coordination, &self.heartbeat]
     }
 
-    /// Takes an idle connection, and pings it first unless it was used recently. A reserved partition
-    /// without an idle connection takes one from the general partition, but never the reverse.
+    /// Takes an idle connection, and pings it first unless it was used recently. A reserved
+    /// partition without an idle connection takes one from the general partition, but never the
+    /// reverse.
     async fn take_idle(&self, partition: &Partition) -> Option<OpenConnection> {
         let pop = |partition: &Partition| {
             let mut idle = partition.idle.lock();
@@ -376,8 +379,9 @@ impl Pool {
         if last.idle_since.elapsed() >= PING_AFTER {
             let ping = warnings::catch(last.open.connection.ping());
             if !matches!(timeout(PING_TIMEOUT, ping).await, Ok((Ok(()), _))) {
-                // The ping failed, so the other idle connections are probably dead too. Close the general
-                // ones. A reserved connection stays, and gets its own ping when it is next used.
+                // The ping failed, so the other idle connections are probably dead too. Close the
+                // general ones. A reserved connection stays, and gets its own ping when it is next
+                // used.
                 self.general.idle.lock().clear();
                 return None;
             }
@@ -385,9 +389,9 @@ impl Pool {
         Some(last.open)
     }
 
-    /// Opens a connection. Transient failures are retried briefly, so that callers do not notice a quick
-    /// restart of the server. If the previous call failed too, the server is known to be down and nothing
-    /// is retried.
+    /// Opens a connection. Transient failures are retried briefly, so that callers do not notice a
+    /// quick restart of the server. If the previous call failed too, the server is known to be down
+    /// and nothing is retried.
     async fn connect(&self) -> StoreResult<OpenConnection> {
         let started = Instant::now();
         let retry_for = match &*self.last_failure.lock() {
@@ -405,8 +409,8 @@ impl Pool {
             .when(|error| error.is_transient() && started.elapsed() < retry_for)
             .await
             .map_err(|error| error.to_string());
-        // If connecting took a long time to fail, make the calls in the next `PING_TIMEOUT` fail at once.
-        // Otherwise each of several consecutive operations would wait just as long.
+        // If connecting took a long time to fail, make the calls in the next `PING_TIMEOUT` fail at
+        // once. Otherwise each of several consecutive operations would wait just as long.
         let is_slow = started.elapsed() > retry_for + PING_TIMEOUT;
         let retry_at = if is_slow {
             Instant::now() + PING_TIMEOUT
@@ -421,8 +425,8 @@ impl Pool {
         let token = getrandom::u64().map_err(|error| unavailable(&error.to_string()))?;
         let mut settings = self.session.clone();
         settings.settings.push((SESSION_TOKEN, token.to_string()));
-        // Opening the store has already checked that no pooler is in transaction mode. Repeat that check
-        // only if a pooler has recently mixed up sessions.
+        // Opening the store has already checked that no pooler is in transaction mode. Repeat that
+        // check only if a pooler has recently mixed up sessions.
         let failed_at = *self.pooler_failed_at.lock();
         settings.check_pooler = failed_at.is_some_and(|at| at.elapsed() < POOLER_CHECK_PERIOD);
         let mut connection = self.connector.connect(settings).await?;
@@ -470,9 +474,9 @@ impl Pool {
     }
 }
 
-/// A connection that is checked out of the pool. [`PoolConnection::release`] returns it to the pool. If it
-/// is dropped instead, as after an error or a cancellation, the connection is closed, and Postgres rolls
-/// back any open transaction.
+/// A connection that is checked out of the pool. [`PoolConnection::release`] returns it to the
+/// pool. If it is dropped instead, as after an error or a cancellation, the connection is closed,
+/// and Postgres rolls back any open transaction.
 struct PoolConnection<'pool> {
     open: OpenConnection,
     partition: &'pool Partition,
@@ -487,8 +491,9 @@ impl PoolConnection<'_> {
         let now = Instant::now();
         let mut idle = self.partition.idle.lock();
         idle.retain(|entry| now - entry.idle_since < MAX_IDLE);
-        // A reserved connection has no maximum lifetime. If it were closed, a server at its connection
-        // limit could give the freed slot to another client, and the pool could not reopen the connection.
+        // A reserved connection has no maximum lifetime. If it were closed, a server at its
+        // connection limit could give the freed slot to another client, and the pool could not
+        // reopen the connection.
         if self.is_reserved || now - self.open.created_at < MAX_LIFETIME {
             idle.push(IdleConnection {
                 open: self.open,
@@ -500,9 +505,9 @@ impl PoolConnection<'_> {
 
 /// An open transaction. Dropping it closes its connection, which rolls it back.
 ///
-/// sqlx's own transaction type is not used, because it does not roll back if it is dropped while its BEGIN
-/// is in flight. The connection would then be reused with the transaction still open, and later writes on
-/// it would never be committed.
+/// sqlx's own transaction type is not used, because it does not roll back if it is dropped while
+/// its BEGIN is in flight. The connection would then be reused with the transaction still open, and
+/// later writes on it would never be committed.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
     pool: &'pool Pool,
@@ -514,9 +519,10 @@ impl PooledTransaction<'_> {
         self.commit_after("").await.map(drop)
     }
 
-    /// Runs the SQL statement `last`, commits, and returns the statement's rows. The statement and the
-    /// COMMIT are sent in one message. This process therefore cannot stall between them while it holds the
-    /// row locks that `last` takes. `last` is sent as it is, so it must contain no untrusted input.
+    /// Runs the SQL statement `last`, commits, and returns the statement's rows. The statement and
+    /// the COMMIT are sent in one message. This process therefore cannot stall between them while
+    /// it holds the row locks that `last` takes. `last` is sent as it is, so it must contain no
+    /// untrusted input.
     pub(super) async fn commit_after(mut self, last: &str) -> StoreResult<Vec<Row>> {
         let write = self.pool.durability.begin_write();
         let sql = format!("{last}; COMMIT");
@@ -524,9 +530,9 @@ impl PooledTransaction<'_> {
         let has_warned = self.pooled.open.session.has_warned();
         self.pooled.release();
         if has_warned {
-            // The warning may mean that the commit has not reached the synchronous standby. Wait for the
-            // standby now, because the caller passes the counters in `rows` to the rollback detector, which
-            // must see only durable values.
+            // The warning may mean that the commit has not reached the synchronous standby. Wait
+            // for the standby now, because the caller passes the counters in `rows` to the rollback
+            // detector, which must see only durable values.
             self.pool.durability.doubt_finished_write();
             Box::pin(self.pool.confirm_durable()).await?;
         }
@@ -554,8 +560,9 @@ pub(super) async fn check_counters(
     detector: &RollbackDetector,
 ) -> StoreResult<()> {
     let query = async {
-        // The query is not prepared, because a new connection runs it outside a transaction. A pooler may
-        // then switch to another Postgres session, which would not have the prepared statement.
+        // The query is not prepared, because a new connection runs it outside a transaction. A
+        // pooler may then switch to another Postgres session, which would not have the prepared
+        // statement.
         let rows = sqlx::raw_sql(COUNTERS).fetch_all(connection).await?;
         rows.iter().map(FromRow::from_row).collect::<Result<_, _>>()
     };
@@ -571,8 +578,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn metrics_show_an_exhausted_pool() {
         let metrics = PoolMetrics::register(&instrumentation::Registry::new()).unwrap();
-        // The socket does not exist, so a checkout keeps retrying to connect, and occupies a slot of the
-        // pool in the meantime.
+        // The socket does not exist, so a checkout keeps retrying to connect, and occupies a slot
+        // of the pool in the meantime.
         let options = PostgresOptions::new("host=/nonexistent user=a", 4, Duration::from_secs(60));
         let pool = Pool::new(&options.unwrap().with_metrics(Some(metrics.clone())));
         let size = pool.general.size;

@@ -1,4 +1,5 @@
-//! Binds parameters to the statements of the database-independent `sql` module, and runs them on Postgres.
+//! Binds parameters to the statements of the database-independent `sql` module, and runs them on
+//! Postgres.
 
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
@@ -59,8 +60,8 @@ pub(super) async fn execute_pooled(
     .await
 }
 
-/// Binds the parameters of a statement. Every integer but an `i32` is sent as a `bigint`. Postgres can
-/// compare a `bigint` with narrower indexed columns, and casts it on assignment.
+/// Binds the parameters of a statement. Every integer but an `i32` is sent as a `bigint`. Postgres
+/// can compare a `bigint` with narrower indexed columns, and casts it on assignment.
 fn build(sql: Sql, params: Params<'_>) -> PgQuery {
     let query = sqlx::query(sql.for_postgres());
     params

@@ -1,7 +1,7 @@
 //! Bulk reads: runs, items and versions.
 //!
-//! Postgres sends a whole result even if the client stops reading. The statements that read versions
-//! therefore apply the caller's byte limit in SQL, before they load any envelope or body.
+//! Postgres sends a whole result even if the client stops reading. The statements that read
+//! versions therefore apply the caller's byte limit in SQL, before they load any envelope or body.
 
 use async_trait::async_trait;
 use minca_record::content_id::ContentId;
@@ -28,8 +28,8 @@ const RUNS: &str = "SELECT requested.position - 1, r.first, r.items, r.sum, r.sh
     JOIN runs r ON r.space = c.space AND r.collection = c.collection
     WHERE s.id = $1";
 
-/// The first part of the statement that selects the items in each requested span (a range of a collection's
-/// items). [`postgres_span_items`] supplies the rest of the statement.
+/// The first part of the statement that selects the items in each requested span (a range of a
+/// collection's items). [`postgres_span_items`] supplies the rest of the statement.
 const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
     FROM (
         SELECT c.space, c.collection, spans.*
@@ -40,8 +40,8 @@ const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
         WHERE s.id = $1
     ) requested";
 
-/// Selects the versions `$2` in order, as long as they fit into `$3` bytes. The first version is selected
-/// even if it does not fit.
+/// Selects the versions `$2` in order, as long as they fit into `$3` bytes. The first version is
+/// selected even if it does not fit.
 const VERSIONS: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id, requested.position
         FROM spaces s CROSS JOIN unnest($2::bytea[]) WITH ORDINALITY AS requested (id, position)
@@ -63,10 +63,11 @@ const VERSIONS: &str = "WITH ids AS MATERIALIZED (
 /// The most versions whose sizes one execution of [`UNFLUSHED`] adds up.
 const UNFLUSHED_PAGE: i64 = 1_000;
 
-/// Selects a page of the unflushed versions of the space `$1`: up to `$4` versions with numbers above `$2`,
-/// as long as they fit into `$3` bytes. On the first page (`$2` is 0), the first version is selected even
-/// if it does not fit. Each row also has the version's number and the running total of bytes. During a
-/// restore, the statement skips the versions that were read from the bucket.
+/// Selects a page of the unflushed versions of the space `$1`: up to `$4` versions with numbers
+/// above `$2`, as long as they fit into `$3` bytes. On the first page (`$2` is 0), the first
+/// version is selected even if it does not fit. Each row also has the version's number and the
+/// running total of bytes. During a restore, the statement skips the versions that were read from
+/// the bucket.
 const UNFLUSHED: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, v.no,
         measured.bytes::bigint
     FROM (
@@ -162,8 +163,8 @@ impl BulkReads for Pool {
         let mut after = 0_i64;
         let mut remaining = to_limit(max_bytes);
         loop {
-            // Every version has at least one byte, so no more than `remaining` versions can fit into
-            // `remaining` bytes.
+            // Every version has at least one byte, so no more than `remaining` versions can fit
+            // into `remaining` bytes.
             let page = remaining.clamp(1, UNFLUSHED_PAGE);
             let rows = fetch(self, UNFLUSHED.into(), &[space, &after, &remaining, &page]).await?;
             for row in &rows {

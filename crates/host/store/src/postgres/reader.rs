@@ -20,8 +20,8 @@ use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// Selects all versions of a space in commit order, from one snapshot. `$1` is the space's number rather
-/// than its id, so that the primary key provides the order and nothing is sorted.
+/// Selects all versions of a space in commit order, from one snapshot. `$1` is the space's number
+/// rather than its id, so that the primary key provides the order and nothing is sorted.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM versions v
     LEFT JOIN collections c ON c.space = v.space AND c.collection = v.collection
@@ -38,8 +38,8 @@ impl PostgresReader {
     pub async fn open(options: &PostgresOptions) -> Result<PostgresReader, OpenError> {
         let mut session = options.session();
         session.writable = false;
-        // Disable the statement timeout, because streaming a whole space takes as long as the consumer
-        // needs.
+        // Disable the statement timeout, because streaming a whole space takes as long as the
+        // consumer needs.
         session.settings.push(("statement_timeout", "0".to_owned()));
         let mut connection = options.connector.connect(session).await?;
         let checked = timeout(options.operation_timeout(), check_schema(&mut connection)).await;

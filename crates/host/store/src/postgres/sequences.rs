@@ -1,15 +1,15 @@
-//! Advances Postgres sequences whose value is below the highest id in their table. Logical replication
-//! leaves sequences in that state, because it copies rows but not sequences.
+//! Advances Postgres sequences whose value is below the highest id in their table. Logical
+//! replication leaves sequences in that state, because it copies rows but not sequences.
 
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::error::store_error;
 use crate::error::StoreResult;
 
-/// Every identity column, as a pair of table and column. The indexed columns come last. Only indexed
-/// columns are cheap to check, so `advance` checks just those to decide whether any sequence is behind.
-/// Their sequences must be advanced last: if `advance` is interrupted, one of them is then still behind, so
-/// the next call notices and repeats the work.
+/// Every identity column, as a pair of table and column. The indexed columns come last. Only
+/// indexed columns are cheap to check, so `advance` checks just those to decide whether any
+/// sequence is behind. Their sequences must be advanced last: if `advance` is interrupted, one of
+/// them is then still behind, so the next call notices and repeats the work.
 const COLUMNS: [(&str, &str); 4] = [
     ("passes", "pass"),
     ("changed_passes", "change"),
@@ -18,9 +18,9 @@ const COLUMNS: [(&str, &str); 4] = [
 ];
 const FIRST_INDEXED: usize = 2;
 
-/// Returns a query that evaluates the SQL expression `value` for each of `columns` whose sequence is behind
-/// its table, and counts the results. The query skips the sequences that the current Postgres role may not
-/// change.
+/// Returns a query that evaluates the SQL expression `value` for each of `columns` whose sequence
+/// is behind its table, and counts the results. The query skips the sequences that the current
+/// Postgres role may not change.
 fn for_lagging(columns: &[(&str, &str)], value: &str) -> AssertSqlSafe<String> {
     let rows = columns.iter().map(|(table, column)| {
         format!(

@@ -1,8 +1,8 @@
 //! The server sessions behind a pool's connections, and the rules for abandoning one.
 //!
-//! To abandon a session is to fail its request and close its connection. A session is abandoned in three
-//! cases: new connections lead to another server, the session's server has become read-only, or the server
-//! is not working on the request that this process waits for.
+//! To abandon a session is to fail its request and close its connection. A session is abandoned in
+//! three cases: new connections lead to another server, the session's server has become read-only,
+//! or the server is not working on the request that this process waits for.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -20,10 +20,11 @@ use crate::error::{StoreError, StoreResult, unavailable};
 const ABANDONED: &str = "a connection to Postgres went silent, or its server is no longer the \
     primary; if this persists, check the network and any proxy";
 
-/// Selects the server's start time, the session's process id, and whether the connection goes through a
-/// pooler. sqlx sends `TimeZone` and `DateStyle` as startup parameters. A pooler logs in to Postgres by
-/// itself, so those parameters do not reach Postgres as startup parameters. The query therefore detects a
-/// pooler if either setting did not come from the client's startup parameters.
+/// Selects the server's start time, the session's process id, and whether the connection goes
+/// through a pooler. sqlx sends `TimeZone` and `DateStyle` as startup parameters. A pooler logs in
+/// to Postgres by itself, so those parameters do not reach Postgres as startup parameters. The
+/// query therefore detects a pooler if either setting did not come from the client's startup
+/// parameters.
 const DESCRIBE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint,
     pg_backend_pid(),
     EXISTS (SELECT FROM pg_settings WHERE name IN ('TimeZone', 'DateStyle') AND source <> 'client')";
@@ -93,8 +94,8 @@ impl ServerSession {
 pub(super) struct Sessions(Mutex<Vec<Weak<ServerSession>>>);
 
 impl Sessions {
-    /// Registers the session of a new connection. Abandons every session on a different server, because
-    /// that server has restarted or is no longer the one that new connections reach.
+    /// Registers the session of a new connection. Abandons every session on a different server,
+    /// because that server has restarted or is no longer the one that new connections reach.
     pub(super) async fn register(
         &self,
         connection: &mut PgConnection,
@@ -115,11 +116,11 @@ impl Sessions {
         Ok(session)
     }
 
-    /// Looks for stuck requests. Uses `connection` to ask `server` about each request that has been in
-    /// flight for at least `silence`. Abandons the request's session if the server no longer has that
-    /// session. Also abandons the session if the server has been waiting for this process for `silence`,
-    /// because each side is then waiting for the other. For a statement that is still transferring data,
-    /// that limit is twice `silence`.
+    /// Looks for stuck requests. Uses `connection` to ask `server` about each request that has been
+    /// in flight for at least `silence`. Abandons the request's session if the server no longer has
+    /// that session. Also abandons the session if the server has been waiting for this process for
+    /// `silence`, because each side is then waiting for the other. For a statement that is still
+    /// transferring data, that limit is twice `silence`.
     ///
     /// # Errors
     /// Fails if the server has become read-only. All sessions on that server are then abandoned.
@@ -140,8 +141,8 @@ impl Sessions {
             .filter(|session| is_waiting(session));
         let pids: Vec<_> = waiting.map(|session| session.pid.to_string()).collect();
 
-        // The query is not prepared, because a pooler may have moved this connection to another Postgres
-        // session, which would not have the prepared statement.
+        // The query is not prepared, because a pooler may have moved this connection to another
+        // Postgres session, which would not have the prepared statement.
         let sql = format!(
             "SELECT current_setting('transaction_read_only')::bool, ARRAY(
                 SELECT waiting FROM unnest('{{{}}}'::int[]) AS waiting WHERE NOT EXISTS (

@@ -22,7 +22,8 @@ pub(super) async fn check_encoding(connection: &mut PgConnection) -> Result<(), 
 }
 
 /// Checks in one round trip that `synchronous_commit` and `fsync` make commits durable. Every new
-/// connection is checked, because a role or a database can override the server's `synchronous_commit`.
+/// connection is checked, because a role or a database can override the server's
+/// `synchronous_commit`.
 pub(super) async fn check_settings(connection: &mut PgConnection) -> Result<(), OpenError> {
     let sql = "SELECT current_setting('synchronous_commit'), current_setting('fsync')";
     let row = connection

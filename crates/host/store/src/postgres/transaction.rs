@@ -1,5 +1,5 @@
-//! [`BackendTransaction`] on Postgres, including the locks on spaces' rows and the advisory locks on carry
-//! spaces.
+//! [`BackendTransaction`] on Postgres, including the locks on spaces' rows and the advisory locks
+//! on carry spaces.
 
 use std::collections::HashSet;
 
@@ -16,7 +16,8 @@ use crate::sql::list::ListStatement;
 use crate::sql::param::{Params, column};
 use crate::sql::row::{self, FromRow, Row};
 
-/// Locks the rows of the spaces `$1`. Every transaction locks spaces in id order, to avoid deadlocks.
+/// Locks the rows of the spaces `$1`. Every transaction locks spaces in id order, to avoid
+/// deadlocks.
 const LOCK_SPACES: &str = "SELECT s.id FROM unnest($1::bytea[]) AS requested (id)
     JOIN spaces s USING (id) ORDER BY s.id FOR UPDATE OF s";
 
@@ -103,8 +104,8 @@ impl BackendTransaction for PgTransaction<'_> {
     }
 
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
-        // The update finds the rows through an index and so locks them in shard order. Concurrent commits
-        // therefore cannot deadlock.
+        // The update finds the rows through an index and so locks them in shard order. Concurrent
+        // commits therefore cannot deadlock.
         let increment = format!(
             "UPDATE shard_writes SET writes = writes + 1 WHERE shard = ANY ({})
              RETURNING shard, writes",

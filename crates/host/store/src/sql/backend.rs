@@ -48,14 +48,14 @@ pub(crate) enum TransactionKind {
     /// A group commit, which writes the spaces' batches of versions. The transaction ends with
     /// [`BackendTransaction::commit_counted`].
     Commit,
-    /// Changes some references to spaces. On Postgres, the transaction takes the host-wide advisory lock on
-    /// references in shared mode.
+    /// Changes some references to spaces. On Postgres, the transaction takes the host-wide advisory
+    /// lock on references in shared mode.
     ChangeReferences,
-    /// May change the references to any space. On Postgres, the transaction takes the host-wide advisory
-    /// lock on references exclusively, so it needs no locks on carry spaces.
+    /// May change the references to any space. On Postgres, the transaction takes the host-wide
+    /// advisory lock on references exclusively, so it needs no locks on carry spaces.
     ChangeAllReferences,
-    /// Deletes versions. SQLite does not check foreign keys in such a transaction, so the caller must
-    /// first delete the rows that refer to the versions.
+    /// Deletes versions. SQLite does not check foreign keys in such a transaction, so the caller
+    /// must first delete the rows that refer to the versions.
     DeleteVersions,
 }
 
@@ -85,8 +85,8 @@ pub(crate) struct LockedSpace {
     /// Whether the space may be opened: it is hosted, or it is a kept space that is being restored.
     pub(crate) may_open: bool,
     pub(crate) is_carry_space: bool,
-    /// An upper bound on the row numbers of the space's versions. `last_collection`, `last_account` and
-    /// `last_note` are the same bound for the space's collections, accounts and notes.
+    /// An upper bound on the row numbers of the space's versions. `last_collection`, `last_account`
+    /// and `last_note` are the same bound for the space's collections, accounts and notes.
     pub(crate) last_version: i64,
     pub(crate) last_collection: i32,
     pub(crate) last_account: i32,
@@ -126,8 +126,8 @@ pub(crate) enum WriteError {
 impl WriteError {
     /// The text of `WriteError::Rejected` when a row violates a unique constraint.
     pub(crate) const ALREADY_STORED: &str = "an inserted version already exists";
-    /// The text of `WriteError::Rejected` when the database rejects a row for a reason other than a unique
-    /// constraint.
+    /// The text of `WriteError::Rejected` when the database rejects a row for a reason other than a
+    /// unique constraint.
     pub(crate) const VALUE_REJECTED: &str = "the database rejected a value in the batch";
 }
 
@@ -147,8 +147,8 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         1
     }
     fn detector(&self) -> &RollbackDetector;
-    /// Wraps an operation in the backend's time limit. If the operation may have read a write of this
-    /// process that is not durable yet, its result is delayed until that write is durable.
+    /// Wraps an operation in the backend's time limit. If the operation may have read a write of
+    /// this process that is not durable yet, its result is delayed until that write is durable.
     fn supervise<'a>(&'a self, operation: Operation, body: Next<'a>) -> Next<'a>;
     /// See [`Store::confirm_durable`](crate::Store::confirm_durable).
     async fn confirm_durable(&self) -> StoreResult<()>;
@@ -164,8 +164,9 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
         fence: Option<Fence<'_>>,
     ) -> StoreResult<Box<dyn BackendTransaction + 'a>>;
 
-    /// Whether the database's disk has room for `bytes` of new data without using the space that is kept in
-    /// reserve. Only a local disk can be measured, so the default implementation returns true.
+    /// Whether the database's disk has room for `bytes` of new data without using the space that is
+    /// kept in reserve. Only a local disk can be measured, so the default implementation returns
+    /// true.
     async fn has_room(&self, _bytes: u64) -> bool {
         true
     }
@@ -184,8 +185,8 @@ pub(crate) trait Backend: Coordinator + Send + Sync {
     async fn close(&self);
 }
 
-/// A database's reads of many runs, items or versions. See the [`Store`](crate::Store) methods of the same
-/// names for the contract.
+/// A database's reads of many runs, items or versions. See the [`Store`](crate::Store) methods of
+/// the same names for the contract.
 #[async_trait]
 pub(crate) trait BulkReads: Sync {
     async fn runs(
@@ -217,11 +218,11 @@ pub(crate) trait BulkReads: Sync {
 /// Whether the next owner of a released shard may continue with the previous owner's store writers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReleaseKind {
-    /// The shard's previous owner may still send requests to the bucket, so the next owner creates new
-    /// store writers.
+    /// The shard's previous owner may still send requests to the bucket, so the next owner creates
+    /// new store writers.
     Plain,
-    /// The shard's previous owner sends no further request to the bucket, so the next owner inherits its
-    /// store writers.
+    /// The shard's previous owner sends no further request to the bucket, so the next owner
+    /// inherits its store writers.
     Handover,
 }
 
@@ -242,8 +243,8 @@ pub(crate) trait Coordinator {
         shards: &[Shard],
         ttl: Duration,
     ) -> StoreResult<Vec<Lease>>;
-    /// Extends `lease` so that it expires in `ttl`. Returns false, and extends nothing, if the caller no
-    /// longer holds the lease.
+    /// Extends `lease` so that it expires in `ttl`. Returns false, and extends nothing, if the
+    /// caller no longer holds the lease.
     async fn renew_lease(&self, lease: &Lease, ttl: Duration) -> StoreResult<bool>;
     /// Releases the leases that the caller still holds. Returns whether it held any of them.
     async fn release_leases(&self, leases: &[Lease], kind: ReleaseKind) -> StoreResult<bool>;
@@ -252,8 +253,8 @@ pub(crate) trait Coordinator {
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool>;
     /// An SQL expression for the milliseconds until a row of `leases` or `workers` expires.
     fn remaining_ttl_sql(&self) -> &'static str;
-    /// Returns the statement that inserts or updates a row of `processes`. `$1` is the process's id, `$2`
-    /// its report and `$3` its settings. The row expires in `$4` milliseconds.
+    /// Returns the statement that inserts or updates a row of `processes`. `$1` is the process's
+    /// id, `$2` its report and `$3` its settings. The row expires in `$4` milliseconds.
     fn report_sql(&self) -> Sql;
     async fn notify(&self, topic: Topic) -> StoreResult<()>;
     fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener;
@@ -269,27 +270,28 @@ pub(crate) trait BackendTransaction: Send {
     /// with the arrays. SQLite runs its statement once per row, with one element of each array.
     async fn execute_batch(&mut self, sql: Sql, params: Params<'_>) -> StoreResult<u64>;
     async fn fetch_list(&mut self, statement: &ListStatement<'_>) -> StoreResult<Vec<Row>>;
-    /// Runs the statements whose lists are not empty. SQLite runs them in order, but Postgres runs them
-    /// all at once, so no statement may read or change a row that another statement writes.
+    /// Runs the statements whose lists are not empty. SQLite runs them in order, but Postgres runs
+    /// them all at once, so no statement may read or change a row that another statement writes.
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError>;
 
-    /// Returns the rows of the spaces that the transaction's [`Fence`] names. Call this method before
-    /// changing those rows, because Postgres returns them as they were when the transaction began.
+    /// Returns the rows of the spaces that the transaction's [`Fence`] names. Call this method
+    /// before changing those rows, because Postgres returns them as they were when the transaction
+    /// began.
     async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces>;
     /// Locks the rows of spaces in id order, and returns those that were locked. SQLite locks none.
     async fn lock_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<HashSet<ContentId>>;
-    /// Locks `carry_spaces` until the transaction ends. A carry space is locked even if no account has
-    /// attached it.
+    /// Locks `carry_spaces` until the transaction ends. A carry space is locked even if no account
+    /// has attached it.
     async fn lock_carry_spaces(&mut self, carry_spaces: &[ContentId]) -> StoreResult<()>;
 
     /// Commits the transaction. After an error, the transaction may still have been committed.
     async fn commit(self: Box<Self>) -> StoreResult<()>;
-    /// Increments the write counter of each lease's shard, and commits. The rollback detector uses these
-    /// counters to notice lost commits.
+    /// Increments the write counter of each lease's shard, and commits. The rollback detector uses
+    /// these counters to notice lost commits.
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()>;
-    /// Runs the statement `increment`, which must return a counter's new value, and commits. Returns that
-    /// value. The statement and the commit are sent together, so the counter's row does not stay locked for
-    /// a round trip.
+    /// Runs the statement `increment`, which must return a counter's new value, and commits.
+    /// Returns that value. The statement and the commit are sent together, so the counter's row
+    /// does not stay locked for a round trip.
     async fn increment_and_commit(self: Box<Self>, increment: &'static str) -> StoreResult<i64>;
     async fn roll_back(self: Box<Self>) -> StoreResult<()>;
 }

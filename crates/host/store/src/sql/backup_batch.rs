@@ -1,9 +1,9 @@
 //! Backup batches: all queued changes to the spaces' backup state are written in one transaction.
 //!
-//! A change never waits for more changes to arrive: each batch takes the changes that were queued while the
-//! previous batch ran. The caller repeats its change in a separate transaction in two cases: if another
-//! transaction has locked the change's space, and if the batch fails with an error that another change may
-//! have caused.
+//! A change never waits for more changes to arrive: each batch takes the changes that were queued
+//! while the previous batch ran. The caller repeats its change in a separate transaction in two
+//! cases: if another transaction has locked the change's space, and if the batch fails with an
+//! error that another change may have caused.
 
 use std::collections::HashSet;
 
@@ -20,12 +20,12 @@ use crate::error::{StoreError, StoreResult};
 use crate::middleware::{Operation, OperationKind};
 use crate::model::Lease;
 
-/// A backup batch takes no more changes once its changes list this many version ids in total. The limit
-/// bounds how long the batch keeps its spaces locked.
+/// A backup batch takes no more changes once its changes list this many version ids in total. The
+/// limit bounds how long the batch keeps its spaces locked.
 const MAX_VERSIONS: usize = 10_000;
 
-/// A request and the channel for its outcome. The channel returns the request itself as the error if the
-/// caller must repeat the request in a separate transaction.
+/// A request and the channel for its outcome. The channel returns the request itself as the error
+/// if the caller must repeat the request in a separate transaction.
 type QueuedRequest = (Request, oneshot::Sender<Result<Outcome, Request>>);
 
 /// The changes that wait for the next batch. `None` while no task runs batches.
@@ -41,8 +41,8 @@ impl BackupBatchQueue {
         is_idle
     }
 
-    /// Takes the requests for the next batch, at most one per space so that they are independent. Returns
-    /// `None` if no request is left, and the task that runs the batches must then end.
+    /// Takes the requests for the next batch, at most one per space so that they are independent.
+    /// Returns `None` if no request is left, and the task that runs the batches must then end.
     fn take(&self) -> Option<Vec<QueuedRequest>> {
         let mut queue = self.0.lock();
         let mut waiting = queue.take()?;
@@ -76,7 +76,8 @@ impl Drop for ResetOnDrop<'_> {
 }
 
 impl Store {
-    /// Queues a change to a space's backup state for the next backup batch, and waits for its outcome.
+    /// Queues a change to a space's backup state for the next backup batch, and waits for its
+    /// outcome.
     pub(super) async fn change_backup(
         &self,
         lease: &Lease,
@@ -90,8 +91,8 @@ impl Store {
         };
         let (reply, outcome) = oneshot::channel();
         if self.backup_batches.push((request, reply)) {
-            // The batches run in their own task, so that cancelling one caller does not fail the other
-            // callers.
+            // The batches run in their own task, so that cancelling one caller does not fail the
+            // other callers.
             tokio::spawn(self.clone().run_backup_batches());
         }
         let aborted = || crate::error::unavailable("the transaction of a backup batch was aborted");
@@ -136,8 +137,8 @@ impl Store {
         reset.0 = None;
     }
 
-    /// Applies `requests` in one transaction, and returns the outcome of each. An outcome is `None` if the
-    /// request's space has no row, or if the row is locked and `lock_policy` is `Skip`.
+    /// Applies `requests` in one transaction, and returns the outcome of each. An outcome is `None`
+    /// if the request's space has no row, or if the row is locked and `lock_policy` is `Skip`.
     async fn write_backup_batch(
         &self,
         requests: &[&Request],

@@ -1,5 +1,5 @@
-//! The statements of a [backup batch](super::backup_batch). Each statement applies to a list of spaces, so
-//! the number of statements does not grow with the size of the batch.
+//! The statements of a [backup batch](super::backup_batch). Each statement applies to a list of
+//! spaces, so the number of statements does not grow with the size of the batch.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::model::{Lease, SegmentKey, SegmentReplacement, SegmentRow, StoreWrite
 /// A space is queued for compaction each time a store writer has written this many segments.
 const SEGMENTS_PER_COMPACTION: u64 = 64;
 
-/// The result of one change to a space's backup state. A successful [`BackupChange::Writer`] returns the
-/// store writer, and every other successful change returns `None`.
+/// The result of one change to a space's backup state. A successful [`BackupChange::Writer`]
+/// returns the store writer, and every other successful change returns `None`.
 pub(super) type Outcome = StoreResult<Option<StoreWriter>>;
 
 pub(super) struct Request {
@@ -29,9 +29,11 @@ pub(super) struct Request {
 /// A change to one space's backup state. The `Store` method that requests each change documents its
 /// effect.
 pub(super) enum BackupChange {
-    /// Finds or creates the store writer, for `Store::store_writer`. A new store writer gets this id.
+    /// Finds or creates the store writer, for `Store::store_writer`. A new store writer gets this
+    /// id.
     Writer([u8; 16]),
-    /// Records that the bucket lists the store writer with this id, for `Store::mark_writer_announced`.
+    /// Records that the bucket lists the store writer with this id, for
+    /// `Store::mark_writer_announced`.
     Announced([u8; 16]),
     /// Records an uploaded segment, for `Store::record_segment`.
     Flushed(SegmentRow),
@@ -57,8 +59,8 @@ impl BackupChange {
         }
     }
 
-    /// Returns the store writer and the segment counter that [`LOOKUP`] must search for, if the change
-    /// has them.
+    /// Returns the store writer and the segment counter that [`LOOKUP`] must search for, if the
+    /// change has them.
     fn key(&self) -> (Option<[u8; 16]>, Option<u64>) {
         match self {
             Self::Announced(writer) => (Some(*writer), None),
@@ -68,9 +70,10 @@ impl BackupChange {
     }
 }
 
-/// An SQL condition: whether the lease term in `requested` may keep using `w`, a store writer of an earlier
-/// term. The term must not use `w` while a bucket request of the earlier term could still take effect. A
-/// row in `replaced_segments`, or a file that is being deleted, shows that such a request may be in flight.
+/// An SQL condition: whether the lease term in `requested` may keep using `w`, a store writer of an
+/// earlier term. The term must not use `w` while a bucket request of the earlier term could still
+/// take effect. A row in `replaced_segments`, or a file that is being deleted, shows that such a
+/// request may be in flight.
 macro_rules! may_inherit_writer {
     () => {
         concat!(
@@ -97,9 +100,9 @@ macro_rules! join_last_writer {
 }
 pub(crate) use join_last_writer;
 
-/// Selects what a backup batch must know about each of its requests. `w` is the space's newest store
-/// writer, and `may_use_writer` says whether the lease's term may use it. `has_named_writer` and
-/// `segment_name` describe the store writer and the segment that the request names.
+/// Selects what a backup batch must know about each of its requests. `w` is the space's newest
+/// store writer, and `may_use_writer` says whether the lease's term may use it. `has_named_writer`
+/// and `segment_name` describe the store writer and the segment that the request names.
 const LOOKUP: &str = concat!(
     "SELECT requested.position, w.writer, w.last_counter, w.announced,
         CASE WHEN w.term = requested.term THEN true ELSE ",
@@ -128,10 +131,10 @@ const INHERIT_WRITERS: &str = "UPDATE store_writers AS w SET term = requested.te
 const CLOSE_WRITERS: &str = "UPDATE store_writers AS w SET is_closed = true
     FROM $rows WHERE w.space = requested.space AND w.term < requested.term AND NOT w.is_closed";
 
-/// Returns a statement that closes store writers, so that no later term inherits them. `spaces` has pairs
-/// of a space's number and a term, and the statement closes the space's writers from before that term. Run
-/// it in any transaction that removes the evidence of an unfinished bucket request, such as a row of
-/// `replaced_segments`; see [`may_inherit_writer`].
+/// Returns a statement that closes store writers, so that no later term inherits them. `spaces` has
+/// pairs of a space's number and a term, and the statement closes the space's writers from before
+/// that term. Run it in any transaction that removes the evidence of an unfinished bucket request,
+/// such as a row of `replaced_segments`; see [`may_inherit_writer`].
 pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
     List::of(spaces)
         .with("space", |(space, _)| *space)
@@ -142,10 +145,10 @@ pub(super) fn close_writers(spaces: &[(i64, u64)]) -> ListStatement<'_> {
 const QUEUE_DELETION: &str = "INSERT INTO replaced_segments (space, writer, counter, name)
     SELECT * FROM $rows WHERE true ON CONFLICT DO NOTHING";
 
-/// Removes flushed versions from the flush queue. A version has `is_requeued` set if it gained a body while
-/// it was queued. Such a version only has that flag cleared, and stays queued so that the next segment has
-/// its body. In Postgres, the DELETE and the UPDATE both see the rows as they were before the statement, so
-/// their order does not matter.
+/// Removes flushed versions from the flush queue. A version has `is_requeued` set if it gained a
+/// body while it was queued. Such a version only has that flag cleared, and stays queued so that
+/// the next segment has its body. In Postgres, the DELETE and the UPDATE both see the rows as they
+/// were before the statement, so their order does not matter.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH flushed AS MATERIALIZED (
             SELECT q.space, q.version FROM $rows
@@ -167,8 +170,8 @@ const DEQUEUE: Sql = Sql::PerDatabase {
         )",
 };
 
-/// Deletes the `dropped_bodies` rows of the listed versions, once compaction has removed their bodies from
-/// all segments.
+/// Deletes the `dropped_bodies` rows of the listed versions, once compaction has removed their
+/// bodies from all segments.
 const CLEAR_DROPPED: Sql = Sql::PerDatabase {
     postgres: "WITH compacted AS MATERIALIZED (
             SELECT v.space, v.no FROM $rows
@@ -182,8 +185,9 @@ const CLEAR_DROPPED: Sql = Sql::PerDatabase {
         )",
 };
 
-/// Updates the times since which each space has needed a flush and a compaction. After a compaction, a
-/// space needs another one only for the data that was dropped or removed while the compaction ran.
+/// Updates the times since which each space has needed a flush and a compaction. After a
+/// compaction, a space needs another one only for the data that was dropped or removed while the
+/// compaction ran.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         unflushed_since = CASE WHEN NOT requested.is_flushed THEN s.unflushed_since ELSE (
             SELECT since FROM flush_queue
@@ -209,11 +213,12 @@ type WriterKey = (i64, [u8; 16]);
 struct Writes<'a> {
     new_writers: Vec<(i64, u64, [u8; 16])>,
     inherited_writers: Vec<(i64, u64, [u8; 16])>,
-    /// The highest new segment counter of each store writer, and whether the bucket now lists the writer.
+    /// The highest new segment counter of each store writer, and whether the bucket now lists the
+    /// writer.
     writers: Vec<(WriterKey, (u64, bool))>,
     segments: Vec<(i64, &'a SegmentRow)>,
-    /// The keys of the newly recorded segments. If a segment with the same key is queued for deletion in
-    /// `replaced_segments`, that deletion is cancelled.
+    /// The keys of the newly recorded segments. If a segment with the same key is queued for
+    /// deletion in `replaced_segments`, that deletion is cancelled.
     uploaded: Vec<(i64, SegmentKey)>,
     retired: Vec<(i64, SegmentKey)>,
     flushed: Vec<(i64, ContentId)>,
@@ -232,8 +237,8 @@ struct SpaceWrite {
     needs_listing: bool,
 }
 
-/// Applies the changes of a backup batch in `tx`, and returns the outcome of each. Each request is paired
-/// with the number of its space's row, and no two requests may be for the same space.
+/// Applies the changes of a backup batch in `tx`, and returns the outcome of each. Each request is
+/// paired with the number of its space's row, and no two requests may be for the same space.
 pub(super) async fn apply(
     tx: &mut Transaction<'_>,
     requests: &[(i64, &Request)],
@@ -269,8 +274,8 @@ fn lookup<'a>(requests: &'a [(i64, &'a Request)]) -> ListStatement<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Adds the writes of a request, given the request's row of [`LOOKUP`]. A request that fails adds
-    /// nothing.
+    /// Adds the writes of a request, given the request's row of [`LOOKUP`]. A request that fails
+    /// adds nothing.
     fn add(&mut self, (space, request): (i64, &'a Request), found: &Row) -> Outcome {
         let unchanged = SpaceWrite {
             space,
@@ -299,8 +304,9 @@ impl<'a> Writes<'a> {
                     }
                 };
 
-                // The space had a store writer in an earlier term, which may have uploaded segments without
-                // recording them. Schedule a compaction that lists the bucket to find such segments.
+                // The space had a store writer in an earlier term, which may have uploaded segments
+                // without recording them. Schedule a compaction that lists the bucket to find such
+                // segments.
                 if !writer.announced && found.get("has_earlier_writer")? {
                     self.spaces.push(SpaceWrite {
                         needs_compaction: true,
@@ -317,9 +323,9 @@ impl<'a> Writes<'a> {
                 return Err(corrupt("the space has no such store writer"));
             }
             BackupChange::Flushed(segment) => match found.get::<Option<&str>>("segment_name")? {
-                // The segment is already recorded, so this request is a retry. Do not remove the segment's
-                // versions from the flush queue again: one of them may have gained a body since the first
-                // request, and been queued for another flush.
+                // The segment is already recorded, so this request is a retry. Do not remove the
+                // segment's versions from the flush queue again: one of them may have gained a body
+                // since the first request, and been queued for another flush.
                 Some(name) if name == segment.name => {}
                 Some(_) => {
                     return Err(corrupt(
@@ -438,8 +444,8 @@ fn id_list(rows: &[(i64, ContentId)]) -> List<'_, (i64, ContentId)> {
         .with("id", |(_, id)| id)
 }
 
-/// Applies `map` to every statement that a backup batch can run, and returns the results. The tests of
-/// query plans use this function.
+/// Applies `map` to every statement that a backup batch can run, and returns the results. The tests
+/// of query plans use this function.
 #[cfg(test)]
 pub(crate) fn map_statements<T>(map: fn(&ListStatement<'_>) -> T) -> Vec<T> {
     let writes = Writes::default();

@@ -1,8 +1,8 @@
 //! The text of a statement for each database.
 //!
 //! Write a statement once, as a `&str` in Postgres syntax with `$1` parameters. SQLite understands
-//! most of that syntax. [`SQLITE_REWRITES`] and [`expand_same_id`] translate the other constructs that may
-//! be used. They translate only syntax, and know no table or column of the schema.
+//! most of that syntax. [`SQLITE_REWRITES`] and [`expand_same_id`] translate the other constructs
+//! that may be used. They translate only syntax, and know no table or column of the schema.
 //!
 //! Where the two schemas or query planners differ, the statement itself says so with SQL comments:
 //!
@@ -23,15 +23,16 @@ use sqlx::{AssertSqlSafe, SqlSafeStr, SqlStr};
 /// Postgres constructs and their SQLite equivalents. They are replaced literally and in order.
 #[rustfmt::skip]
 const SQLITE_REWRITES: &[(&str, &str)] = &[
-    // The current time. Where Postgres stores a `timestamptz`, SQLite stores milliseconds since 1970.
+    // The current time. Where Postgres stores a `timestamptz`, SQLite stores milliseconds
+    // since 1970.
     ("clock_timestamp()", "CAST(unixepoch('subsec') * 1000 AS INTEGER)"),
     ("extract(epoch FROM now())::bigint", "unixepoch()"),
-    // A statement must not pass NULL to `greatest` or `least`. Postgres ignores a NULL argument, but
-    // SQLite's `max` and `min` return NULL.
+    // A statement must not pass NULL to `greatest` or `least`. Postgres ignores a NULL argument,
+    // but SQLite's `max` and `min` return NULL.
     ("greatest(", "max("),
     ("least(", "min("),
-    // `CROSS JOIN` makes SQLite join the tables in the written order, as the store's Postgres sessions
-    // do.
+    // `CROSS JOIN` makes SQLite join the tables in the written order, as the store's Postgres
+    // sessions do.
     ("INNER JOIN", "CROSS JOIN"),
     // Only the Postgres planner needs `MATERIALIZED`, which keeps it from inlining a `WITH` query.
     (" AS MATERIALIZED", " AS"),
@@ -47,26 +48,27 @@ const SQLITE_REWRITES: &[(&str, &str)] = &[
     ("= ANY ($1)", "IN (SELECT unhex(value) FROM json_each($1))"),
     ("= ANY ($2)", "IN (SELECT unhex(value) FROM json_each($2))"),
     ("= ANY ($3)", "IN (SELECT unhex(value) FROM json_each($3))"),
-    // Remove the SQL comment markers around database-specific text, which activates the text for SQLite.
-    // `remove_postgres_sections` has already removed the text that is only for Postgres.
+    // Remove the SQL comment markers around database-specific text, which activates the text for
+    // SQLite. `remove_postgres_sections` has already removed the text that is only for Postgres.
     ("/*end*/", ""),
     ("/*sqlite ", ""),
     ("*/", ""),
 ];
 
-/// A cache of the SQLite translations of constant statements. The key is the address and length of the
-/// statement's original text.
+/// A cache of the SQLite translations of constant statements. The key is the address and length of
+/// the statement's original text.
 static SQLITE_TEXTS: RwLock<BTreeMap<(usize, usize), &str>> = RwLock::new(BTreeMap::new());
 
 /// A Postgres join that adds, as `v`, the items in each span of `requested`. A span is a range of a
-/// collection's items, which are ordered by timestamp (in seconds) and id. The join uses three index-only
-/// range scans: one for the span's first second, one for the seconds in between, and one for its last
-/// second.
+/// collection's items, which are ordered by timestamp (in seconds) and id. The join uses three
+/// index-only range scans: one for the span's first second, one for the seconds in between, and one
+/// for its last second.
 ///
-/// A single comparison of `(timestamp, id)` would be simpler, but Postgres would then scan all items that
-/// have the span's last timestamp, even those beyond the span. After an import, thousands of versions can
-/// share one timestamp. The subquery must not sort, or Postgres scans the whole space for each span. The
-/// scans stay index-only unless the statement uses `is_shallow`, which needs the table's rows.
+/// A single comparison of `(timestamp, id)` would be simpler, but Postgres would then scan all
+/// items that have the span's last timestamp, even those beyond the span. After an import,
+/// thousands of versions can share one timestamp. The subquery must not sort, or Postgres scans the
+/// whole space for each span. The scans stay index-only unless the statement uses `is_shallow`,
+/// which needs the table's rows.
 macro_rules! postgres_span_items {
     () => {
 "CROSS JOIN LATERAL (
@@ -90,17 +92,17 @@ macro_rules! postgres_span_items {
 }
 pub(crate) use postgres_span_items;
 
-/// The text of an SQL statement. The text never contains input values, because those are always bound as
-/// parameters.
+/// The text of an SQL statement. The text never contains input values, because those are always
+/// bound as parameters.
 #[derive(Clone, Debug)]
 pub(crate) enum Sql {
     /// Postgres syntax that [`SQLITE_REWRITES`] can translate.
     Portable(Cow<'static, str>),
     /// Text that both databases understand as it is.
     Standard(String),
-    /// A separate text for each database. Both texts receive the same parameters and return the same
-    /// columns. The SQLite text may have several statements, in place of a Postgres `WITH` that writes to
-    /// several tables.
+    /// A separate text for each database. Both texts receive the same parameters and return the
+    /// same columns. The SQLite text may have several statements, in place of a Postgres `WITH`
+    /// that writes to several tables.
     PerDatabase {
         postgres: &'static str,
         sqlite: &'static str,
@@ -156,8 +158,8 @@ fn remove_postgres_sections(text: &str) -> String {
     kept
 }
 
-/// Replaces each `same_id(a, b)` with `a = (b)`. The Postgres schema defines that function to compare
-/// two ids through an index on their first bytes. SQLite indexes whole ids.
+/// Replaces each `same_id(a, b)` with `a = (b)`. The Postgres schema defines that function to
+/// compare two ids through an index on their first bytes. SQLite indexes whole ids.
 fn expand_same_id(text: &str) -> String {
     let mut pieces = text.split("same_id(");
     let mut expanded = pieces.next().unwrap_or_default().to_owned();

@@ -1,9 +1,10 @@
 //! Statements that apply to a list of rows, with one call to the database for any number of them.
 //!
-//! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres receives one
-//! array per column. SQLite receives two parameters: a JSON array of rows, and a buffer with all text and
-//! byte strings. The JSON refers to each string by its range in the buffer, so that nothing is escaped or
-//! hex-encoded. A list with a single row is bound as [scalars](Binding::Scalars) instead.
+//! In a statement's text, `$rows` stands for the list, as a table named `requested`. Postgres
+//! receives one array per column. SQLite receives two parameters: a JSON array of rows, and a
+//! buffer with all text and byte strings. The JSON refers to each string by its range in the
+//! buffer, so that nothing is escaped or hex-encoded. A list with a single row is bound as
+//! [scalars](Binding::Scalars) instead.
 
 use super::dialect::Sql;
 use super::param::{Scalar, SqlType, Value};
@@ -15,16 +16,17 @@ pub(crate) const ROWS: &str = "$rows";
 /// How the lists of one call are passed to the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Binding {
-    /// Each column is bound as a single value, which requires a list of one row. Postgres then opens only
-    /// the one partition of each table that the row belongs to.
+    /// Each column is bound as a single value, which requires a list of one row. Postgres then
+    /// opens only the one partition of each table that the row belongs to.
     Scalars,
     Arrays,
 }
 
 impl Binding {
-    /// Chooses one binding for all of `statements`: scalars if every list has exactly one row, and arrays
-    /// otherwise. Postgres runs the statements as one combined statement. Choosing a binding for each list
-    /// would create many more variants of that statement, and each connection would keep them all prepared.
+    /// Chooses one binding for all of `statements`: scalars if every list has exactly one row, and
+    /// arrays otherwise. Postgres runs the statements as one combined statement. Choosing a binding
+    /// for each list would create many more variants of that statement, and each connection would
+    /// keep them all prepared.
     pub(crate) fn of<'s, 'a: 's>(
         statements: impl IntoIterator<Item = &'s ListStatement<'a>>,
     ) -> Binding {
@@ -45,7 +47,8 @@ pub(crate) struct List<'a, R> {
 /// An SQL statement, with the list of rows that its `$rows` placeholder stands for.
 pub(crate) struct ListStatement<'a> {
     pub(crate) sql: Sql,
-    /// The target table, if the statement only inserts the rows unchanged. Postgres can then use `COPY`.
+    /// The target table, if the statement only inserts the rows unchanged. Postgres can then use
+    /// `COPY`.
     pub(crate) inserts_into: Option<&'static str>,
     pub(crate) len: usize,
     pub(crate) columns: Vec<Column<'a>>,
@@ -115,8 +118,8 @@ impl<'a, R> List<'a, R> {
         }
     }
 
-    /// Returns a statement that inserts the list's rows into `table`. Each column of the list must have the
-    /// name and the exact type of a column of `table`.
+    /// Returns a statement that inserts the list's rows into `table`. Each column of the list must
+    /// have the name and the exact type of a column of `table`.
     pub(crate) fn insert_into(self, table: &'static str) -> ListStatement<'a> {
         let names = names(&self.columns);
         let sql = format!("INSERT INTO {table} ({names}) SELECT * FROM {ROWS}");
@@ -140,8 +143,8 @@ pub(crate) fn names(columns: &[Column<'_>]) -> String {
     names.join(", ")
 }
 
-/// Returns a list with the columns `space` and `version`, from pairs of a space's number and a version's
-/// number.
+/// Returns a list with the columns `space` and `version`, from pairs of a space's number and a
+/// version's number.
 pub(crate) fn version_list(rows: &[(i64, i64)]) -> List<'_, (i64, i64)> {
     List::of(rows)
         .with("space", |(space, _)| *space)

@@ -1,7 +1,7 @@
 //! The store's implementation, shared by SQLite and Postgres.
 //!
-//! [`operations`] has the methods of [`Store`]. They reach the database through a [`Backend`], using
-//! statements in the portable subset that [`dialect`] describes.
+//! [`operations`] has the methods of [`Store`]. They reach the database through a [`Backend`],
+//! using statements in the portable subset that [`dialect`] describes.
 
 pub(crate) mod backend;
 mod backup_batch;
@@ -84,8 +84,8 @@ impl Store {
         self.run_boxed(operation, Box::pin(body))
     }
 
-    /// The body of [`Store::run`]. It takes a boxed future, so that it is compiled once per result type
-    /// instead of once per operation.
+    /// The body of [`Store::run`]. It takes a boxed future, so that it is compiled once per result
+    /// type instead of once per operation.
     fn run_boxed<'a, T: Send + 'a>(
         &'a self,
         operation: Operation,
@@ -119,9 +119,9 @@ impl Store {
         row::all(self.backend.fetch(Access::Read, sql, params).await?)
     }
 
-    /// Like [`Store::read_all`], but leaves out the rows that cannot be decoded, so that one damaged row
-    /// does not fail a list. Do not use this method to decide what to delete, because a skipped row would
-    /// look like a missing one.
+    /// Like [`Store::read_all`], but leaves out the rows that cannot be decoded, so that one
+    /// damaged row does not fail a list. Do not use this method to decide what to delete, because a
+    /// skipped row would look like a missing one.
     async fn read_intact<T: FromRow>(
         &self,
         sql: impl Into<Sql>,

@@ -13,8 +13,8 @@ use crate::model::{Holder, Shard};
 /// The values of `$1`, `$2` and so on. A statement need not use all of them.
 pub(crate) type Params<'a> = &'a [&'a dyn ToParam];
 
-/// A column type that both Postgres and SQLite support. Each parameter states its type, because Postgres
-/// needs a type even for a NULL or an empty array.
+/// A column type that both Postgres and SQLite support. Each parameter states its type, because
+/// Postgres needs a type even for a NULL or an empty array.
 #[derive(Clone, Copy)]
 pub(crate) enum SqlType {
     Bool,
@@ -37,17 +37,17 @@ pub(crate) enum Value<'a> {
 /// A parameter, in the form that a backend binds.
 pub(crate) enum Param<'a> {
     Scalar(SqlType, Value<'a>),
-    /// An array of values of one type. SQLite has no arrays, so it receives a JSON array, with byte strings
-    /// in hex.
+    /// An array of values of one type. SQLite has no arrays, so it receives a JSON array, with byte
+    /// strings in hex.
     Array(SqlType, Vec<Value<'a>>),
     Repeated(Repeated),
 }
 
-/// A parameter that repeats a space's row number `count` times, to match the length of another array
-/// parameter. Postgres receives an array, and SQLite receives the number once.
+/// A parameter that repeats a space's row number `count` times, to match the length of another
+/// array parameter. Postgres receives an array, and SQLite receives the number once.
 ///
-/// If Postgres received the number as a single value, a plan that it made for an empty table would search
-/// all rows of the space instead of looking up each whole key.
+/// If Postgres received the number as a single value, a plan that it made for an empty table would
+/// search all rows of the space instead of looking up each whole key.
 #[derive(Clone, Copy)]
 pub(crate) struct Repeated {
     pub(crate) space: i64,
@@ -160,8 +160,9 @@ pub(crate) fn column<'a, R, T>(rows: &'a [R], project: impl Fn(&'a R) -> T) -> V
     rows.iter().map(project).collect()
 }
 
-/// Returns the value for `$n` in the condition `id > $n`, which selects the page of ids that follows
-/// `after`. If `after` is `None`, the value is the empty byte string, which sorts before every id.
+/// Returns the value for `$n` in the condition `id > $n`, which selects the page of ids that
+/// follows `after`. If `after` is `None`, the value is the empty byte string, which sorts before
+/// every id.
 pub(crate) fn id_cursor(after: Option<&ContentId>) -> &[u8] {
     after.map_or(&[], |id| id.digest())
 }

@@ -31,9 +31,9 @@ impl Row {
         T::from_column(self, column.index_in(self)?)
     }
 
-    /// Decodes a value of `collections.name`. Invalid UTF-8 is not an error here, and yields a wrong name.
-    /// The checksum of each version covers its collection's name, so the damage is detected when a version
-    /// of that collection is read.
+    /// Decodes a value of `collections.name`. Invalid UTF-8 is not an error here, and yields a
+    /// wrong name. The checksum of each version covers its collection's name, so the damage is
+    /// detected when a version of that collection is read.
     pub(crate) fn collection_name(&self, column: impl ColumnKey) -> StoreResult<String> {
         let index = column.index_in(self)?;
         let bytes = match self {
@@ -49,16 +49,16 @@ impl Row {
         codec::sums(self.get(index)?, self.get(index + 1)?, self.get(index + 2)?)
     }
 
-    /// Decodes the first column as a 0-based index into the list of `len` requests that the statement was
-    /// given. Fails if the index is out of range.
+    /// Decodes the first column as a 0-based index into the list of `len` requests that the
+    /// statement was given. Fails if the index is out of range.
     pub(crate) fn position(&self, len: usize) -> StoreResult<usize> {
         let position = usize::try_from(self.integer(0)?).ok();
         let position = position.filter(|position| *position < len);
         position.ok_or_else(|| corrupt("a query returned a row that was not requested"))
     }
 
-    /// Returns the element of `list` that this row answers. The row's first column holds that element's
-    /// index.
+    /// Returns the element of `list` that this row answers. The row's first column holds that
+    /// element's index.
     pub(crate) fn requested<'a, T>(&self, list: &'a [T]) -> StoreResult<&'a T> {
         Ok(&list[self.position(list.len())?])
     }
@@ -233,8 +233,8 @@ pub(crate) fn required<T>(row: Option<T>) -> StoreResult<T> {
     row.ok_or_else(|| driver_error(&sqlx::Error::RowNotFound))
 }
 
-/// Splits `rows` into `count` groups, one for each request, and sorts each group by `key`. Each row comes
-/// paired with the 0-based index of the request that it answers.
+/// Splits `rows` into `count` groups, one for each request, and sorts each group by `key`. Each row
+/// comes paired with the 0-based index of the request that it answers.
 pub(crate) fn group_by_position<T, K: Ord>(
     rows: impl Iterator<Item = StoreResult<(i64, T)>>,
     count: usize,
@@ -255,8 +255,8 @@ pub(crate) fn group_by_position<T, K: Ord>(
     Ok(found)
 }
 
-/// Returns the entry of `found` for each of `spaces`, in order. A value is cloned only if its space is
-/// listed more than once.
+/// Returns the entry of `found` for each of `spaces`, in order. A value is cloned only if its space
+/// is listed more than once.
 pub(crate) fn in_request_order<T: Clone>(
     spaces: &[ContentId],
     mut found: HashMap<ContentId, T>,

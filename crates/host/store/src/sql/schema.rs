@@ -6,8 +6,8 @@ use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};
 
 use crate::error::{StoreError, corrupt, unavailable};
 
-/// Selects whether a program whose last migration is `$1` can use this database. The result is true if
-/// every later migration that was applied declares itself compatible with such a program.
+/// Selects whether a program whose last migration is `$1` can use this database. The result is true
+/// if every later migration that was applied declares itself compatible with such a program.
 pub(crate) const IS_COMPATIBLE: &str = "SELECT NOT EXISTS (
     SELECT 1 FROM _sqlx_migrations m LEFT JOIN schema_compatibility c ON c.version = m.version
     WHERE m.version > $1 AND coalesce(c.oldest_program, m.version) > $1)";
@@ -39,8 +39,8 @@ pub(crate) fn latest(migrator: &Migrator) -> i64 {
     versions.max().unwrap_or(0)
 }
 
-/// Returns a copy of `migrator` that does not fail if the database has migrations that `migrator` lacks. A
-/// later release may have applied such migrations.
+/// Returns a copy of `migrator` that does not fail if the database has migrations that `migrator`
+/// lacks. A later release may have applied such migrations.
 pub(crate) fn tolerant(migrator: &Migrator) -> Migrator {
     let mut copy = Migrator::with_migrations(migrator.iter().cloned().collect());
     copy.set_ignore_missing(true);

@@ -13,9 +13,9 @@ use super::row::{self, FromRow, Row};
 use crate::error::StoreResult;
 use crate::model::{Lease, Shard};
 
-/// An open transaction. Commit it or roll it back explicitly, unless an error occurred. Dropping the
-/// transaction also rolls it back, but on Postgres the connection is then lost. The methods that take locks
-/// are available through `Deref`.
+/// An open transaction. Commit it or roll it back explicitly, unless an error occurred. Dropping
+/// the transaction also rolls it back, but on Postgres the connection is then lost. The methods
+/// that take locks are available through `Deref`.
 pub(super) struct Transaction<'a> {
     inner: Box<dyn BackendTransaction + 'a>,
     shards: u32,
@@ -24,8 +24,9 @@ pub(super) struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// Begins a transaction that checks the leases of `fence`, and the lease of `store` if that handle is
-    /// fenced. This is the only constructor, so no transaction can omit the handle's lease.
+    /// Begins a transaction that checks the leases of `fence`, and the lease of `store` if that
+    /// handle is fenced. This is the only constructor, so no transaction can omit the handle's
+    /// lease.
     pub(super) async fn begin(
         store: &'a Store,
         kind: TransactionKind,
@@ -78,8 +79,8 @@ impl<'a> Transaction<'a> {
         row::required(self.fetch_optional(sql, params).await?)
     }
 
-    /// Runs a statement that takes a list of input rows, and returns the result rows. If the input list is
-    /// empty, the database is not called.
+    /// Runs a statement that takes a list of input rows, and returns the result rows. If the input
+    /// list is empty, the database is not called.
     pub(super) async fn fetch_rows(
         &mut self,
         statement: &ListStatement<'_>,

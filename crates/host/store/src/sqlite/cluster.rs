@@ -16,8 +16,9 @@ use crate::sql::dialect::Sql;
 use crate::sql::param::Params;
 
 // In these statements, `clock_timestamp()` is rewritten to milliseconds since 1970, the unit of
-// `expires_at`. A renewal rounds `expires_at` up to a multiple of `expiry_step`. A renewal within the same
-// step therefore leaves the row unchanged, and SQLite does not write an unchanged row to the disk.
+// `expires_at`. A renewal rounds `expires_at` up to a multiple of `expiry_step`. A renewal within
+// the same step therefore leaves the row unchanged, and SQLite does not write an unchanged row to
+// the disk.
 
 const IS_LIVE: &str = "SELECT 1 FROM workers WHERE id = $1 AND expires_at > clock_timestamp()";
 
@@ -43,8 +44,8 @@ const RELEASE: &str =
     WHERE shard = $1 AND holder = $2 AND term = $3";
 
 impl SqliteBackend {
-    /// Renews a lease for `ttl`. Returns false, and renews nothing, if the lease was released or taken
-    /// over.
+    /// Renews a lease for `ttl`. Returns false, and renews nothing, if the lease was released or
+    /// taken over.
     async fn renew(
         &self,
         executor: impl SqliteExecutor<'_>,

@@ -1,6 +1,7 @@
 //! Translates SQLite errors into a cause and a remedy.
 //!
-//! The messages are fixed texts, because SQLite's own messages could reveal a path or a stored value.
+//! The messages are fixed texts, because SQLite's own messages could reveal a path or a stored
+//! value.
 
 use sqlx::Error;
 
@@ -25,8 +26,9 @@ fn extended_code(error: &Error) -> Option<i32> {
     error.as_database_error()?.code()?.parse().ok()
 }
 
-/// Translates an extended SQLite result code into an error with a cause and a remedy. The code's low byte
-/// is the primary result code, and the next byte refines it. See <https://sqlite.org/rescode.html>.
+/// Translates an extended SQLite result code into an error with a cause and a remedy. The code's
+/// low byte is the primary result code, and the next byte refines it.
+/// See <https://sqlite.org/rescode.html>.
 #[rustfmt::skip]
 fn describe_code(code: i32) -> StoreError {
     use StoreError::{Aborted, Corrupt, Unavailable};

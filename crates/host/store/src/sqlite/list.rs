@@ -1,5 +1,5 @@
-//! Runs list statements, which take a list of input rows, on SQLite. `write` sends all of its statements to
-//! the connection's thread in a single call.
+//! Runs list statements, which take a list of input rows, on SQLite. `write` sends all of its
+//! statements to the connection's thread in a single call.
 
 use std::fmt::Write;
 
@@ -43,11 +43,12 @@ pub(super) async fn write(
 }
 
 /// Returns the statement's text with `$rows` expanded. `parameters` counts the parameters of the
-/// preceding statements. This statement's parameters are numbered after them, and added to the count.
+/// preceding statements. This statement's parameters are numbered after them, and added to the
+/// count.
 ///
-/// With `Binding::Arrays`, the statement has two parameters: a JSON array with one array per input row, and
-/// a blob with all text and byte values concatenated. Each such value takes two elements of its row's
-/// array: its 1-based offset in the blob, and its length.
+/// With `Binding::Arrays`, the statement has two parameters: a JSON array with one array per input
+/// row, and a blob with all text and byte values concatenated. Each such value takes two elements
+/// of its row's array: its 1-based offset in the blob, and its length.
 pub(super) fn text(
     statement: &ListStatement<'_>,
     binding: Binding,
@@ -102,9 +103,9 @@ fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
 }
 
 fn bind_arrays(query: SqliteQuery, statement: &ListStatement<'_>) -> SqliteQuery {
-    // The statement extracts each text or byte value from `strings` with `substr`, which returns NULL if
-    // the whole blob is empty. `strings` starts with a padding byte, so that empty values do not become
-    // NULL.
+    // The statement extracts each text or byte value from `strings` with `substr`, which returns
+    // NULL if the whole blob is empty. `strings` starts with a padding byte, so that empty values
+    // do not become NULL.
     let mut json = String::from("[");
     let mut strings = vec![0];
     for row in 0..statement.len {

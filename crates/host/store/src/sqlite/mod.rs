@@ -38,7 +38,8 @@ pub use open::{DATABASE_FILE, LOCK_FILE, OpenError, is_folder_locked, lock_folde
 pub use reader::SqliteReader;
 
 /// The statements that test whether a commit would succeed. The test row is committed before it is
-/// deleted, so that its pages must reach the disk. A row left by a crash is replaced by the next probe.
+/// deleted, so that its pages must reach the disk. A row left by a crash is replaced by the next
+/// probe.
 const PROBE: [&str; 3] = [
     "SELECT 1 FROM versions LIMIT 1",
     "REPLACE INTO host_properties (name, value) VALUES ('probe', hex(randomblob(64 * 1024)))",
@@ -54,14 +55,15 @@ const RECLAIM_TIMEOUT_AT_CLOSE: Duration = Duration::from_secs(2);
 struct SqliteBackend {
     /// The pool with the single connection that writes.
     writer: SqlitePool,
-    /// A single connection that does not check foreign keys, for deleting versions. The `records` table has
-    /// no index on the columns that refer to versions, so each foreign key check would scan that table.
+    /// A single connection that does not check foreign keys, for deleting versions. The `records`
+    /// table has no index on the columns that refer to versions, so each foreign key check would
+    /// scan that table.
     unchecked_writer: SqlitePool,
     readers: SqlitePool,
     /// The data folder's lock. `None` in a [`SqliteReader`].
     lock: Option<durable_fs::FileLock>,
-    /// The expiry times of renewed leases and reports are rounded up to a multiple of this duration,
-    /// which is at least a millisecond. See
+    /// The expiry times of renewed leases and reports are rounded up to a multiple of this
+    /// duration, which is at least a millisecond. See
     /// [`Store::open_sqlite_quiet`](crate::Store::open_sqlite_quiet).
     expiry_step: Duration,
     disk: disk::DiskState,
@@ -157,8 +159,8 @@ impl Backend for SqliteBackend {
     async fn close(&self) {
         // Ignore a failure or a timeout: the next process finishes reclaiming the disk.
         let _ = tokio::time::timeout(RECLAIM_TIMEOUT_AT_CLOSE, self.reclaim_if_due()).await;
-        // Close the readers first, so that the writer is the last connection to close. SQLite checkpoints
-        // the WAL on the last connection, and a checkpoint has to write.
+        // Close the readers first, so that the writer is the last connection to close. SQLite
+        // checkpoints the WAL on the last connection, and a checkpoint has to write.
         self.readers.close().await;
         self.unchecked_writer.close().await;
         self.writer.close().await;

@@ -32,20 +32,21 @@ pub const DATABASE_FILE: &str = "holdfast.sqlite";
 
 /// The number of read connections.
 const READERS: u32 = 8;
-/// The number of prepared statements that each connection caches. The store has about 150 statements.
+/// The number of prepared statements that each connection caches. The store has about 150
+/// statements.
 const PREPARED_STATEMENTS: usize = 256;
-/// The number of result rows that a read connection buffers. The buffer is small because one row can be a
-/// version of 15 MiB.
+/// The number of result rows that a read connection buffers. The buffer is small because one row
+/// can be a version of 15 MiB.
 pub(super) const ROWS_READ_AHEAD: usize = 16;
 /// The number of result rows that the writer connection buffers. The writer's rows are short, and
-/// splitting a run reads many of them. With a small buffer, the connection's thread and the caller would
-/// wake each other for every row.
+/// splitting a run reads many of them. With a small buffer, the connection's thread and the caller
+/// would wake each other for every row.
 const WRITER_ROWS_READ_AHEAD: usize = 2 * MAX_RUN_ITEMS;
 /// The size of the writer connection's page cache: 16 MiB. SQLite reads a negative value as KiB.
 const WRITER_CACHE: &str = "-16384";
-/// The WAL size that triggers a WAL checkpoint, in pages (32 MiB). Version ids are hashes, so inserts
-/// change pages all over the id index. A WAL checkpoint copies each changed page once, however often it
-/// changed, so a large WAL saves writes to the database file.
+/// The WAL size that triggers a WAL checkpoint, in pages (32 MiB). Version ids are hashes, so
+/// inserts change pages all over the id index. A WAL checkpoint copies each changed page once,
+/// however often it changed, so a large WAL saves writes to the database file.
 const WAL_CHECKPOINT_PAGES: &str = "8192";
 /// The size to which the WAL is truncated after a checkpoint: 64 MiB.
 const WAL_SIZE_LIMIT: &str = "67108864";
@@ -84,10 +85,10 @@ impl Store {
         Box::pin(async move { SqliteBackend::open(folder).await.map(Store::new) })
     }
 
-    /// Like [`Store::open_sqlite`], but rounds the expiry times of renewed leases and process reports up to
-    /// the next full ten minutes. Most renewals then write nothing to the disk. Use this function only in a
-    /// process with one worker. The late expiry is harmless there, because the data folder's lock already
-    /// keeps other workers out.
+    /// Like [`Store::open_sqlite`], but rounds the expiry times of renewed leases and process
+    /// reports up to the next full ten minutes. Most renewals then write nothing to the disk. Use
+    /// this function only in a process with one worker. The late expiry is harmless there, because
+    /// the data folder's lock already keeps other workers out.
     pub fn open_sqlite_quiet(folder: &Path) -> BoxFuture<'_, Result<Store, OpenError>> {
         Box::pin(async move {
             let mut backend = SqliteBackend::open(folder).await?;
@@ -100,9 +101,9 @@ impl Store {
 impl SqliteBackend {
     pub(super) async fn open(folder: &Path) -> Result<SqliteBackend, OpenError> {
         let lock = lock_folder(folder)?;
-        // Create the database file here with restricted permissions. SQLite would create it world-readable,
-        // and the root of a volume is often world-readable too. An error is ignored, because connecting
-        // reports any problem that matters.
+        // Create the database file here with restricted permissions. SQLite would create it
+        // world-readable, and the root of a volume is often world-readable too. An error is
+        // ignored, because connecting reports any problem that matters.
         let _ = File::options()
             .write(true)
             .create_new(true)
@@ -120,19 +121,20 @@ impl SqliteBackend {
             .row_buffer_size(ROWS_READ_AHEAD)
             // The cost test counts these events. They contain the SQL text but no parameter values.
             .log_statements(LevelFilter::Trace)
-            // Do not warn of slow statements. A WAL checkpoint on a busy disk is slow but harmless, and the
-            // metrics already time every operation.
+            // Do not warn of slow statements. A WAL checkpoint on a busy disk is slow but harmless,
+            // and the metrics already time every operation.
             .log_slow_statements(LevelFilter::Off, Duration::MAX)
             .pragma("wal_autocheckpoint", WAL_CHECKPOINT_PAGES)
             .pragma("journal_size_limit", WAL_SIZE_LIMIT)
-            // Keep temporary data in memory, because a container may have no writable temporary directory.
+            // Keep temporary data in memory, because a container may have no writable temporary
+            // directory.
             .pragma("temp_store", "MEMORY")
             // On macOS, flushing a file does not flush the drive's cache unless this pragma is set.
             .pragma("fullfsync", "1");
 
-        // Connect once without a pool, because the pools would retry a failure until they time out. Set
-        // `auto_vacuum` only for a new file: the mode can be chosen only while the file is empty, and
-        // setting the pragma on an existing file would cause a write.
+        // Connect once without a pool, because the pools would retry a failure until they time out.
+        // Set `auto_vacuum` only for a new file: the mode can be chosen only while the file is
+        // empty, and setting the pragma on an existing file would cause a write.
         let is_new = !folder
             .join(DATABASE_FILE)
             .metadata()
@@ -179,8 +181,8 @@ impl SqliteBackend {
     }
 }
 
-/// Removes the previous process's registration and leases, because holding the folder's lock proves that
-/// the process has exited. Each lease keeps its term, so that the next term is higher.
+/// Removes the previous process's registration and leases, because holding the folder's lock proves
+/// that the process has exited. Each lease keeps its term, so that the next term is higher.
 async fn end_leases(writer: &SqlitePool) -> Result<(), sqlx::Error> {
     sqlx::query(
         "UPDATE leases SET holder = NULL, expires_at = 0, writer_term = term + 1 WHERE holder IS NOT NULL;
@@ -226,17 +228,18 @@ enum ForeignKeys {
     Unchecked,
 }
 
-/// Returns the options for a pool whose connections never expire. The pool checks each new connection's
-/// durability and foreign key settings.
+/// Returns the options for a pool whose connections never expire. The pool checks each new
+/// connection's durability and foreign key settings.
 fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
     SqlitePoolOptions::new()
         .max_connections(connections)
         .idle_timeout(None)
         .max_lifetime(None)
-        // Never warn about a slow wait for a connection. All writes queue for the single writer connection,
-        // so on a slow disk each write would log a warning.
+        // Never warn about a slow wait for a connection. All writes queue for the single writer
+        // connection, so on a slow disk each write would log a warning.
         .acquire_slow_threshold(Duration::MAX)
-        // Do not test a connection before using it, because a connection to a local file cannot go stale.
+        // Do not test a connection before using it, because a connection to a local file cannot go
+        // stale.
         .test_before_acquire(false)
         // On a full or failing disk, SQLite rolls a transaction back by itself. sqlx still
         // considers it open and could never begin another, so discard the connection.
@@ -252,8 +255,8 @@ fn pool(connections: u32, foreign_keys: ForeignKeys) -> SqlitePoolOptions {
         })
 }
 
-/// Checks that the connection really uses the settings that durability depends on, and that it enforces
-/// foreign keys as `foreign_keys` requires.
+/// Checks that the connection really uses the settings that durability depends on, and that it
+/// enforces foreign keys as `foreign_keys` requires.
 async fn check_settings(
     connection: &mut SqliteConnection,
     foreign_keys: ForeignKeys,
@@ -335,7 +338,8 @@ mod tests {
         }
     }
 
-    /// `.cargo/config.toml` sets the option. Without it, each statement with `LIMIT $1` is planned again.
+    /// `.cargo/config.toml` sets the option. Without it, each statement with `LIMIT $1` is planned
+    /// again.
     #[tokio::test]
     async fn sqlite_keeps_a_plan_when_the_parameters_change() {
         let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();

@@ -248,8 +248,8 @@ async fn statements_read_only_the_requested_rows() {
         lists.push(text(&versions::read_statement(&[])));
         lists.push(text(&lifecycle::read_policies_statement(&[])));
     }
-    // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that refer to
-    // the inserted row, but SQLite runs that search only while a foreign key is violated.
+    // Skip the plain inserts, which read no rows. Their plans do list a search of the tables that
+    // refer to the inserted row, but SQLite runs that search only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
 
     for sql in single_text
@@ -268,14 +268,14 @@ async fn statements_read_only_the_requested_rows() {
     let steps = unbounded_steps(&backend.writer, read::ALL_VERSIONS_IF_SMALL).await;
     assert_eq!(steps, [""; 0]);
 
-    // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up their
-    // sizes.
+    // The one scan in `VERSIONS` is allowed, because it reads only the requested versions to add up
+    // their sizes.
     let mut steps = unbounded_steps(&backend.writer, read::VERSIONS).await;
     steps.retain(|step| !step.starts_with("SCAN (subquery") && step != "SCAN measured");
     assert_eq!(steps, [""; 0]);
 
-    // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that host the
-    // requested spaces. The statement sorts them to lock them in order.
+    // The sort in `POSTPONE_BY_SPACE` is allowed, because it covers only the subscriptions that
+    // host the requested spaces. The statement sorts them to lock them in order.
     let steps = unbounded_steps(&backend.writer, reviews::POSTPONE_BY_SPACE).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
 
@@ -288,7 +288,8 @@ async fn statements_read_only_the_requested_rows() {
     let steps = unbounded_steps(&backend.writer, payers::SMALL_PAYER_LISTS).await;
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);
 
-    // `SMALL_LOAD_SIZES` counts the rows of small spaces, so it may read all of a space's rows in a table.
+    // `SMALL_LOAD_SIZES` counts the rows of small spaces, so it may read all of a space's rows in a
+    // table.
     let mut steps = unbounded_steps(&backend.writer, versions::SMALL_LOAD_SIZES).await;
     steps.retain(|step| !step.ends_with("(space=?)"));
     assert_eq!(steps, ["USE TEMP B-TREE FOR ORDER BY"]);

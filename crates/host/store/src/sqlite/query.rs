@@ -35,8 +35,8 @@ pub(super) async fn execute(
     Ok(result.map_err(store_error)?.rows_affected())
 }
 
-/// Runs `sql` once for each element of the array parameters. The nth execution binds the nth element of
-/// each array. Returns the total number of affected rows.
+/// Runs `sql` once for each element of the array parameters. The nth execution binds the nth
+/// element of each array. Returns the total number of affected rows.
 pub(super) async fn execute_batch(
     connection: &mut SqliteConnection,
     sql: Sql,

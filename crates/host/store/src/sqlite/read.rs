@@ -32,9 +32,9 @@ pub(super) const RUNS: &str = "SELECT requested.key, (
     CROSS JOIN collections c ON c.space = s.space AND c.name = requested.value
     WHERE s.id = ?1";
 
-/// Selects the items of each span in `?3`, as one list per span. If `?4` is true, the statement selects
-/// the full set instead of the shallow set, and reads only the index. An item that cannot be decoded is
-/// left out, like a missing row.
+/// Selects the items of each span in `?3`, as one list per span. If `?4` is true, the statement
+/// selects the full set instead of the shallow set, and reads only the index. An item that cannot
+/// be decoded is left out, like a missing row.
 pub(super) const ITEMS: &str =
     "WITH requested (position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
         SELECT key, value ->> 0, unhex(value ->> 1), value ->> 2, unhex(value ->> 3)
@@ -54,10 +54,10 @@ pub(super) const ITEMS: &str =
     CROSS JOIN requested
     WHERE s.id = ?1";
 
-/// Selects the versions `v` that `$source` yields, as a single row. Each column after the first concatenates
-/// one field of all those versions. The first column says how to split the other columns, with
-/// [`LAYOUT_FIELDS`] numbers for each version: its `$position` in the request, its `body_bytes`, and its
-/// length in each other column (-1 for NULL).
+/// Selects the versions `v` that `$source` yields, as a single row. Each column after the first
+/// concatenates one field of all those versions. The first column says how to split the other
+/// columns, with [`LAYOUT_FIELDS`] numbers for each version: its `$position` in the request, its
+/// `body_bytes`, and its length in each other column (-1 for NULL).
 macro_rules! select_versions {
     ($position:literal, $source:literal, $condition:literal) => {
         concat!(
@@ -77,8 +77,8 @@ macro_rules! select_versions {
     };
 }
 
-/// Selects all requested versions if they fit into `?3` bytes together, and otherwise none. This is the
-/// usual case, and it avoids the costly running total of [`VERSIONS`].
+/// Selects all requested versions if they fit into `?3` bytes together, and otherwise none. This is
+/// the usual case, and it avoids the costly running total of [`VERSIONS`].
 pub(super) const ALL_VERSIONS_IF_SMALL: &str = select_versions!(
     "requested.rowid",
     "json_each(?2) AS requested
@@ -91,7 +91,8 @@ pub(super) const ALL_VERSIONS_IF_SMALL: &str = select_versions!(
     ) <= ?3"
 );
 
-/// Selects the requested versions that fit into `?3` bytes, and the first version even if it does not fit.
+/// Selects the requested versions that fit into `?3` bytes, and the first version even if it does
+/// not fit.
 pub(super) const VERSIONS: &str = select_versions!(
     "measured.position",
     "(
@@ -108,8 +109,8 @@ pub(super) const VERSIONS: &str = select_versions!(
 
 const LAYOUT_FIELDS: usize = 7;
 
-/// Selects the unflushed versions of the space `?1` in commit order. During a restore, skips the versions
-/// that were read from the bucket.
+/// Selects the unflushed versions of the space `?1` in commit order. During a restore, skips the
+/// versions that were read from the bucket.
 pub(super) const UNFLUSHED: &str =
     "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes, v.no
     FROM spaces s
@@ -228,8 +229,8 @@ impl BulkReads for SqlitePool {
         Ok(versions.into_iter().map(|(_, version)| version).collect())
     }
 
-    /// Returns a space's unflushed versions in commit order, each with its row number. The result has as many
-    /// versions as fit into `max_bytes`, but always includes the first version.
+    /// Returns a space's unflushed versions in commit order, each with its row number. The result
+    /// has as many versions as fit into `max_bytes`, but always includes the first version.
     async fn unflushed_versions(
         &self,
         space: &ContentId,
@@ -252,8 +253,8 @@ impl BulkReads for SqlitePool {
     }
 }
 
-/// One result row: the index of the request that it answers, and the results as a comma-separated list. The
-/// list is `None` if the request has no results.
+/// One result row: the index of the request that it answers, and the results as a comma-separated
+/// list. The list is `None` if the request has no results.
 type ListRow = (i64, Option<String>);
 
 /// Parses every list element and pairs it with its row's position.

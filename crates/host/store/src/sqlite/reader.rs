@@ -25,9 +25,9 @@ use crate::sql::operations::spaces::lifecycle;
 use crate::sql::row::{FromRow, Row};
 use crate::version_codec::decode_version;
 
-/// Selects all versions of the space `?1` in commit order. A subquery sorts only the version numbers, which
-/// come from an index, and the outer query then looks up each version. The subquery has `LIMIT -1` (no
-/// limit), because SQLite would drop its `ORDER BY` if it had no `LIMIT` clause.
+/// Selects all versions of the space `?1` in commit order. A subquery sorts only the version
+/// numbers, which come from an index, and the outer query then looks up each version. The subquery
+/// has `LIMIT -1` (no limit), because SQLite would drop its `ORDER BY` if it had no `LIMIT` clause.
 const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.body, v.body_bytes
     FROM (
         SELECT no FROM versions INDEXED BY versions_by_item WHERE space = ?1
@@ -40,8 +40,8 @@ const ALL_VERSIONS: &str = "SELECT v.id, c.name, v.key, v.envelope, n.bytes, v.b
 /// A read-only view of a data folder. It takes no lock or lease, so a host may run or start on the
 /// same folder.
 ///
-/// All reads see the database as it was at the first read. Do not keep the reader open for long, because
-/// the host cannot truncate its WAL in the meantime.
+/// All reads see the database as it was at the first read. Do not keep the reader open for long,
+/// because the host cannot truncate its WAL in the meantime.
 pub struct SqliteReader {
     /// A single connection, in a transaction that is never committed.
     pool: SqlitePool,
@@ -62,8 +62,8 @@ impl SqliteReader {
         }
         let options = SqliteConnectOptions::new()
             .filename(file)
-            // Open read-only only if the WAL already exists. Otherwise a read-only connection would create
-            // the WAL files and leave them behind.
+            // Open read-only only if the WAL already exists. Otherwise a read-only connection would
+            // create the WAL files and leave them behind.
             .read_only(folder.join(format!("{DATABASE_FILE}-wal")).exists())
             .pragma("temp_store", "MEMORY")
             .busy_timeout(BUSY_TIMEOUT)

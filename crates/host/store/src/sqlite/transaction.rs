@@ -1,5 +1,5 @@
-//! Write transactions on SQLite, and the fence that checks their leases. SQLite runs one write transaction
-//! at a time, so a transaction need not lock individual spaces.
+//! Write transactions on SQLite, and the fence that checks their leases. SQLite runs one write
+//! transaction at a time, so a transaction need not lock individual spaces.
 
 use std::collections::HashSet;
 
@@ -31,8 +31,9 @@ macro_rules! select_spaces {
 
 pub(super) const SPACES: &str = select_spaces!();
 
-/// Two statements that begin a commit. The first is [`SPACES`]. The second increments and returns the write
-/// count of the shard `$2`, but only if the holder `$3` still has the shard's lease with the term `$4`.
+/// Two statements that begin a commit. The first is [`SPACES`]. The second increments and returns
+/// the write count of the shard `$2`, but only if the holder `$3` still has the shard's lease with
+/// the term `$4`.
 pub(super) const BEGIN_COMMIT: &str = concat!(
     select_spaces!(),
     "; INSERT INTO shard_writes (shard, writes)
@@ -40,8 +41,8 @@ pub(super) const BEGIN_COMMIT: &str = concat!(
     ON CONFLICT (shard) DO UPDATE SET writes = writes + 1 RETURNING writes"
 );
 
-/// Begins a transaction and takes the write lock at once. Upgrading a read transaction later would fail
-/// if another connection had written in the meantime.
+/// Begins a transaction and takes the write lock at once. Upgrading a read transaction later would
+/// fail if another connection had written in the meantime.
 pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'static, Sqlite>> {
     writer
         .begin_with("BEGIN IMMEDIATE")
@@ -49,8 +50,8 @@ pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'stati
         .map_err(store_error)
 }
 
-/// Increments the shard's write count and commits. Fails without committing if the count shows that the
-/// database has lost transactions that were committed earlier.
+/// Increments the shard's write count and commits. Fails without committing if the count shows that
+/// the database has lost transactions that were committed earlier.
 pub(super) async fn commit_counted(
     mut transaction: Transaction<'_, Sqlite>,
     detector: &RollbackDetector,
@@ -81,20 +82,20 @@ async fn commit_with_count(
 pub(super) struct SqliteTransaction<'a> {
     inner: Transaction<'static, Sqlite>,
     detector: &'a RollbackDetector,
-    /// The rows of the spaces that the transaction writes, if `begin` already read them when it checked the
-    /// lease.
+    /// The rows of the spaces that the transaction writes, if `begin` already read them when it
+    /// checked the lease.
     fenced_spaces: Option<Vec<Row>>,
     /// The shard's new write count, if `begin` already incremented it when it checked the lease.
     writes: Option<i64>,
-    /// The regular writer connection. It is held unused while `inner` runs on the connection without
-    /// foreign key checks, so that no other write runs at the same time.
+    /// The regular writer connection. It is held unused while `inner` runs on the connection
+    /// without foreign key checks, so that no other write runs at the same time.
     _idle_writer: Option<PoolConnection<Sqlite>>,
 }
 
 impl<'a> SqliteTransaction<'a> {
     /// Begins a write transaction. Fails with `StoreError::Fenced` unless all leases in `fence` are
-    /// current. The leases then stay current until the transaction ends, because SQLite runs one writer at
-    /// a time.
+    /// current. The leases then stay current until the transaction ends, because SQLite runs one
+    /// writer at a time.
     pub(super) async fn begin(
         backend: &'a SqliteBackend,
         kind: TransactionKind,
@@ -112,8 +113,9 @@ impl<'a> SqliteTransaction<'a> {
         let mut fenced_spaces = None;
         let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
-        // Check the lease, read the spaces and increment the shard's write count in one call to SQLite. The
-        // connection runs on its own thread, and each separate call would cost a wakeup of that thread.
+        // Check the lease, read the spaces and increment the shard's write count in one call to
+        // SQLite. The connection runs on its own thread, and each separate call would cost a wakeup
+        // of that thread.
         if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {
             let params: Params = &[&fence.spaces, &lease.shard, &lease.holder, &lease.term];
             let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;

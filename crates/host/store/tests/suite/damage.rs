@@ -60,8 +60,9 @@ impl Fixture {
         }
     }
 
-    /// Creates a space with [`versions`], and applies `assignment` to the row of `table` that belongs
-    /// to version 2. An assignment that is just a column's name changes that column's second byte.
+    /// Creates a space with [`versions`], and applies `assignment` to the row of `table` that
+    /// belongs to version 2. An assignment that is just a column's name changes that column's
+    /// second byte.
     async fn damaged_space(&mut self, table: &str, assignment: &str) -> (ContentId, Lease) {
         self.spaces += 1;
         let (space, lease) = host_space(&self.store, self.spaces).await;

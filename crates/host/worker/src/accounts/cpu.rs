@@ -1,7 +1,7 @@
 //! Throttles the accounts that use the most CPU time while the worker is busy.
 //!
-//! The CPU pool already schedules its own tasks fairly. This meter also covers the work that engines
-//! do on the async runtime's threads.
+//! The CPU pool already schedules its own tasks fairly. This meter also covers the work that
+//! engines do on the async runtime's threads.
 
 use std::collections::HashMap;
 
@@ -9,11 +9,12 @@ use engine::Millis;
 
 use crate::scheduling::PayerId;
 
-/// Recorded CPU time is halved once per period of this length. The recorded total of a steady consumer
-/// therefore stays below the CPU time that the consumer uses in two periods.
+/// Recorded CPU time is halved once per period of this length. The recorded total of a steady
+/// consumer therefore stays below the CPU time that the consumer uses in two periods.
 const DECAY_PERIOD: Millis = 1_000;
 
-/// Whom CPU time is charged to: a space's payer, or the client address of peers that are not members.
+/// Whom CPU time is charged to: a space's payer, or the client address of peers that are not
+/// members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Consumer {
     Payer(PayerId),

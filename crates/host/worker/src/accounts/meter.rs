@@ -1,5 +1,5 @@
-//! Charges the data that is sent to one peer to the space's payers. Once their allowance is used up,
-//! sending is slowed to the minimum rate.
+//! Charges the data that is sent to one peer to the space's payers. Once their allowance is used
+//! up, sending is slowed to the minimum rate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,17 +10,17 @@ use tokio::time::{Duration, timeout};
 use super::{Membership, SpaceAccount, Urgency};
 use crate::scheduling::PayerId;
 
-/// Each request for a file is charged as this many bytes of egress. The request causes reads from the
-/// bucket, and those reads cost the host about as much money as this much egress.
+/// Each request for a file is charged as this many bytes of egress. The request causes reads from
+/// the bucket, and those reads cost the host about as much money as this much egress.
 const FILE_REQUEST_BYTES: u64 = 10_000;
 
-/// How long a file request that exceeds the payer's allowance waits for the minimum rate to admit the first
-/// part. The timeout must be below the 20 s after which the engine ends a reply.
+/// How long a file request that exceeds the payer's allowance waits for the minimum rate to admit
+/// the first part. The timeout must be below the 20 s after which the engine ends a reply.
 const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a file part waits for the minimum rate when the download should end instead of waiting in a
-/// queue. The timeout is not zero, because even a part that the rate can admit now may be queued briefly
-/// behind other work.
+/// How long a file part waits for the minimum rate when the download should end instead of waiting
+/// in a queue. The timeout is not zero, because even a part that the rate can admit now may be
+/// queued briefly behind other work.
 const SHORT_WAIT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Whether a metered peer is still connected, and whether it is a member of the space.
@@ -43,8 +43,8 @@ impl PeerState {
 
 /// Meters the bytes that are sent to one peer.
 ///
-/// Bulk data is paid for before it is read, so that it waits in the database or the bucket instead of
-/// in memory. Paying in advance gives the peer *credit*, which later sends use up.
+/// Bulk data is paid for before it is read, so that it waits in the database or the bucket instead
+/// of in memory. Paying in advance gives the peer *credit*, which later sends use up.
 pub(crate) struct PeerMeter {
     account: Arc<SpaceAccount>,
     state: watch::Sender<PeerState>,
@@ -97,8 +97,8 @@ impl PeerMeter {
         !self.try_charge(0)
     }
 
-    /// Charges a message of `bytes` to the peer's prepaid bytes, or else to a payer's allowance. Returns
-    /// false if neither covers the message.
+    /// Charges a message of `bytes` to the peer's prepaid bytes, or else to a payer's allowance.
+    /// Returns false if neither covers the message.
     pub(crate) fn try_send(&self, bytes: u64) -> bool {
         let spend = |credit: u64| credit.checked_sub(bytes);
         let credit = self
@@ -112,8 +112,8 @@ impl PeerMeter {
         self.credit.load(Ordering::Relaxed)
     }
 
-    /// Waits until the minimum rate admits `bytes`, and adds them to the peer's prepaid bytes. Returns
-    /// false if the peer disconnected meanwhile.
+    /// Waits until the minimum rate admits `bytes`, and adds them to the peer's prepaid bytes.
+    /// Returns false if the peer disconnected meanwhile.
     pub(crate) async fn pay(&self, bytes: u64, urgency: Urgency) -> bool {
         let is_paid = self.wait(bytes, urgency).await;
         self.credit.fetch_add(bytes, Ordering::Relaxed);
@@ -137,9 +137,9 @@ impl PeerMeter {
         is_paid
     }
 
-    /// Returns whether a file download may continue with its next part, which takes `bytes` to send. If the
-    /// allowance is used up, the download may continue only if the minimum rate admits the part almost at
-    /// once. The part is then charged in advance.
+    /// Returns whether a file download may continue with its next part, which takes `bytes` to
+    /// send. If the allowance is used up, the download may continue only if the minimum rate admits
+    /// the part almost at once. The part is then charged in advance.
     pub(crate) async fn continue_file(&self, bytes: u64) -> bool {
         !self.is_slowed()
             || timeout(SHORT_WAIT_TIMEOUT, self.pay(bytes, Urgency::Bulk)).await == Ok(true)
@@ -155,8 +155,8 @@ impl PeerMeter {
         is_charged
     }
 
-    /// Waits until the minimum rate admits `bytes`. Returns false if the peer disconnects first. The
-    /// wait restarts if the peer's membership changes, because members have a higher priority.
+    /// Waits until the minimum rate admits `bytes`. Returns false if the peer disconnects first.
+    /// The wait restarts if the peer's membership changes, because members have a higher priority.
     async fn wait(&self, bytes: u64, urgency: Urgency) -> bool {
         let mut changes = self.state.subscribe();
         loop {

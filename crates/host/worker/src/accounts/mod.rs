@@ -46,12 +46,12 @@ pub(crate) use usage::UsageThreshold;
 /// How often usage is written to the database. Other workers learn of the usage from there.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The size of each of the two groups of payers that a worker reports: the payers that use the most memory,
-/// and, among the remaining payers, those with the most sockets.
+/// The size of each of the two groups of payers that a worker reports: the payers that use the most
+/// memory, and, among the remaining payers, those with the most sockets.
 const REPORTED_PAYERS: usize = 20;
 
-/// The most spaces whose payers one statement reads. The store returns at most 64 KiB of subscriptions for
-/// each space.
+/// The most spaces whose payers one statement reads. The store returns at most 64 KiB of
+/// subscriptions for each space.
 const MAX_PAYER_GROUP: usize = 128;
 
 /// The usage of all payers that have an open space on this worker.
@@ -60,7 +60,8 @@ pub(crate) struct Accounts {
     /// `None` if the host does not offer subscriptions.
     policy: Option<SharedPolicy>,
     small_payer_lists: GroupedReader<ContentId, Bounded<Vec<SpacePayer>>>,
-    /// Limits the concurrent reads of the lists of payers that are too large for `small_payer_lists`.
+    /// Limits the concurrent reads of the lists of payers that are too large for
+    /// `small_payer_lists`.
     large_payer_lists: FairSemaphore,
     usage: Mutex<HashMap<SubscriptionId, Arc<PayerUsage>>>,
     index: PayerIndex,
@@ -69,8 +70,8 @@ pub(crate) struct Accounts {
     flush_after: Duration,
     segment_bytes: u64,
     reported: Mutex<Vec<PayerLoad>>,
-    /// The payers of the shares that had the most parked sockets at the last report. `None` if the share's
-    /// payer no longer hosts the space.
+    /// The payers of the shares that had the most parked sockets at the last report. `None` if the
+    /// share's payer no longer hosts the space.
     parked_payers: Mutex<HashMap<u64, Option<SubscriptionId>>>,
 }
 
@@ -114,9 +115,9 @@ impl Payer {
         })
     }
 
-    /// Adds the time that `bytes` would take at the payer's minimum rate to the payer's backlog. The
-    /// payer's later traffic beyond its allowances waits while that backlog is too long. Does nothing if
-    /// the payer has no limits.
+    /// Adds the time that `bytes` would take at the payer's minimum rate to the payer's backlog.
+    /// The payer's later traffic beyond its allowances waits while that backlog is too long. Does
+    /// nothing if the payer has no limits.
     fn charge_rate(&self, bytes: u64) {
         if let Some((_, allowances)) = &self.plan {
             let rate = allowances.minimum_rate(&self.usage.current());
@@ -126,8 +127,8 @@ impl Payer {
 }
 
 impl Accounts {
-    /// Creates the worker's resource accounting. Each space adds its payer to `index` for as long as the
-    /// space is open.
+    /// Creates the worker's resource accounting. Each space adds its payer to `index` for as long
+    /// as the space is open.
     pub(crate) fn new(
         store: Arc<Store>,
         policy: Option<SharedPolicy>,
@@ -194,7 +195,8 @@ impl Accounts {
         Ok(payers)
     }
 
-    /// Reads the subscriptions that host a space, together with those of other spaces if they are few.
+    /// Reads the subscriptions that host a space, together with those of other spaces if they are
+    /// few.
     async fn read_payers(&self, space: ContentId) -> Result<Vec<SpacePayer>, StoreError> {
         if let Bounded::Within(payers) = self.small_payer_lists.read(space, 1).await? {
             return Ok(payers);
@@ -214,8 +216,8 @@ impl Accounts {
         Arc::clone(usage.or_insert_with(|| Arc::new(PayerUsage::new(id))))
     }
 
-    /// Starts the periodic job that writes usage to the database and reports the payers that put the
-    /// most load on this worker.
+    /// Starts the periodic job that writes usage to the database and reports the payers that put
+    /// the most load on this worker.
     pub(crate) fn spawn(
         self: &Arc<Self>,
         runner: &Runner,
@@ -233,9 +235,9 @@ impl Accounts {
         );
     }
 
-    /// Writes to the database the usage that this worker has counted but not yet written, and forgets the
-    /// payers without an open space. A payer's usage is left for a later call if it is below `threshold`
-    /// and the payer still has an open space.
+    /// Writes to the database the usage that this worker has counted but not yet written, and
+    /// forgets the payers without an open space. A payer's usage is left for a later call if it is
+    /// below `threshold` and the payer still has an open space.
     pub(crate) async fn record_usage(&self, threshold: UsageThreshold) -> Result<(), StoreError> {
         let mut due = Vec::new();
         self.usage.lock().retain(|_, usage| {
@@ -249,8 +251,8 @@ impl Accounts {
             !is_unused || pending.is_some()
         });
         due.sort_unstable_by_key(|(usage, _)| usage.id());
-        // Write the usage of at most 100 payers per transaction. A storage reservation locks its payer's
-        // usage row too, and so would have to wait for a long transaction.
+        // Write the usage of at most 100 payers per transaction. A storage reservation locks its
+        // payer's usage row too, and so would have to wait for a long transaction.
         for page in due.chunks(100) {
             let added: Vec<_> = page
                 .iter()
@@ -264,8 +266,9 @@ impl Accounts {
         Ok(())
     }
 
-    /// Returns the payers of the shares with the most parked sockets. A parked socket carries only a hash
-    /// of its payer, so a payer that is new to the list is looked up among those of the socket's space.
+    /// Returns the payers of the shares with the most parked sockets. A parked socket carries only
+    /// a hash of its payer, so a payer that is new to the list is looked up among those of the
+    /// socket's space.
     async fn find_parked_payers(
         &self,
         parked: &HashMap<u64, ParkedShare>,

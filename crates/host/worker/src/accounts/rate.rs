@@ -12,17 +12,18 @@ use parking_lot::Mutex;
 use tokio::sync::{MutexGuard, OwnedMutexGuard};
 use tokio::time::{Duration, Instant};
 
-/// The most bytes that the minimum rate admits in one turn at the head of a queue. This is enough for an
-/// encoded file chunk. Each turn lengthens the payer's backlog, and work may start only while the backlog
-/// is below the limit for its priority. One turn adds far less than the gap between two of those limits, so
-/// it cannot push the backlog over the limit of a higher priority.
+/// The most bytes that the minimum rate admits in one turn at the head of a queue. This is enough
+/// for an encoded file chunk. Each turn lengthens the payer's backlog, and work may start only
+/// while the backlog is below the limit for its priority. One turn adds far less than the gap
+/// between two of those limits, so it cannot push the backlog over the limit of a higher priority.
 pub(super) const MAX_TURN_BYTES: u64 = 512 << 10;
 
 /// A write or a message of up to this many bytes is urgent.
 const MAX_SMALL_BYTES: u64 = 32 << 10;
 
-/// For each [`Priority`], the longest backlog at which its work may still start, in minutes. The backlog is
-/// the time that the minimum rate needs to catch up with the traffic that it has admitted.
+/// For each [`Priority`], the longest backlog at which its work may still start, in minutes. The
+/// backlog is the time that the minimum rate needs to catch up with the traffic that it has
+/// admitted.
 const BURST_MINUTES: [u64; 5] = [10, 20, 120, 130, 140];
 
 /// The urgency of traffic that waits for the minimum rate. Urgent traffic is admitted before bulk
@@ -44,16 +45,17 @@ impl Urgency {
     }
 }
 
-/// The priority of traffic that waits for the minimum rate, as an index into [`BURST_MINUTES`]. A higher
-/// index is served first.
+/// The priority of traffic that waits for the minimum rate, as an index into [`BURST_MINUTES`]. A
+/// higher index is served first.
 #[derive(Clone, Copy)]
 pub(super) struct Priority(usize);
 
 impl Priority {
-    /// Returns the priority for traffic of this scope and urgency. Traffic of non-members in public spaces
-    /// comes last. Within that traffic, and within the rest, urgent work comes before bulk work. Bulk work
-    /// has the same priority in all non-public scopes, because a steady bulk transfer with a higher
-    /// priority would keep the payer's backlog too long for the other bulk work to start.
+    /// Returns the priority for traffic of this scope and urgency. Traffic of non-members in public
+    /// spaces comes last. Within that traffic, and within the rest, urgent work comes before bulk
+    /// work. Bulk work has the same priority in all non-public scopes, because a steady bulk
+    /// transfer with a higher priority would keep the payer's backlog too long for the other bulk
+    /// work to start.
     pub(super) fn new(scope: Scope, urgency: Urgency) -> Priority {
         Priority(match (scope, urgency) {
             (Scope::Public, Urgency::Bulk) => 0,
@@ -97,8 +99,8 @@ impl MinimumRate {
             .saturating_sub(Duration::from_mins(BURST_MINUTES[priority.0]))
     }
 
-    /// Waits for all earlier work of the same priority. The caller is at the head of the queue until
-    /// it drops the guard.
+    /// Waits for all earlier work of the same priority. The caller is at the head of the queue
+    /// until it drops the guard.
     pub(super) async fn queue(&self, priority: Priority) -> MutexGuard<'_, ()> {
         self.queues[priority.0].lock().await
     }
@@ -113,8 +115,8 @@ impl MinimumRate {
         *caught_up_at = Instant::now().max(*caught_up_at) + added;
     }
 
-    /// Replaces this worker's backlog with `backlog`, the total of all workers. The backlog is the time
-    /// that the minimum rate needs to catch up with the traffic that it has admitted.
+    /// Replaces this worker's backlog with `backlog`, the total of all workers. The backlog is the
+    /// time that the minimum rate needs to catch up with the traffic that it has admitted.
     pub(super) fn set_backlog(&self, backlog: Duration) {
         *self.caught_up_at.lock() = Instant::now() + backlog;
     }

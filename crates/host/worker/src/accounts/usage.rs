@@ -11,23 +11,24 @@ use tokio::time::Duration;
 use super::rate::MinimumRate;
 use crate::scheduling::PayerId;
 
-/// The smallest amount of unwritten traffic that is worth a database write, indexed by [`Traffic`]: bytes
-/// of egress, and then the number of bucket writes.
+/// The smallest amount of unwritten traffic that is worth a database write, indexed by [`Traffic`]:
+/// bytes of egress, and then the number of bucket writes.
 const MIN_RECORDED_TRAFFIC: [u64; 2] = [256 << 10, 16];
 const MIN_RECORDED_MICROS: u64 = 100_000;
 const MIN_RECORDED_BACKLOG_MS: u64 = 5_000;
 
-/// The database stores when a payer's traffic was last slowed and when its write was last refused. While
-/// such events keep occurring, they cause one database write in this many seconds.
+/// The database stores when a payer's traffic was last slowed and when its write was last refused.
+/// While such events keep occurring, they cause one database write in this many seconds.
 const HIT_INTERVAL_SECONDS: u64 = 60;
 
-/// How much usage a payer must have accumulated in memory before the usage is written to the database.
+/// How much usage a payer must have accumulated in memory before the usage is written to the
+/// database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UsageThreshold {
     /// Only an amount that is worth a database write.
     Significant,
-    /// Any amount, however small. This threshold is for the last chance to write a payer's usage, such as
-    /// when the payer has no open space left.
+    /// Any amount, however small. This threshold is for the last chance to write a payer's usage,
+    /// such as when the payer has no open space left.
     Any,
 }
 
@@ -106,8 +107,8 @@ impl PayerUsage {
         self.usage.lock().pending.charge(traffic, scope, amount);
     }
 
-    /// Records traffic beyond the payer's allowances. `millis` is the time that the traffic would take at
-    /// the minimum rate.
+    /// Records traffic beyond the payer's allowances. `millis` is the time that the traffic would
+    /// take at the minimum rate.
     pub(super) fn charge_backlog(&self, millis: u64) {
         let pending = &mut self.usage.lock().pending;
         pending.backlog_ms += millis;
@@ -120,8 +121,8 @@ impl PayerUsage {
         self.usage.lock().pending.hits.refused_at = clock::unix_seconds();
     }
 
-    /// Records `basis`, the size in bytes to which the allowances of the payer's paid plan are scaled.
-    /// Does nothing unless `basis` is larger than the value that is already recorded.
+    /// Records `basis`, the size in bytes to which the allowances of the payer's paid plan are
+    /// scaled. Does nothing unless `basis` is larger than the value that is already recorded.
     pub(super) fn record_paid_basis(&self, basis: u64) {
         if basis > self.current().paid_basis {
             self.usage.lock().pending.paid_basis = basis;
@@ -151,8 +152,8 @@ impl PayerUsage {
         (is_large || (includes_small && pending != RecentUsage::default())).then_some(pending)
     }
 
-    /// Records that the usage `added` was written to the database, so that it is not written again. `total`
-    /// is the payer's usage in the database after that write.
+    /// Records that the usage `added` was written to the database, so that it is not written again.
+    /// `total` is the payer's usage in the database after that write.
     pub(super) fn mark_recorded(&self, added: &RecentUsage, total: RecentUsage) {
         let Counters { recorded, pending } = &mut *self.usage.lock();
         let amounts = pending.traffic.as_flattened_mut().iter_mut();

@@ -1,8 +1,8 @@
 //! Parses peers' messages within CPU and memory bounds.
 //!
-//! The other memory budgets count a message by its length. That suits ordinary messages, but parsing
-//! dense JSON such as `[0,0,…]` takes over 30 times its length in memory. This module reserves that
-//! *excess* memory before parsing.
+//! The other memory budgets count a message by its length. That suits ordinary messages, but
+//! parsing dense JSON such as `[0,0,…]` takes over 30 times its length in memory. This module
+//! reserves that *excess* memory before parsing.
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
@@ -25,17 +25,17 @@ use crate::scheduling::{CpuPool, FairSemaphore, Submitter, estimate_micros};
 
 /// Messages longer than this are parsed on the CPU pool instead of on the connection's task.
 const MAX_INLINE_BYTES: usize = 32 << 10;
-/// Messages longer than this are parsed on a thread of their own, which the operating system can preempt.
-/// On the CPU pool, such a message could occupy one of the pool's threads for a second.
+/// Messages longer than this are parsed on a thread of their own, which the operating system can
+/// preempt. On the CPU pool, such a message could occupy one of the pool's threads for a second.
 const MAX_POOLED_BYTES: usize = 1 << 20;
 /// Maximum threads for messages over [`MAX_POOLED_BYTES`] (04 §7.2).
 const MAX_LARGE_PARSES: usize = 4;
 /// An ordinary message has at least this many bytes per JSON value, on average. A denser message
 /// needs a reservation for the excess memory that parsing it takes.
 const BYTES_PER_VALUE: usize = 8;
-/// A parsed message can take more memory than an ordinary message of its length. A connection may hold this
-/// many bytes of such excess memory without a reservation, so that small messages never wait for another
-/// peer.
+/// A parsed message can take more memory than an ordinary message of its length. A connection may
+/// hold this many bytes of such excess memory without a reservation, so that small messages never
+/// wait for another peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
 /// The minimum time between warnings about an unknown sync protocol version. Any peer can cause the
 /// warning, and without this limit could flood the log.
@@ -92,10 +92,10 @@ impl Parser {
         }
     }
 
-    /// Parses one message, which may first have to wait for memory or a thread. The wait ends with an error
-    /// once `disconnected` is cancelled. The front-end stops counting a peer's messages in its memory
-    /// budget when the peer disconnects, so a message that kept waiting would hold memory that no budget
-    /// limits.
+    /// Parses one message, which may first have to wait for memory or a thread. The wait ends with
+    /// an error once `disconnected` is cancelled. The front-end stops counting a peer's messages in
+    /// its memory budget when the peer disconnects, so a message that kept waiting would hold
+    /// memory that no budget limits.
     pub(crate) async fn parse(
         &self,
         from: Submitter,
@@ -194,8 +194,8 @@ impl Parser {
 
 fn excess_memory(text: &[u8]) -> usize {
     let extra_values = count_values(text).saturating_sub(text.len() / BYTES_PER_VALUE);
-    // Count each JSON value twice. The parser collects an array's elements on a stack and then copies them
-    // into the finished array, so two copies exist for a moment.
+    // Count each JSON value twice. The parser collects an array's elements on a stack and then
+    // copies them into the finished array, so two copies exist for a moment.
     extra_values * 2 * size_of::<Value>()
 }
 
@@ -222,8 +222,8 @@ fn parse_message(bytes: &[u8]) -> (PeerMessage, Option<&'static str>) {
 fn parse_sync(payload: Value) -> PeerMessage {
     match Message::from_json(payload) {
         Ok(Message::Versions(mut message)) => {
-            // Dropping large invalid entries can be slow, so drop them here instead of on the space's
-            // task.
+            // Dropping large invalid entries can be slow, so drop them here instead of on the
+            // space's task.
             message.versions.retain(|entry| entry.as_object().is_some());
             PeerMessage::Sync(Message::Versions(message))
         }

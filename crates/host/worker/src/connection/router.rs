@@ -35,8 +35,8 @@ pub(crate) struct RouterHandle {
 }
 
 impl RouterHandle {
-    /// Tells an open space that its database row changed, and waits until the space has disconnected
-    /// the peers that `cause` affects.
+    /// Tells an open space that its database row changed, and waits until the space has
+    /// disconnected the peers that `cause` affects.
     pub(crate) async fn disconnect(&self, space: ContentId, cause: DisconnectCause) {
         let (done, closed) = oneshot::channel();
         let input = Input::Disconnect { cause, done };
@@ -46,8 +46,8 @@ impl RouterHandle {
         let _ = closed.await;
     }
 
-    /// Opens a space without a peer, to restore the space or to derive its read key from its history.
-    /// Returns `None` if opening or restoring failed.
+    /// Opens a space without a peer, to restore the space or to derive its read key from its
+    /// history. Returns `None` if opening or restoring failed.
     pub(crate) async fn restore(&self, space: ContentId) -> Option<RestoreOutcome> {
         let (done, restored) = oneshot::channel();
         let _ = self.commands.send((space, Input::Restore { done })).await;
@@ -183,8 +183,8 @@ impl Router {
                     socket,
                     ticket: ticket.map(Box::new),
                 };
-                // The peer may have a write waiting, so its readers attach while the space opens. After a
-                // handshake, the space wakes them once it knows that the peer may read.
+                // The peer may have a write waiting, so its readers attach while the space opens.
+                // After a handshake, the space wakes them once it knows that the peer may read.
                 if authenticated.is_reattaching() {
                     self.parked.wake(&space);
                 }
@@ -236,15 +236,16 @@ impl Router {
         }
     }
 
-    /// Sends a message to the front-end from a new task, so that the router does not wait for capacity on
-    /// the link.
+    /// Sends a message to the front-end from a new task, so that the router does not wait for
+    /// capacity on the link.
     fn send(&self, message: ToFront) {
         let to_front = self.to_front.clone();
         tokio::spawn(async move { to_front.send(message).await });
     }
 
-    /// Forwards a job's command to a space's task. A restore request opens the space; other commands
-    /// apply only if the space is already open. Every command wakes the space's parked sockets.
+    /// Forwards a job's command to a space's task. A restore request opens the space; other
+    /// commands apply only if the space is already open. Every command wakes the space's parked
+    /// sockets.
     fn handle_command(&mut self, space: ContentId, input: Input) {
         self.parked.wake(&space);
         match input {
@@ -283,15 +284,15 @@ impl Router {
     /// connection can still send to it.
     fn reap(&mut self, ended: Result<EndedTask, tokio::task::JoinError>) {
         let Ok((space, inputs)) = ended else {
-            // Forget the failed task. Its connections need no cleanup here: each one closes itself when it
-            // finds the task's channel closed. The next peer that joins reopens the space.
+            // Forget the failed task. Its connections need no cleanup here: each one closes itself
+            // when it finds the task's channel closed. The next peer that joins reopens the space.
             tracing::error!("a space's task failed; its peers will reconnect");
             self.spaces.retain(|_, task| !task.is_closed());
             return;
         };
-        // Restart the task if an input is waiting or may still arrive. The router itself holds one sender
-        // of the input channel, so a count above one means that a connection or a job's command can still
-        // send.
+        // Restart the task if an input is waiting or may still arrive. The router itself holds one
+        // sender of the input channel, so a count above one means that a connection or a job's
+        // command can still send.
         if inputs.sender_strong_count() > 1 || !inputs.is_empty() {
             self.start(space, inputs);
         } else {

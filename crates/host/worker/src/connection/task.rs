@@ -1,9 +1,9 @@
 //! The task of one connection: parses a peer's messages in order and forwards them to the space's
 //! task.
 //!
-//! The link's flow-control window limits how many messages are queued for a connection. While the space is
-//! busy, the worker returns no credit, so the front-end stops reading the socket. The router therefore
-//! never has to wait for a connection.
+//! The link's flow-control window limits how many messages are queued for a connection. While the
+//! space is busy, the worker returns no credit, so the front-end stops reading the socket. The
+//! router therefore never has to wait for a connection.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use super::parser::{ParseError, Parser, UNRESERVED_BYTES};
 use crate::scheduling::Submitter;
 use crate::space::{AuthenticatedPeer, Barrier, Input};
 
-/// The most messages that may wait for a connection's task. The queue can hold a full link window of
-/// the smallest sync messages, so a burst causes backpressure instead of closing the socket.
+/// The most messages that may wait for a connection's task. The queue can hold a full link window
+/// of the smallest sync messages, so a burst causes backpressure instead of closing the socket.
 const QUEUE_CAPACITY: usize = link::INBOUND_WINDOW / 64;
 
 /// The router's handle to a connection's task.
@@ -99,8 +99,8 @@ impl Connection {
         !result.is_err_and(|error| error.is_full())
     }
 
-    /// Tells the connection's task that the front-end dropped a message from the peer because it was too
-    /// large.
+    /// Tells the connection's task that the front-end dropped a message from the peer because it
+    /// was too large.
     pub(super) fn report_oversized(&mut self) {
         let _ = self.messages.try_send(InboundMessage::Oversized);
     }
@@ -131,8 +131,8 @@ impl Task {
     ) -> Result<(), Close> {
         let connection = self.connection;
         self.send(Input::Join(authenticated)).await?;
-        // Forward credit concurrently with messages. While a message waits for the engine, the engine may
-        // need credit to make progress.
+        // Forward credit concurrently with messages. While a message waits for the engine, the
+        // engine may need credit to make progress.
         let result = tokio::select! {
             biased;
             () = self.space.closed() => Err(Close::InternalError),
@@ -168,9 +168,9 @@ impl Task {
             })
         };
 
-        // The bytes of memory that the forwarded messages use beyond ordinary messages of the same length.
-        // The count restarts whenever the space confirms, by dropping a `Barrier`, that it has handled
-        // them.
+        // The bytes of memory that the forwarded messages use beyond ordinary messages of the same
+        // length. The count restarts whenever the space confirms, by dropping a `Barrier`, that it
+        // has handled them.
         let mut excess = 0;
         while let Some(next) = inbound.next().await {
             let InboundMessage::Message(bytes) = next else {
@@ -180,8 +180,8 @@ impl Task {
 
             let length = bytes.len();
             let span = span!(None, "receive", bytes = length);
-            // Box the parser's future. Otherwise its state would be part of every connection's task, and
-            // would take memory even while the connection is idle.
+            // Box the parser's future. Otherwise its state would be part of every connection's
+            // task, and would take memory even while the connection is idle.
             let parsing = Box::pin(self.parser.parse(self.from, bytes, &self.disconnected));
             let parsed = match parsing.instrument(span!(&span, "parse")).await {
                 Ok(parsed) => parsed,

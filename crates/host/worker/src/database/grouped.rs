@@ -1,8 +1,8 @@
-//! Runs the small reads of many spaces as one statement, because a statement costs the database as much as
-//! dozens of rows.
+//! Runs the small reads of many spaces as one statement, because a statement costs the database as
+//! much as dozens of rows.
 //!
-//! The requests that queue while one statement runs form the next group. Groups therefore grow with the
-//! load, and a single request waits for no timer.
+//! The requests that queue while one statement runs form the next group. Groups therefore grow with
+//! the load, and a single request waits for no timer.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tracing::{Instrument, Span};
 /// The most requests that can wait in the queue of a [`GroupedReader`].
 const QUEUE_CAPACITY: usize = 16_384;
 
-/// The most times that a failing group of reads or commits is halved to find the spaces with corrupt data.
-/// Needing more splits suggests that the whole database is failing.
+/// The most times that a failing group of reads or commits is halved to find the spaces with
+/// corrupt data. Needing more splits suggests that the whole database is failing.
 pub(crate) const MAX_SPLITS: usize = 32;
 
 /// A store operation that returns one answer for each request, in order.
@@ -26,8 +26,8 @@ pub(crate) type ListRead<Request, Answer> =
 /// Receives the answer to one request of a group.
 pub(crate) type ReadReply<Answer> = oneshot::Sender<StoreResult<Answer>>;
 
-/// Submits requests to a background task, which runs them in groups, one statement at a time. A request is
-/// always answered by a statement that began after the request was submitted.
+/// Submits requests to a background task, which runs them in groups, one statement at a time. A
+/// request is always answered by a statement that began after the request was submitted.
 pub(crate) struct GroupedReader<Request, Answer> {
     queue: mpsc::Sender<Queued<Request, Answer>>,
 }
@@ -44,8 +44,8 @@ where
     Request: Send + Sync + 'static,
     Answer: Send + 'static,
 {
-    /// Starts the task, which ends when the reader is dropped. A group takes no more requests once their
-    /// weights add up to `max_weight`.
+    /// Starts the task, which ends when the reader is dropped. A group takes no more requests once
+    /// their weights add up to `max_weight`.
     pub(crate) fn start(
         store: &Arc<Store>,
         read: ListRead<Request, Answer>,
@@ -56,12 +56,13 @@ where
         GroupedReader { queue }
     }
 
-    /// Returns the answer to `request`. `weight` bounds the request's cost, in the unit of `max_weight`.
-    /// Cancel-safe.
+    /// Returns the answer to `request`. `weight` bounds the request's cost, in the unit of
+    /// `max_weight`. Cancel-safe.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] at once if the queue is full, so that requests do not pile up while the
-    /// database hangs. [`StoreError::Corrupt`] only if this request's own data is corrupt.
+    /// [`StoreError::Unavailable`] at once if the queue is full, so that requests do not pile up
+    /// while the database hangs. [`StoreError::Corrupt`] only if this request's own data is
+    /// corrupt.
     pub(crate) async fn read(&self, request: Request, weight: usize) -> StoreResult<Answer> {
         let (reply, answer) = oneshot::channel();
         let queued = Queued {
@@ -103,8 +104,9 @@ async fn run<Request, Answer>(
     }
 }
 
-/// Runs the requests of `group` as one statement, and sends each its answer. If the statement meets corrupt
-/// data or panics, the group is halved and retried, so that only the affected request fails.
+/// Runs the requests of `group` as one statement, and sends each its answer. If the statement meets
+/// corrupt data or panics, the group is halved and retried, so that only the affected request
+/// fails.
 pub(crate) async fn read_group<Request, Answer>(
     store: &Store,
     read: ListRead<Request, Answer>,
@@ -135,7 +137,8 @@ pub(crate) async fn read_group<Request, Answer>(
                     groups.push((requests, replies));
                     continue;
                 }
-                // Do not report corrupt data, because most of these requests may be for intact spaces.
+                // Do not report corrupt data, because most of these requests may be for intact
+                // spaces.
                 unavailable("too many reads of one group failed")
             }
             Ok(Err(error)) => error,

@@ -1,8 +1,9 @@
 //! Tracks database outages for the log and `/ready`.
 //!
-//! A database can fail in part: with a full disk, it rejects commits but serves reads and lease renewals.
-//! Failures are therefore tracked per kind of operation. Each failure also schedules a probe, which is a
-//! test write. Probes keep the outage state current while a host that is not ready gets no traffic.
+//! A database can fail in part: with a full disk, it rejects commits but serves reads and lease
+//! renewals. Failures are therefore tracked per kind of operation. Each failure also schedules a
+//! probe, which is a test write. Probes keep the outage state current while a host that is not
+//! ready gets no traffic.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,17 +12,19 @@ use parking_lot::Mutex;
 use store::{OperationKind, Store, StoreError};
 use tokio::time::{Duration, Instant, timeout};
 
-/// A database outage counts as over after this long without a failure. One success is not enough: the
-/// connection pool discovers its dead connections one at a time, so more failures can follow a success.
+/// A database outage counts as over after this long without a failure. One success is not enough:
+/// the connection pool discovers its dead connections one at a time, so more failures can follow a
+/// success.
 const RECOVERY_PERIOD: Duration = Duration::from_secs(1);
-/// Failures further apart than this do not count as consecutive. The engine retries a failed commit at
-/// least every 5 s, so the retries of a commit that keeps failing always count as consecutive.
+/// Failures further apart than this do not count as consecutive. The engine retries a failed commit
+/// at least every 5 s, so the retries of a commit that keeps failing always count as consecutive.
 const MAX_FAILURE_GAP: Duration = Duration::from_secs(15);
-/// If a kind of operation has not failed again within this time, its last failure no longer prevents an
-/// outage from counting as over.
+/// If a kind of operation has not failed again within this time, its last failure no longer
+/// prevents an outage from counting as over.
 const FAILURE_EXPIRY: Duration = Duration::from_secs(60);
-/// The timeout of a probe, which is a test write to the database. The sum of this timeout and the interval
-/// between probes must stay below [`MAX_FAILURE_GAP`], so that failed probes count as consecutive.
+/// The timeout of a probe, which is a test write to the database. The sum of this timeout and the
+/// interval between probes must stay below [`MAX_FAILURE_GAP`], so that failed probes count as
+/// consecutive.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The error of an operation that the worker stopped waiting for.
@@ -31,8 +34,8 @@ fn timed_out() -> StoreError {
     )
 }
 
-/// A kind of operation whose failures are tracked separately. When an operation succeeds, the monitor
-/// clears the failures of that kind, and of every kind that compares as less than it.
+/// A kind of operation whose failures are tracked separately. When an operation succeeds, the
+/// monitor clears the failures of that kind, and of every kind that compares as less than it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Operation {
     Store(OperationKind),
@@ -49,14 +52,14 @@ pub(crate) struct StoreMonitor {
 }
 
 impl StoreMonitor {
-    /// Creates a monitor. `lease` is the duration of a shard's lease. It determines how long operations
-    /// must keep failing before the host reports that it is not ready.
+    /// Creates a monitor. `lease` is the duration of a shard's lease. It determines how long
+    /// operations must keep failing before the host reports that it is not ready.
     pub(crate) fn new(lease: Duration) -> StoreMonitor {
         StoreMonitor {
             outage: Mutex::new(None),
             probe_due: AtomicBool::new(false),
-            // A lease that is not renewed is paused after two thirds of its duration. Use the same fraction
-            // for the time after which failures make the host unready.
+            // A lease that is not renewed is paused after two thirds of its duration. Use the same
+            // fraction for the time after which failures make the host unready.
             grace: lease.min(MAX_FAILURE_GAP) * 2 / 3,
         }
     }
@@ -105,8 +108,8 @@ impl StoreMonitor {
         Some(self.outage.lock().as_ref()?.logged_cause.clone())
     }
 
-    /// Returns the cause of a failure that is still occurring, and has lasted long enough for the host to
-    /// report that it is not ready. Returns `None` if there is no such failure.
+    /// Returns the cause of a failure that is still occurring, and has lasted long enough for the
+    /// host to report that it is not ready. Returns `None` if there is no such failure.
     pub(crate) fn persistent_failure(&self) -> Option<String> {
         let outage = self.outage.lock();
         let streak = outage.as_ref()?.streaks.values().rfind(|streak| {
@@ -117,8 +120,8 @@ impl StoreMonitor {
 
     fn record_failure(&self, operation: Operation, error: &StoreError) {
         self.probe_due.store(true, Ordering::Relaxed);
-        // Corrupt data and aborted transactions may concern a single space. The probe checks whether
-        // they affect all spaces.
+        // Corrupt data and aborted transactions may concern a single space. The probe checks
+        // whether they affect all spaces.
         let is_isolated = operation != Operation::Probe
             && matches!(error, StoreError::Corrupt(_) | StoreError::Aborted(_));
         if is_isolated && matches!(error, StoreError::Corrupt(_)) {
@@ -167,9 +170,9 @@ impl StoreMonitor {
     fn record_success(&self, operation: Operation) {
         let mut guard = self.outage.lock();
         let Some(outage) = &mut *guard else { return };
-        // Ignore a successful probe (a test write) unless probes have been failing too. Otherwise the fault
-        // is one that the probe does not detect, so the probe's success does not show that the outage has
-        // ended.
+        // Ignore a successful probe (a test write) unless probes have been failing too. Otherwise
+        // the fault is one that the probe does not detect, so the probe's success does not show
+        // that the outage has ended.
         if operation == Operation::Probe && !outage.streaks.contains_key(&operation) {
             return;
         }

@@ -129,9 +129,9 @@ impl Multiparts {
     /// Returns the shared slot for a file's multipart upload. The first part that locks the slot
     /// starts the upload.
     fn slot(&mut self, file: FileRef) -> Arc<Mutex<Option<Multipart>>> {
-        // Evict the entries of other files that no part is using, because they can be reloaded from the
-        // store. Keep this file's entry even if it is unused. Otherwise each part of the file could cause a
-        // reload, and each reload reads the rows of all the parts uploaded so far.
+        // Evict the entries of other files that no part is using, because they can be reloaded from
+        // the store. Keep this file's entry even if it is unused. Otherwise each part of the file
+        // could cause a reload, and each reload reads the rows of all the parts uploaded so far.
         self.0
             .retain(|other, slot| *other == file || Arc::strong_count(slot) > 1);
         Arc::clone(self.0.entry(file).or_default())
@@ -266,8 +266,8 @@ impl Upload {
         if recorded.await? {
             return Ok(UploadOutcome::Stored);
         }
-        // The store did not record the part: either no version references the file any more, or the upload
-        // was restarted. Clear the cached upload, so that it is read from the store again.
+        // The store did not record the part: either no version references the file any more, or the
+        // upload was restarted. Clear the cached upload, so that it is read from the store again.
         *self.multipart.lock().await = None;
         Ok(UploadOutcome::Expired)
     }
@@ -282,8 +282,8 @@ impl Upload {
         else {
             return Ok(UploadOutcome::NotWanted);
         };
-        // Check the number of parts here: object stores complete an upload with whichever parts they
-        // are given, even if some are missing.
+        // Check the number of parts here: object stores complete an upload with whichever parts
+        // they are given, even if some are missing.
         let count = self.file.size.div_ceil(FILE_PART_BYTES);
         let Some(name) = upload.filter(|_| parts.len() as u64 == count) else {
             return Ok(UploadOutcome::Expired);
@@ -303,8 +303,8 @@ impl Upload {
         }
     }
 
-    /// Handles a multipart upload that no longer exists in the bucket, by deleting the store's record of
-    /// the parts that were uploaded.
+    /// Handles a multipart upload that no longer exists in the bucket, by deleting the store's
+    /// record of the parts that were uploaded.
     async fn reset_multipart(&self, expired: &Multipart) -> Result<UploadOutcome, UploadError> {
         let mut upload = self.multipart.lock().await;
         *upload = None;
@@ -331,8 +331,8 @@ impl Upload {
         })
     }
 
-    /// Resumes or starts the file's multipart upload. Returns `None` if no version references the file any
-    /// more.
+    /// Resumes or starts the file's multipart upload. Returns `None` if no version references the
+    /// file any more.
     async fn ensure_multipart(&self) -> Result<Option<Multipart>, UploadError> {
         let mut upload = self.multipart.lock().await;
         if let Some(upload) = &*upload {
@@ -347,8 +347,8 @@ impl Upload {
             return Ok(upload.clone());
         }
         let location = self.location(writer);
-        // Write the chunk list first. An upload that resumes after a restart needs the list to verify
-        // the remaining parts.
+        // Write the chunk list first. An upload that resumes after a restart needs the list to
+        // verify the remaining parts.
         self.bucket().put_chunk_list(&location, &self.list).await?;
         let name = self.bucket().begin_upload(&location).await?;
         let store = self.store();
@@ -362,9 +362,9 @@ impl Upload {
         Ok(upload.clone())
     }
 
-    /// Records in the store where the file will be in the bucket, unless that is already recorded. This
-    /// step comes before any bytes are uploaded. The location stays the same if the shard changes owner.
-    /// Returns `None` if no version references the file any more.
+    /// Records in the store where the file will be in the bucket, unless that is already recorded.
+    /// This step comes before any bytes are uploaded. The location stays the same if the shard
+    /// changes owner. Returns `None` if no version references the file any more.
     async fn ensure_recorded(&self) -> Result<Option<FileUpload>, UploadError> {
         let store = self.store();
         let turn = self.store_turn().await;
@@ -375,9 +375,9 @@ impl Upload {
         drop(turn);
 
         let writer = self.writer().await?;
-        // Have the version that references the file flushed to the bucket without the usual delay. If the
-        // version were only in the database, a database rollback could lose it, and the uploaded file would
-        // then look unused.
+        // Have the version that references the file flushed to the bucket without the usual delay.
+        // If the version were only in the database, a database rollback could lose it, and the
+        // uploaded file would then look unused.
         self.uploader.flush_queue.expedite(self.space);
 
         let _turn = self.store_turn().await;

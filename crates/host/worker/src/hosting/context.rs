@@ -10,13 +10,13 @@ use crate::database::StoreMonitor;
 
 /// The dependencies for hosting spaces on behalf of subscriptions.
 pub struct Hosting {
-    /// The store for subscriptions and passes. It must use the same database as the store in which the
-    /// worker keeps its spaces.
+    /// The store for subscriptions and passes. It must use the same database as the store in which
+    /// the worker keeps its spaces.
     pub store: Arc<Store>,
     /// Requirements and quotas for carry spaces.
     pub policy: SharedPolicy,
-    /// The key with which account and session ids are hashed when writers and readers are counted for
-    /// the shared-space limit.
+    /// The key with which account and session ids are hashed when writers and readers are counted
+    /// for the shared-space limit.
     pub secret: Arc<BucketSecret>,
 }
 

@@ -7,11 +7,11 @@ use store::{StoreError, SubscriptionChange, WriteOutcome};
 
 use super::context::HostingContext;
 
-/// Ends the service of those `subscriptions` through which `account` attached `carry_space`, because the
-/// account has closed that carry space. The paid periods stay unchanged. `closed_at` is the date of the
-/// record that closed the carry space, in Unix seconds. A subscription that has resumed since that date is
-/// left alone: apps also close a carry space when its subscription lapses, and that old record must not end
-/// the resumed service.
+/// Ends the service of those `subscriptions` through which `account` attached `carry_space`,
+/// because the account has closed that carry space. The paid periods stay unchanged. `closed_at` is
+/// the date of the record that closed the carry space, in Unix seconds. A subscription that has
+/// resumed since that date is left alone: apps also close a carry space when its subscription
+/// lapses, and that old record must not end the resumed service.
 ///
 /// # Errors
 /// If the store fails. The closing record stays pending and is retried.

@@ -1,8 +1,8 @@
 //! The worker's part of subscription hosting (08 §10, §11): it applies the passes in its shards'
 //! carry spaces and expires orphaned spaces.
 //!
-//! A crash loses no work. The store updates a space's hosting state in the same transaction as the change
-//! that causes the update, and a pass stays marked as pending until it has been applied.
+//! A crash loses no work. The store updates a space's hosting state in the same transaction as the
+//! change that causes the update, and a pass stays marked as pending until it has been applied.
 
 mod context;
 mod detach;

@@ -1,4 +1,5 @@
-//! Expires orphaned spaces and waiting versions after their retention period, and strips spaces (08 §16).
+//! Expires orphaned spaces and waiting versions after their retention period, and strips spaces
+//! (08 §16).
 
 use minca_record::content_id::ContentId;
 use store::{Lease, StoreError};
@@ -49,8 +50,8 @@ pub(crate) async fn expire_waiting(
     Ok(count)
 }
 
-/// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*` collections,
-/// and still have application records whose retention period is over.
+/// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*`
+/// collections, and still have application records whose retention period is over.
 pub(crate) async fn spaces_to_strip(
     hosting: &HostingContext,
     lease: &Lease,
@@ -64,8 +65,9 @@ pub(crate) async fn spaces_to_strip(
     hosting.read(spaces).await
 }
 
-/// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry space.
-/// Returns true if nothing more can be removed now, and false if the caller should call again.
+/// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry
+/// space. Returns true if nothing more can be removed now, and false if the caller should call
+/// again.
 pub(crate) async fn strip(
     hosting: &HostingContext,
     lease: &Lease,

@@ -1,12 +1,12 @@
 //! Applies passes (08 §10.2): a space named in an account's carry space becomes hosted.
 //!
-//! A commit marks the passes that it writes as *pending*, which means that they have yet to be applied. An
-//! access change marks all passes of the carry space as pending, because it may withdraw or reinstate any
-//! of them.
+//! A commit marks the passes that it writes as *pending*, which means that they have yet to be
+//! applied. An access change marks all passes of the carry space as pending, because it may
+//! withdraw or reinstate any of them.
 //!
 //! A carry space applies its pending passes when it opens and after each commit, before any peer
-//! learns of the commit ([`PassApplier::apply`]). A background job applies the passes that are still
-//! pending after a crash or an attach.
+//! learns of the commit ([`PassApplier::apply`]). A background job applies the passes that are
+//! still pending after a crash or an attach.
 //!
 //! Records of short links (06 §4.2) are marked as pending in the same way. Applying one copies the
 //! link to where the relay mailbox looks it up.
@@ -44,15 +44,15 @@ use crate::scheduling::{FairSemaphore, SpaceLocks, Submitter, estimate_micros};
 const PAGE_SIZE: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The number of carry spaces for which the `Readers` that decrypt their records are cached. Each entry
-/// takes a few hundred bytes.
+/// The number of carry spaces for which the `Readers` that decrypt their records are cached. Each
+/// entry takes a few hundred bytes.
 const CACHED_READERS: usize = 2_048;
 
 /// The estimated CPU time to check and decrypt one pass, in microseconds.
 const PASS_MICROS: u64 = 200;
 
-/// For each carry space, the `Readers` that decrypt its records, and the attachments from which they were
-/// built. The readers are cached because building one verifies signatures.
+/// For each carry space, the `Readers` that decrypt its records, and the attachments from which
+/// they were built. The readers are cached because building one verifies signatures.
 type ReaderCache = Mutex<Cache<ContentId, (Arc<[Carry]>, Readers)>>;
 
 /// Whether a commit in a carry space may change the effect of its passes.
@@ -63,8 +63,8 @@ pub(crate) fn may_change_passes(batch: &Batch) -> bool {
             || row.key.starts_with(LINK_KEY_PREFIX)
             || is_access_collection(&row.collection.as_str().into())
     };
-    // When a batch adds a body to a stored stub, it does not say which collection the stub is in. Assume
-    // that every such body may belong to a pass.
+    // When a batch adds a body to a stored stub, it does not say which collection the stub is in.
+    // Assume that every such body may belong to a pass.
     !batch.add_bodies.is_empty() || batch.inserts.iter().any(is_relevant)
 }
 
@@ -76,8 +76,8 @@ pub(crate) struct PassApplier {
     accounts: Arc<Accounts>,
     histories: Arc<HistoryLoader>,
     locks: SpaceLocks,
-    /// Lets only one large access history be loaded at a time, because these loads are not covered by
-    /// the memory budget of open spaces.
+    /// Lets only one large access history be loaded at a time, because these loads are not covered
+    /// by the memory budget of open spaces.
     long_history: FairSemaphore,
     readers: ReaderCache,
     retries: Queue<ContentId>,
@@ -92,12 +92,13 @@ struct PageContext<'a> {
     /// The subscriptions that have the carry space attached.
     subscriptions: Vec<Subscription>,
     tracker: QuotaTracker,
-    /// The read key of each pass that the store has already recorded, indexed by the pass's record key.
+    /// The read key of each pass that the store has already recorded, indexed by the pass's record
+    /// key.
     reader_keys: HashMap<String, String>,
     account: Arc<SpaceAccount>,
-    /// Whether the host has spaces that were restored from the bucket and that have no reference yet. If
-    /// so, a deleted pass must be applied to the store even if the store never recorded that pass, because
-    /// the pass may cause such a space to be retained.
+    /// Whether the host has spaces that were restored from the bucket and that have no reference
+    /// yet. If so, a deleted pass must be applied to the store even if the store never recorded
+    /// that pass, because the pass may cause such a space to be retained.
     has_unclaimed_spaces: bool,
     /// The passes that are recorded in the store and whose effect has not changed.
     unchanged_recorded: Vec<ChangedPass>,
@@ -151,8 +152,8 @@ impl PassApplier {
             if passes.len() < rows || spaces.len() == limit {
                 return Ok(spaces);
             }
-            // One carry space's passes can fill the whole result. Read more rows, so that the other carry
-            // spaces are found too.
+            // One carry space's passes can fill the whole result. Read more rows, so that the other
+            // carry spaces are found too.
             rows *= 8;
         }
     }
@@ -168,11 +169,12 @@ impl PassApplier {
         carry_space: ContentId,
     ) -> Result<(), StoreError> {
         let applier = Arc::clone(self);
-        // Run in a separate task, which continues even if the caller stops polling this future. Otherwise
-        // the work could be suspended while it holds the carry space's lock or an open transaction.
+        // Run in a separate task, which continues even if the caller stops polling this future.
+        // Otherwise the work could be suspended while it holds the carry space's lock or an open
+        // transaction.
         let task = tokio::spawn(async move {
-            // After an error, queue the carry space for the background job. The caller may retry too, but
-            // its future can be dropped before it does.
+            // After an error, queue the carry space for the background job. The caller may retry
+            // too, but its future can be dropped before it does.
             let retry = |_: &StoreError| applier.retries.trigger(carry_space);
             while applier
                 .apply_page(&lease, carry_space)
@@ -195,16 +197,17 @@ impl PassApplier {
         let _ = apply.retry(backoff).await;
     }
 
-    /// Applies one page of a carry space's pending passes, oldest first. Returns false if no pass was
-    /// pending or some could not be applied, and true if the caller should continue with the next
-    /// page. If no pass was pending, completes the carry space's pending suspension, if it has one.
+    /// Applies one page of a carry space's pending passes, oldest first. Returns false if no pass
+    /// was pending or some could not be applied, and true if the caller should continue with the
+    /// next page. If no pass was pending, completes the carry space's pending suspension, if it has
+    /// one.
     pub(crate) async fn apply_page(
         &self,
         lease: &Lease,
         carry_space: ContentId,
     ) -> Result<bool, StoreError> {
-        // Take the carry space's lock before reading the pending passes. Otherwise a concurrent call could
-        // apply an outdated version of a pass over a newer one.
+        // Take the carry space's lock before reading the pending passes. Otherwise a concurrent
+        // call could apply an outdated version of a pass over a newer one.
         let _lock = self.locks.lock(carry_space).await;
         let store = self.hosting.store();
         let changed = store.changed_passes_in(&carry_space, PAGE_SIZE);
@@ -292,8 +295,8 @@ impl PassApplier {
         // Notify the shard owners even after an error, because some passes may have been written.
         self.control.notify().await;
         if limits.charges_offline_time {
-            // Request a billing review, because a pass for a space that is offline takes effect only
-            // in a review.
+            // Request a billing review, because a pass for a space that is offline takes effect
+            // only in a review.
             self.control.publish(Topic::Subscriptions).await;
         }
         result
@@ -377,9 +380,9 @@ impl PassApplier {
         Ok(is_done)
     }
 
-    /// Returns the record keys of the `passes` that an unauthorized version may have overwritten. `records`
-    /// has the meaning of the passes' current versions. A key that identifies no known space is left out,
-    /// because the account's superseded version could not host anything.
+    /// Returns the record keys of the `passes` that an unauthorized version may have overwritten.
+    /// `records` has the meaning of the passes' current versions. A key that identifies no known
+    /// space is left out, because the account's superseded version could not host anything.
     async fn overwritten_keys(
         &self,
         context: &PageContext<'_>,
@@ -405,9 +408,9 @@ impl PassApplier {
         Ok(keys)
     }
 
-    /// Finds the account's own latest version of each pass in `keys`, and hands `opened` back. Returns
-    /// `None` if a version is missing or damaged. The passes must then stay pending, because that version
-    /// may be the account's.
+    /// Finds the account's own latest version of each pass in `keys`, and hands `opened` back.
+    /// Returns `None` if a version is missing or damaged. The passes must then stay pending,
+    /// because that version may be the account's.
     async fn read_own_versions(
         &self,
         context: &PageContext<'_>,
@@ -431,7 +434,8 @@ impl PassApplier {
                 self.damage.trigger((carry_space, Damage::CorruptRows));
                 return Ok(None);
             }
-            // The byte limit may have cut off the last versions. The next page then starts with them.
+            // The byte limit may have cut off the last versions. The next page then starts with
+            // them.
             let found: Vec<ContentId> = versions.iter().map(|version| version.id).collect();
             if found.is_empty() || !ids.starts_with(&found) {
                 return Ok(None);
@@ -489,8 +493,8 @@ impl PassApplier {
                 return Ok(());
             }
             PassRecord::Pass(parsed) => ("valid", Some(NewSpace::from(parsed.space()))),
-            // If a pass cannot be read, keep hosting the space that it named before. The pass's record key
-            // still identifies that space.
+            // If a pass cannot be read, keep hosting the space that it named before. The pass's
+            // record key still identifies that space.
             PassRecord::Unreadable => {
                 let store = self.hosting.store();
                 let stored = store.space_by_pass_key(&context.carry_space, &pass.key);
@@ -554,8 +558,8 @@ impl PassApplier {
         self.hosting.write(written).await
     }
 
-    /// Handles the `carry:closed` record, with which an account says that it has left this host. `closed`
-    /// is that account and the record's date, in Unix seconds.
+    /// Handles the `carry:closed` record, with which an account says that it has left this host.
+    /// `closed` is that account and the record's date, in Unix seconds.
     async fn close(
         &self,
         context: &mut PageContext<'_>,
@@ -568,8 +572,8 @@ impl PassApplier {
         self.write(context, closing, None).await
     }
 
-    /// Returns the readers that decrypt a carry space's records, from the cache if possible. Returns
-    /// `None` if building them panics.
+    /// Returns the readers that decrypt a carry space's records, from the cache if possible.
+    /// Returns `None` if building them panics.
     async fn readers(
         &self,
         account: &Arc<SpaceAccount>,

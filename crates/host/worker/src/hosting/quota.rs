@@ -13,8 +13,8 @@ pub(super) struct QuotaTracker {
     usage: Usage,
     /// Spaces by the record key of their pass.
     by_key: HashMap<String, ContentId>,
-    /// The total bytes that are already stored for the spaces whose passes were added since `usage` was
-    /// read.
+    /// The total bytes that are already stored for the spaces whose passes were added since `usage`
+    /// was read.
     added_bytes: u64,
 }
 
@@ -31,16 +31,16 @@ impl QuotaTracker {
         }
     }
 
-    /// Whether the pass at `key` must be checked with [`QuotaTracker::exceeds_ceiling`]. That is the case
-    /// if the pass is new and the free plan's ceiling applies to the account.
+    /// Whether the pass at `key` must be checked with [`QuotaTracker::exceeds_ceiling`]. That is
+    /// the case if the pass is new and the free plan's ceiling applies to the account.
     pub(super) fn has_ceiling_for(&self, key: &str) -> bool {
         self.limits.free_ceiling().is_some() && !self.by_key.contains_key(key)
     }
 
-    /// Returns whether a new pass would take a free account over its ceiling. `bytes` is the size that the
-    /// pass's space already has on this host. If the space fits, `bytes` is added to the account's usage.
-    /// Without this check, a space of any size could stay hosted for free, because one new free account
-    /// after another could add a pass for it.
+    /// Returns whether a new pass would take a free account over its ceiling. `bytes` is the size
+    /// that the pass's space already has on this host. If the space fits, `bytes` is added to the
+    /// account's usage. Without this check, a space of any size could stay hosted for free, because
+    /// one new free account after another could add a pass for it.
     pub(super) fn exceeds_ceiling(&mut self, bytes: u64) -> bool {
         let hosted = self
             .usage
@@ -57,9 +57,9 @@ impl QuotaTracker {
         exceeds
     }
 
-    /// Adds the space that the pass at `key` names. Returns `Some(false)` if the space can be hosted now,
-    /// and `Some(true)` if it must wait for quota. Returns `None` if the pass is ignored because the carry
-    /// space has too many passes.
+    /// Adds the space that the pass at `key` names. Returns `Some(false)` if the space can be
+    /// hosted now, and `Some(true)` if it must wait for quota. Returns `None` if the pass is
+    /// ignored because the carry space has too many passes.
     pub(super) fn add(&mut self, key: &str, space: ContentId) -> Option<bool> {
         if !self.by_key.contains_key(key) {
             if self.usage.passed.len() >= MAX_PASSES {
@@ -84,9 +84,9 @@ impl QuotaTracker {
         Some(!is_hosted)
     }
 
-    /// Whether the pass at `key` is already recorded as hosted or as waiting for quota. A waiting pass
-    /// counts because applying it again is unnecessary: a billing review starts hosting its space once the
-    /// quota allows.
+    /// Whether the pass at `key` is already recorded as hosted or as waiting for quota. A waiting
+    /// pass counts because applying it again is unnecessary: a billing review starts hosting its
+    /// space once the quota allows.
     pub(super) fn is_in_effect(&self, key: &str) -> bool {
         let space = self.by_key.get(key);
         let mut passed = self

@@ -17,8 +17,8 @@ use minca_record::requirement::required_for_account;
 use minca_record::version::{VerifiedVersion, supersedes};
 use rows::StoredVersion;
 
-/// The readers that decrypt a carry space's records. There is one reader for each subscription that has
-/// attached the carry space.
+/// The readers that decrypt a carry space's records. There is one reader for each subscription that
+/// has attached the carry space.
 pub(super) type Readers = Arc<[CarrySpaceReader]>;
 
 /// Builds a reader for each attachment of a carry space. An attachment holds an invite to the carry
@@ -41,18 +41,18 @@ pub(super) enum PassRecord {
     /// An account has closed the carry space. The fields are that account and the timestamp of the
     /// closing version, in Unix seconds.
     Closed(Did, u64),
-    /// The body cannot be decrypted or parsed, so the meaning is unknown. This is never treated as a
-    /// deletion.
+    /// The body cannot be decrypted or parsed, so the meaning is unknown. This is never treated as
+    /// a deletion.
     Unreadable,
     /// The pass was deleted. The value is the timestamp of the deleting version, in Unix seconds.
     Deleted(u64),
     /// The record hosts nothing: the version does not stand, or is not in the collection of passes.
     Removed,
-    /// The version lacks the authority of the account that attached the carry space. It can neither add nor
-    /// remove a pass, so the account's own latest version decides ([`OwnVersions`]).
+    /// The version lacks the authority of the account that attached the carry space. It can neither
+    /// add nor remove a pass, so the account's own latest version decides ([`OwnVersions`]).
     Unauthorized,
-    /// A record whose key is reserved for a hosted link. The value is the link to serve, or `None` if the
-    /// record has no valid link.
+    /// A record whose key is reserved for a hosted link. The value is the link to serve, or `None`
+    /// if the record has no valid link.
     Link(Option<HostedLink>),
 }
 
@@ -69,8 +69,8 @@ impl OpenedCarrySpace {
         }
     }
 
-    /// Interprets the versions that have the account's authority, and keeps the latest of each record in
-    /// `own`.
+    /// Interprets the versions that have the account's authority, and keeps the latest of each
+    /// record in `own`.
     pub(super) fn read_own(&mut self, versions: &[StoredVersion], own: &mut OwnVersions) {
         for stored in versions {
             if let Some((verified, stands)) = self.judge.judge_stored(stored)
@@ -81,12 +81,12 @@ impl OpenedCarrySpace {
         }
     }
 
-    /// Whether the attached account wrote the version, either without a note or under a note that covers
-    /// the account's own spaces (08 §10.1).
+    /// Whether the attached account wrote the version, either without a note or under a note that
+    /// covers the account's own spaces (08 §10.1).
     ///
-    /// Anyone with a view-only invite to an ordinary space can attach that space as its founder's carry
-    /// space. The space's other members, and apps with notes of limited scope, can then write records that
-    /// look like the founder's passes.
+    /// Anyone with a view-only invite to an ordinary space can attach that space as its founder's
+    /// carry space. The space's other members, and apps with notes of limited scope, can then write
+    /// records that look like the founder's passes.
     fn has_authority(&self, verified: &VerifiedVersion) -> bool {
         let is_by_other = |reader: &CarrySpaceReader| reader.account() != verified.root;
         let covers_account = |note: Note| note.grants(&required_for_account());
@@ -156,8 +156,9 @@ impl OwnVersions {
         }
     }
 
-    /// Removes and returns the meaning of the record `key`. A record that the account never wrote hosts
-    /// nothing. A superseded pass has usually lost its body, and is then [`PassRecord::Unreadable`].
+    /// Removes and returns the meaning of the record `key`. A record that the account never wrote
+    /// hosts nothing. A superseded pass has usually lost its body, and is then
+    /// [`PassRecord::Unreadable`].
     pub(super) fn take(&mut self, key: &str) -> PassRecord {
         let own = self.by_key.remove(key);
         own.map_or(PassRecord::Removed, |own| own.record)

@@ -2,10 +2,10 @@
 //! host with a free tier, it also includes whether the space syncs, and its writers and readers
 //! (08 §17).
 //!
-//! Open spaces queue their events in memory, and a job writes them in batches, so commits never wait. These
-//! database writes are neither fenced nor durable, because losing one does little harm. If the event for a
-//! reader or writer is lost, the space's users are undercounted. If the event for a member's removal is
-//! lost, it is queued again when the space next opens.
+//! Open spaces queue their events in memory, and a job writes them in batches, so commits never
+//! wait. These database writes are neither fenced nor durable, because losing one does little harm.
+//! If the event for a reader or writer is lost, the space's users are undercounted. If the event
+//! for a member's removal is lost, it is queued again when the space next opens.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -27,22 +27,23 @@ use store::{Lease, Store, StoreError, UserAction, UserEvent};
 
 use super::Hosting;
 
-/// The most user events that may wait to be written to the store. It is also the capacity of each cache
-/// that detects duplicate events.
+/// The most user events that may wait to be written to the store. It is also the capacity of each
+/// cache that detects duplicate events.
 const MAX_EVENTS: usize = 100_000;
 
 const EVENTS_PER_TRANSACTION: usize = 100;
 /// The most spaces whose activity one transaction records, or whose readers one statement checks.
 const SPACES_PER_BATCH: usize = 100;
-/// A statement that checks the readers of spaces takes no more spaces once they have this many readers.
+/// A statement that checks the readers of spaces takes no more spaces once they have this many
+/// readers.
 const READERS_PER_BATCH: usize = 10_000;
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 
 /// The store counts a space's users only up to the free tier's limit on writers plus this number.
 const MAX_EXCESS_USERS: u64 = 1_000;
 
-/// The DIDs of a space's accounts and replaced read keys. The flag is `true` for a removed account or a
-/// replaced read key, and `false` for a current member. See [`Store::set_readers`].
+/// The DIDs of a space's accounts and replaced read keys. The flag is `true` for a removed account
+/// or a replaced read key, and `false` for a current member. See [`Store::set_readers`].
 type Readers = BTreeSet<(Did, bool)>;
 
 /// Why a space reports its readers.
@@ -54,19 +55,20 @@ enum Occasion {
     AccessChange,
 }
 
-/// Queues the events that report who reads or writes each open space, and writes them to the store in the
-/// background.
+/// Queues the events that report who reads or writes each open space, and writes them to the store
+/// in the background.
 pub(crate) struct UserRecorder {
     store: Arc<Store>,
     secret: Arc<BucketSecret>,
     policy: SharedPolicy,
     events: Mutex<Events>,
     job: Queue<()>,
-    /// The latest readers of the spaces for which `reader_checks` has yet to compare them with the store.
+    /// The latest readers of the spaces for which `reader_checks` has yet to compare them with the
+    /// store.
     unchecked: Mutex<BTreeMap<ContentId, (Arc<Readers>, Occasion)>>,
     reader_checks: Queue<()>,
-    /// For each space that is queued in `removals`, the DIDs to write to the store: its members, its
-    /// removed accounts and its replaced read keys.
+    /// For each space that is queued in `removals`, the DIDs to write to the store: its members,
+    /// its removed accounts and its replaced read keys.
     removed: Mutex<HashMap<ContentId, Arc<Readers>>>,
     removals: Queue<ContentId>,
     /// For each space, the last day on which it was added to `active`.
@@ -80,9 +82,10 @@ pub(crate) struct UserRecorder {
 
 struct Events {
     queued: VecDeque<UserEvent>,
-    /// The last event that was queued for each user, as its action, lease term and day. The key is a
-    /// keyed hash that identifies the user within a space. An event that repeats this entry is skipped.
-    /// The term is included because another worker may have changed the user's row between two terms.
+    /// The last event that was queued for each user, as its action, lease term and day. The key is
+    /// a keyed hash that identifies the user within a space. An event that repeats this entry is
+    /// skipped. The term is included because another worker may have changed the user's row between
+    /// two terms.
     recent: Cache<[u8; 16], (UserAction, u64, u64)>,
 }
 
@@ -127,8 +130,9 @@ impl UserRecorder {
         runner.spawn(job, &self.sync_retries, Arc::clone(self), Self::retry_sync);
     }
 
-    /// Records that a device is connected to `space` today, which counts as activity of the accounts that
-    /// host the space. The space need not be open. Only the first call of a day causes a write.
+    /// Records that a device is connected to `space` today, which counts as activity of the
+    /// accounts that host the space. The space need not be open. Only the first call of a day
+    /// causes a write.
     pub(crate) fn record_connected(&self, space: ContentId) {
         if self.policy.get().idle_seconds().is_none() {
             return;
@@ -142,15 +146,17 @@ impl UserRecorder {
         }
     }
 
-    /// Queues a write of a space's readers, which is skipped if the store already has the same list.
+    /// Queues a write of a space's readers, which is skipped if the store already has the same
+    /// list.
     fn push_readers(&self, space: ContentId, readers: Readers, occasion: Occasion) {
         let report = (Arc::new(readers), occasion);
         self.unchecked.lock().insert(space, report);
         self.reader_checks.schedule((), BATCH_DELAY);
     }
 
-    /// Compares the readers of a batch of spaces with the store, and queues a write for each space whose list
-    /// may differ. Most lists are reported by a space that has just opened, and are unchanged.
+    /// Compares the readers of a batch of spaces with the store, and queues a write for each space
+    /// whose list may differ. Most lists are reported by a space that has just opened, and are
+    /// unchanged.
     async fn check_readers(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let mut spaces = Vec::new();
         let mut lists = Vec::new();
@@ -172,8 +178,8 @@ impl UserRecorder {
         if spaces.is_empty() {
             return Ok(Next::Done);
         }
-        // If the read fails, every list counts as changed. The job that writes the lists retries each space
-        // on its own, and reports the error.
+        // If the read fails, every list counts as changed. The job that writes the lists retries
+        // each space on its own, and reports the error.
         let recorded = self.store.recorded_readers(&spaces).await;
         let mut recorded = recorded.unwrap_or_default().into_iter();
         for (space, readers) in spaces.into_iter().zip(lists) {
@@ -210,8 +216,8 @@ impl UserRecorder {
             waiting.take(SPACES_PER_BATCH).collect()
         };
         if !spaces.is_empty() && self.postpone_idle_deadlines(&spaces).await.is_err() {
-            // Retry each space on its own, so that one damaged row cannot make other accounts look idle. The
-            // job that retries reports the error.
+            // Retry each space on its own, so that one damaged row cannot make other accounts look
+            // idle. The job that retries reports the error.
             for space in spaces {
                 self.sync_retries.trigger(space);
             }
@@ -260,9 +266,9 @@ impl UserRecorder {
         })
     }
 
-    /// Queues an event that records `action` by the user `did` in `space`, under the lease term `term`.
-    /// Does nothing if the host has no free tier, the queue is full, or an equivalent event was already
-    /// queued today.
+    /// Queues an event that records `action` by the user `did` in `space`, under the lease term
+    /// `term`. Does nothing if the host has no free tier, the queue is full, or an equivalent event
+    /// was already queued today.
     fn push(&self, space: ContentId, term: u64, did: &str, action: UserAction) {
         if self.policy.get().free_tier.is_none() {
             return;
@@ -307,14 +313,16 @@ pub(crate) struct UserTracker {
     term: u64,
     /// The batch of the commit in flight.
     committing: Option<Arc<Batch>>,
-    /// The accounts that have written to the space and whose membership is not yet checked. The flag is
-    /// `true` if the account's version is dated before the period in which the free tier counts writers.
+    /// The accounts that have written to the space and whose membership is not yet checked. The
+    /// flag is `true` if the account's version is dated before the period in which the free tier
+    /// counts writers.
     writers: HashSet<(Did, bool)>,
     /// Why the roster has yet to be reported, if it has.
     roster_due: Option<Occasion>,
     /// Whether the space's access history names more than one account.
     is_shared: bool,
-    /// The last day on which a peer was connected to the space, as the day number that `day_of` returns.
+    /// The last day on which a peer was connected to the space, as the day number that `day_of`
+    /// returns.
     synced_on: u64,
 }
 
@@ -340,18 +348,19 @@ impl UserTracker {
         tracker
     }
 
-    /// Counts the session key of an admitted peer as a reader of the space. Does nothing for a private
-    /// space with only one account. Such spaces are the most common kind, and counting their readers
-    /// would add a row for every session.
+    /// Counts the session key of an admitted peer as a reader of the space. Does nothing for a
+    /// private space with only one account. Such spaces are the most common kind, and counting
+    /// their readers would add a row for every session.
     pub(crate) fn on_admitted(&self, session: &Did, is_public: bool) {
         if is_public || self.is_shared {
             self.push(&session.to_string(), UserAction::Read);
         }
     }
 
-    /// Records that a peer is connected today, which counts as activity of the accounts that host the
-    /// space. Call this after each engine event while a peer is connected, and not only when a peer joins.
-    /// A socket that stays open for several days then counts as activity on each of them.
+    /// Records that a peer is connected today, which counts as activity of the accounts that host
+    /// the space. Call this after each engine event while a peer is connected, and not only when a
+    /// peer joins. A socket that stays open for several days then counts as activity on each of
+    /// them.
     pub(crate) fn on_connected(&mut self) {
         if self.recorder.policy.get().idle_seconds().is_none() {
             return;
@@ -385,9 +394,9 @@ impl UserTracker {
         }
     }
 
-    /// Reports to the `UserRecorder` which of the recent writers are members, and which accounts have
-    /// lost their membership. The check is postponed while the engine has uncommitted access changes, so
-    /// call this after each engine event.
+    /// Reports to the `UserRecorder` which of the recent writers are members, and which accounts
+    /// have lost their membership. The check is postponed while the engine has uncommitted access
+    /// changes, so call this after each engine event.
     pub(crate) fn check_membership(&mut self, engine: &mut Engine) {
         if self.writers.is_empty() && self.roster_due.is_none() {
             return;

@@ -1,5 +1,5 @@
-//! A circuit breaker for writes to the bucket. Without it, every space that awaits a backup would keep
-//! sending failing requests during a bucket outage.
+//! A circuit breaker for writes to the bucket. Without it, every space that awaits a backup would
+//! keep sending failing requests during a bucket outage.
 
 use backup::{BackupError, HostBucket};
 use jobs::Error;
@@ -8,10 +8,10 @@ use tokio::time::{Duration, Instant, timeout};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Stops bucket writes during an outage. When a write fails, the breaker sends the bucket a test request (a
-/// probe), and opens only if the probe fails too. A failure that affects only one space therefore does not
-/// open it. An open breaker rejects writes for the duration of `cooldown`, and after that until a probe
-/// succeeds.
+/// Stops bucket writes during an outage. When a write fails, the breaker sends the bucket a test
+/// request (a probe), and opens only if the probe fails too. A failure that affects only one space
+/// therefore does not open it. An open breaker rejects writes for the duration of `cooldown`, and
+/// after that until a probe succeeds.
 pub(super) struct CircuitBreaker {
     bucket: HostBucket,
     cooldown: Duration,

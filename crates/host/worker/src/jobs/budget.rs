@@ -1,8 +1,8 @@
 //! Bounds the total memory of a background job whose concurrent executions (runs) differ in size.
 //!
-//! Many small runs should be concurrent, so that they share transactions and checkpoints. However, only a
-//! few large runs fit in memory. A limit on the number of runs cannot meet both needs, so each run
-//! reserves bytes from a budget.
+//! Many small runs should be concurrent, so that they share transactions and checkpoints. However,
+//! only a few large runs fit in memory. A limit on the number of runs cannot meet both needs, so
+//! each run reserves bytes from a budget.
 
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 

@@ -1,5 +1,5 @@
-//! The compaction job. It rewrites segments that are small, or that contain version bodies which the
-//! database has dropped.
+//! The compaction job. It rewrites segments that are small, or that contain version bodies which
+//! the database has dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,18 +20,18 @@ use crate::damage::{Damage, DamageQueue};
 use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 
-/// The most spaces that are compacted at once. The limit is high because concurrent compactions share
-/// database transactions and checkpoints, which makes each one cheaper.
+/// The most spaces that are compacted at once. The limit is high because concurrent compactions
+/// share database transactions and checkpoints, which makes each one cheaper.
 const CONCURRENCY: usize = 100;
 
-/// The memory budget of all compactions together, as a multiple of the size of a full segment. A compaction
-/// proceeds in steps, and each step reserves memory from this budget. The budget is large enough for two of
-/// the largest steps to run at once.
+/// The memory budget of all compactions together, as a multiple of the size of a full segment. A
+/// compaction proceeds in steps, and each step reserves memory from this budget. The budget is
+/// large enough for two of the largest steps to run at once.
 pub(super) const MEMORY_SEGMENTS: u32 = 64;
 
-/// The memory that planning a compaction reserves, as a multiple of the size of a full segment. Planning
-/// loads the database rows of all of a space's segments, which can take much memory. It therefore reserves
-/// as much as the largest step of a compaction does.
+/// The memory that planning a compaction reserves, as a multiple of the size of a full segment.
+/// Planning loads the database rows of all of a space's segments, which can take much memory. It
+/// therefore reserves as much as the largest step of a compaction does.
 const PLAN_SEGMENTS: u64 = 32;
 
 /// The compaction job.
@@ -80,12 +80,12 @@ impl SpaceJob for Compactor {
 }
 
 impl Compactor {
-    /// Compacts one space in a series of steps. The space's lock and the maintenance permit are released
-    /// between steps. A flush of the space, or an operator's `bucket pause`, therefore waits for at most
-    /// one step.
+    /// Compacts one space in a series of steps. The space's lock and the maintenance permit are
+    /// released between steps. A flush of the space, or an operator's `bucket pause`, therefore
+    /// waits for at most one step.
     ///
-    /// Stops early if a repair has scheduled a restore of the space, because the space's rows are then
-    /// incomplete. Another compaction is queued when the restore ends.
+    /// Stops early if a repair has scheduled a restore of the space, because the space's rows are
+    /// then incomplete. Another compaction is queued when the restore ends.
     async fn compact(&self, lease: &Lease, space: ContentId) -> Result<(), Error> {
         let store = &*self.store;
         let bucket = &self.bucket;

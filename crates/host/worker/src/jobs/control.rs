@@ -1,8 +1,8 @@
 //! Applies the control changes that any process commits through [`store::Control`].
 //!
-//! Separate jobs disconnect the peers of changed spaces, serve `bucket flush` and apply `bucket pause`. A
-//! job that waits for the bucket or for a busy space therefore does not delay the other two. A request
-//! stays in the database until it has been applied.
+//! Separate jobs disconnect the peers of changed spaces, serve `bucket flush` and apply
+//! `bucket pause`. A job that waits for the bucket or for a busy space therefore does not delay the
+//! other two. A request stays in the database until it has been applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,24 +24,24 @@ use crate::space::{DisconnectCause, OpenSpaces};
 /// How often the outbox is polled, which bounds the delay that a lost notification causes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often the database is polled for `bucket flush` and `bucket pause` requests. The interval can be
-/// long, because the operator's command repeats its notification while it waits for the result. Polling
-/// matters only if that command was interrupted.
+/// How often the database is polled for `bucket flush` and `bucket pause` requests. The interval
+/// can be long, because the operator's command repeats its notification while it waits for the
+/// result. Polling matters only if that command was interrupted.
 const MAINTENANCE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The number of outbox rows that are read at a time. The rows of a space that is queued for a disconnect
-/// stay in the outbox until the disconnect is done. `Outbox::read` adds room for such rows to this number,
-/// so that they do not crowd out new rows.
+/// The number of outbox rows that are read at a time. The rows of a space that is queued for a
+/// disconnect stay in the outbox until the disconnect is done. `Outbox::read` adds room for such
+/// rows to this number, so that they do not crowd out new rows.
 const PAGE_SIZE: usize = 512;
 
-/// Returns the settings of the job `name`, which applies control changes. A failed attempt is retried
-/// sooner than the next poll of the outbox.
+/// Returns the settings of the job `name`, which applies control changes. A failed attempt is
+/// retried sooner than the next poll of the outbox.
 fn control_job(name: &'static str) -> Job {
     Job::new(name).backoff(POLL_INTERVAL / 8, POLL_INTERVAL / 2)
 }
 
-/// Starts a job that triggers `queue` once at the start, and again whenever `listener` reports a possible
-/// change in the database.
+/// Starts a job that triggers `queue` once at the start, and again whenever `listener` reports a
+/// possible change in the database.
 pub(super) fn spawn_listener(runner: &Runner, listener: Listener, queue: &Queue) {
     let listener = Arc::new(Mutex::new(listener));
     runner.spawn_periodic(
@@ -86,9 +86,9 @@ impl Outbox {
         runner.spawn(control_job("outbox"), queue, outbox, read);
     }
 
-    /// Reads a page of changes from the outbox. If a change affects an open space, that space is queued for
-    /// the job that disconnects its peers. For all other changes, this method triggers the background jobs
-    /// that they need and deletes them from the outbox.
+    /// Reads a page of changes from the outbox. If a change affects an open space, that space is
+    /// queued for the job that disconnects its peers. For all other changes, this method triggers
+    /// the background jobs that they need and deletes them from the outbox.
     pub(super) async fn read(&self) -> Result<Next, StoreError> {
         let limit = PAGE_SIZE + self.disconnects.scan_limit();
         let changes = self.store.pending_changes(self.worker, None, limit);
@@ -108,16 +108,17 @@ impl Outbox {
         })
     }
 
-    /// Applies the outbox's pending changes to one open space, and deletes them from the outbox. The
-    /// space's peers are disconnected if a change has made the state of the space's task outdated.
+    /// Applies the outbox's pending changes to one open space, and deletes them from the outbox.
+    /// The space's peers are disconnected if a change has made the state of the space's task
+    /// outdated.
     async fn disconnect(self: Arc<Self>, space: ContentId) -> Result<Next, Error> {
         let store = &self.store;
         let changes = store
             .pending_changes(self.worker, Some(space), PAGE_SIZE)
             .await?;
-        // Every pending change of a space carries the space's current hosting state, so it is enough to
-        // apply one change of each kind. The operator's changes go first, because the first disconnect
-        // determines the close code that the peers receive.
+        // Every pending change of a space carries the space's current hosting state, so it is
+        // enough to apply one change of each kind. The operator's changes go first, because the
+        // first disconnect determines the close code that the peers receive.
         let mut ordered: Vec<_> = changes.iter().collect();
         ordered.sort_by_key(|change| std::cmp::Reverse(change.kind as u8));
         ordered.dedup_by_key(|change| change.kind);
@@ -135,9 +136,9 @@ impl Outbox {
         Ok(Next::Done)
     }
 
-    /// Wakes parked sockets and triggers the jobs that `changes` need, then deletes the changes from the outbox. A trigger that is
-    /// lost in a crash or handover does no harm, because the shard's next owner scans the database and
-    /// finds the pending work there.
+    /// Wakes parked sockets and triggers the jobs that `changes` need, then deletes the changes
+    /// from the outbox. A trigger that is lost in a crash or handover does no harm, because the
+    /// shard's next owner scans the database and finds the pending work there.
     async fn complete(&self, changes: &[SpaceChange]) -> Result<(), StoreError> {
         if changes.is_empty() {
             return Ok(());
@@ -187,7 +188,8 @@ impl MaintenanceRequests {
         runner.spawn(control_job("pause"), &pauses, requests, Self::follow_pause);
     }
 
-    /// Serves the pending `bucket flush` requests for this worker's shards, and records the results.
+    /// Serves the pending `bucket flush` requests for this worker's shards, and records the
+    /// results.
     async fn flush(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let mut requests = store.flush_status().await?;
@@ -210,9 +212,9 @@ impl MaintenanceRequests {
         Ok(Next::Done)
     }
 
-    /// Reloads from the database whether an operator's `bucket pause` is in effect, and records there
-    /// that this worker has seen that state. The worker acknowledges a pause only after its running
-    /// maintenance steps have finished.
+    /// Reloads from the database whether an operator's `bucket pause` is in effect, and records
+    /// there that this worker has seen that state. The worker acknowledges a pause only after its
+    /// running maintenance steps have finished.
     async fn follow_pause(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let store = &self.store;
         let state = self.pause.reload().await?;
@@ -220,8 +222,8 @@ impl MaintenanceRequests {
         if !unacknowledged.contains(&self.worker) {
             return Ok(Next::Done);
         }
-        // Wait for the running maintenance steps with a timeout, so that a hung step cannot keep this job
-        // from noticing an operator's `bucket resume`.
+        // Wait for the running maintenance steps with a timeout, so that a hung step cannot keep
+        // this job from noticing an operator's `bucket resume`.
         if state.is_paused && timeout(POLL_INTERVAL, self.pause.drain()).await.is_err() {
             return Ok(Next::Continue);
         }

@@ -1,9 +1,9 @@
 //! Copies pending files from the objects that other store writers have put in the bucket (05 §16.6
 //! "Mirrors"). A file is pending if a version references it but the host has not stored it yet.
 //!
-//! The other writer may delete its objects at any time. The host therefore verifies each file and uploads
-//! it under the host's own store writer, as it does with a file from a peer. Peers cannot trigger this
-//! job.
+//! The other writer may delete its objects at any time. The host therefore verifies each file and
+//! uploads it under the host's own store writer, as it does with a file from a peer. Peers cannot
+//! trigger this job.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,18 +29,20 @@ use crate::files::{UploadBudget, Uploader};
 /// The most pending files that one query reads from the store.
 const PAGE_SIZE: usize = 1_000;
 
-/// The longest wait between two listings of a space's files in the bucket, as a multiple of the interval
-/// between pulls. While a space's pending files stay unchanged, the wait starts at one interval and doubles
-/// after each listing. This limit must be a power of two, so that the doubling reaches it exactly.
+/// The longest wait between two listings of a space's files in the bucket, as a multiple of the
+/// interval between pulls. While a space's pending files stay unchanged, the wait starts at one
+/// interval and doubles after each listing. This limit must be a power of two, so that the doubling
+/// reaches it exactly.
 const MAX_BACKOFF_INTERVALS: u64 = 32;
 
-/// The most spaces for which the job remembers how many times it has found nothing to copy. If a space's
-/// entry is evicted, its backoff restarts, and the job lists its files at the next opportunity.
+/// The most spaces for which the job remembers how many times it has found nothing to copy. If a
+/// space's entry is evicted, its backoff restarts, and the job lists its files at the next
+/// opportunity.
 const MAX_BACKOFFS: usize = 16_384;
 
-/// For each shard, the position at which the unfinished scan for spaces with pending files continues. A
-/// space whose files are unavailable stays in the query's results, so a scan that always started from the
-/// beginning might never get past such spaces. Clones share the cursors.
+/// For each shard, the position at which the unfinished scan for spaces with pending files
+/// continues. A space whose files are unavailable stays in the query's results, so a scan that
+/// always started from the beginning might never get past such spaces. Clones share the cursors.
 #[derive(Clone, Default)]
 pub(super) struct ScanCursors(Arc<Mutex<HashMap<Shard, Option<FetchingSpace>>>>);
 
@@ -59,9 +61,9 @@ impl ScanCursors {
     }
 }
 
-/// A summary of a space's files, which the copy job compares between its executions. The summary changes
-/// when the space references a new file that the host has yet to store, or when the host stores a part of a
-/// file.
+/// A summary of a space's files, which the copy job compares between its executions. The summary
+/// changes when the space references a new file that the host has yet to store, or when the host
+/// stores a part of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Progress {
     newest_pending: FileRef,
@@ -69,8 +71,8 @@ struct Progress {
     stored_bytes: u64,
 }
 
-/// Counts, for each space, how many times in a row the copy job has found no change in the files that the
-/// host has yet to store. The job lists the bucket less often as this count grows.
+/// Counts, for each space, how many times in a row the copy job has found no change in the files
+/// that the host has yet to store. The job lists the bucket less often as this count grows.
 pub(super) struct IdleRuns(Mutex<Cache<ContentId, (Progress, u64)>>);
 
 impl Default for IdleRuns {
@@ -91,8 +93,8 @@ impl IdleRuns {
     }
 }
 
-/// The job that looks in other store writers' objects in the bucket for files that a space references but
-/// the host has not stored yet, and copies those files.
+/// The job that looks in other store writers' objects in the bucket for files that a space
+/// references but the host has not stored yet, and copies those files.
 pub(super) struct FileCopier {
     pub(super) store: Arc<Store>,
     pub(super) bucket: HostBucket,
@@ -102,9 +104,9 @@ pub(super) struct FileCopier {
     pub(super) router: RouterHandle,
     /// The most bytes of files that one space may store, or `None` if there is no limit.
     pub(super) file_quota: Option<u64>,
-    /// How often shards are scanned for spaces with pending files. `None` if the bucket is not shared
-    /// with other writers. In that case the job runs after a restore, and also whenever a lease is
-    /// acquired or resumed, to repeat any copy that a restart or a handover interrupted.
+    /// How often shards are scanned for spaces with pending files. `None` if the bucket is not
+    /// shared with other writers. In that case the job runs after a restore, and also whenever a
+    /// lease is acquired or resumed, to repeat any copy that a restart or a handover interrupted.
     pub(super) interval: Option<Duration>,
     pub(super) cursors: ScanCursors,
     pub(super) idle_runs: IdleRuns,
@@ -140,9 +142,9 @@ impl SpaceJob for FileCopier {
         Ok(page.into_iter().map(|found| found.space).collect())
     }
 
-    /// Always returns true, because `run` itself checks whether the space has files to copy. The default
-    /// implementation must not be used: it calls `find`, which moves the shard's scan cursor forward, so
-    /// the scan would skip a page of spaces.
+    /// Always returns true, because `run` itself checks whether the space has files to copy. The
+    /// default implementation must not be used: it calls `find`, which moves the shard's scan
+    /// cursor forward, so the scan would skip a page of spaces.
     async fn is_needed(&self, _: &Lease, _: ContentId, _: usize) -> Result<bool, StoreError> {
         Ok(true)
     }
@@ -157,9 +159,9 @@ impl SpaceJob for FileCopier {
             pending_files: pending.files.len(),
             stored_bytes: pending.stored_bytes,
         };
-        // A version may name a file that does not exist anywhere, and listing the bucket for it on every
-        // run would be wasteful. While the set of files to fetch stays unchanged, list the bucket at
-        // exponentially growing intervals.
+        // A version may name a file that does not exist anywhere, and listing the bucket for it on
+        // every run would be wasteful. While the set of files to fetch stays unchanged, list the
+        // bucket at exponentially growing intervals.
         let runs = self.idle_runs.get(&space, progress) + 1;
         if runs.is_power_of_two() || runs.is_multiple_of(MAX_BACKOFF_INTERVALS) {
             self.copy_all(lease, space, pending.files).await?;
@@ -172,8 +174,8 @@ impl SpaceJob for FileCopier {
 }
 
 impl FileCopier {
-    /// Lists the space's files in the bucket, and copies those that the space references but the host has
-    /// not stored yet. `page` is the first page of the database's list of such files.
+    /// Lists the space's files in the bucket, and copies those that the space references but the
+    /// host has not stored yet. `page` is the first page of the database's list of such files.
     async fn copy_all(
         &self,
         lease: &Lease,
@@ -181,14 +183,14 @@ impl FileCopier {
         mut page: Vec<PendingFile>,
     ) -> Result<(), Error> {
         let mut listed = self.bucket.list_files(&space).await?;
-        // Do not copy from the host's own objects. If the host has an object for a file that it still needs
-        // to fetch, that object is either damaged or part of an unfinished upload.
+        // Do not copy from the host's own objects. If the host has an object for a file that it
+        // still needs to fetch, that object is either damaged or part of an unfinished upload.
         let own = self.store.store_writers(&space).await?;
         listed.retain(|file| !own.contains(&file.location.writer));
 
         let mut copies: HashMap<FileRef, Vec<FileLocation>> = HashMap::new();
-        // The key of `copies` includes the object's size as well as the file's id. A truncated object has
-        // the wrong size, so the lookup for the complete file does not find it.
+        // The key of `copies` includes the object's size as well as the file's id. A truncated
+        // object has the wrong size, so the lookup for the complete file does not find it.
         for ListedFile { location, size, .. } in listed {
             let id = location.file;
             copies
@@ -220,9 +222,9 @@ impl FileCopier {
         }
     }
 
-    /// Whether the space may store `file`, under the limits that also apply to a file fetched from a
-    /// peer. The payers' quotas are not checked for a partly stored file, because they were checked when
-    /// its upload began.
+    /// Whether the space may store `file`, under the limits that also apply to a file fetched from
+    /// a peer. The payers' quotas are not checked for a partly stored file, because they were
+    /// checked when its upload began.
     async fn fits_quota(&self, space: &ContentId, file: &PendingFile) -> Result<bool, StoreError> {
         let bytes = file.remaining_bytes();
         let is_started = !file.stored_parts.is_empty();
@@ -247,9 +249,10 @@ impl FileCopier {
         Ok(stored.saturating_add(bytes) <= quota)
     }
 
-    /// Uploads the parts of a file that the host has not stored yet. Each part is read from the first of
-    /// `copies` in which it is intact. If some part is intact in none of them, the upload stops. The host
-    /// keeps the parts uploaded so far, and the file remains on the list of files to fetch.
+    /// Uploads the parts of a file that the host has not stored yet. Each part is read from the
+    /// first of `copies` in which it is intact. If some part is intact in none of them, the upload
+    /// stops. The host keeps the parts uploaded so far, and the file remains on the list of files
+    /// to fetch.
     async fn copy(
         &self,
         lease: &Lease,
@@ -291,15 +294,15 @@ impl FileCopier {
         }
 
         if parts == 1 || is_stored(upload.complete().await)? {
-            // The file is now stored. If the space is open, make its task stop fetching the file from peers
-            // and reload how much storage the space uses.
+            // The file is now stored. If the space is open, make its task stop fetching the file
+            // from peers and reload how much storage the space uses.
             self.router.rescan_files(space).await;
         }
         Ok(())
     }
 
-    /// Tries `read` on each of `copies`, and returns the first value found. Returns an error only if
-    /// no value was found and a read failed.
+    /// Tries `read` on each of `copies`, and returns the first value found. Returns an error only
+    /// if no value was found and a read failed.
     async fn first_intact<'a, T, R>(
         &self,
         copies: &'a [FileLocation],
@@ -320,8 +323,8 @@ impl FileCopier {
     }
 }
 
-/// Whether an upload step stored its data. False means that the file is no longer referenced, or that
-/// its upload was restarted.
+/// Whether an upload step stored its data. False means that the file is no longer referenced, or
+/// that its upload was restarted.
 fn is_stored(outcome: Result<UploadOutcome, StoreFailure>) -> Result<bool, Error> {
     let outcome = outcome.map_err(|_| "a file could not be uploaded; see the preceding errors")?;
     Ok(outcome == UploadOutcome::Stored)

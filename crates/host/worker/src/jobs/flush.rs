@@ -1,5 +1,5 @@
-//! The flush job, which backs up committed versions to the bucket. The [`FlushQueue`] decides when the
-//! job runs for a space, and each execution writes one segment.
+//! The flush job, which backs up committed versions to the bucket. The [`FlushQueue`] decides when
+//! the job runs for a space, and each execution writes one segment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,15 +27,15 @@ use crate::random::random_writer_id;
 use crate::scheduling::SpaceLocks;
 use crate::shards::LeaseWatch;
 
-/// The most spaces that are flushed at once. The limit is high because concurrent flushes share database
-/// transactions and checkpoints, which makes each flush cheaper. The limit also exceeds the number of
-/// spaces that compaction and deletion can lock at once. Even if a flush is waiting for each of those
-/// locks, there is therefore room to flush other spaces.
+/// The most spaces that are flushed at once. The limit is high because concurrent flushes share
+/// database transactions and checkpoints, which makes each flush cheaper. The limit also exceeds
+/// the number of spaces that compaction and deletion can lock at once. Even if a flush is waiting
+/// for each of those locks, there is therefore room to flush other spaces.
 const CONCURRENCY: usize = 128;
 
-/// The memory budget of all flushes together, as a multiple of the size of a full segment. A flush reserves
-/// the size of a full segment while it reads from the database, so this number also limits how many flushes
-/// read at once.
+/// The memory budget of all flushes together, as a multiple of the size of a full segment. A flush
+/// reserves the size of a full segment while it reads from the database, so this number also limits
+/// how many flushes read at once.
 const MEMORY_SEGMENTS: u32 = 8;
 
 /// The most concurrent flushes of a version that is larger than a segment. Such a version (up to 15
@@ -51,8 +51,8 @@ pub(super) fn backup_job(name: &'static str, flush_after: Duration) -> Job {
     Job::new(name)
         .concurrency(MEMORY_SEGMENTS as usize)
         .backoff(Duration::from_secs(5), max_backoff)
-        // This timeout is longer than the bucket client's own timeouts, so that those expire first and
-        // report a more specific error.
+        // This timeout is longer than the bucket client's own timeouts, so that those expire first
+        // and report a more specific error.
         .timeout(Duration::from_secs(300))
 }
 
@@ -124,9 +124,10 @@ impl Flusher {
         runner.spawn(job, self.queue.shards(), Arc::clone(self), Flusher::scan);
     }
 
-    /// Finds a shard's spaces with unflushed versions, in case the flush queue does not know of them.
-    /// Versions that the shard's previous owner left unflushed are flushed at once. If the usual flush
-    /// delay restarted at every handover, repeated handovers could postpone their flush indefinitely.
+    /// Finds a shard's spaces with unflushed versions, in case the flush queue does not know of
+    /// them. Versions that the shard's previous owner left unflushed are flushed at once. If the
+    /// usual flush delay restarted at every handover, repeated handovers could postpone their flush
+    /// indefinitely.
     async fn scan(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let Some(lease) = self.leases.for_shard(shard) else {
             return Ok(Next::Done);
@@ -157,8 +158,8 @@ impl Flusher {
         let mut reserved = resources.budget.reserve(self.policy.max_bytes).await?;
         let mut reading = resources.read_barrier.begin();
         let backlog = self.store.flush_backlog(&space).await?;
-        // A commit may have changed the space's read key. The metadata backup contains that key, so trigger
-        // the job that rewrites the backup if it may be outdated.
+        // A commit may have changed the space's read key. The metadata backup contains that key, so
+        // trigger the job that rewrites the backup if it may be outdated.
         if backlog.is_none_or(|backlog| backlog.is_metadata_pending) {
             self.metadata_backups.trigger(space);
         }
@@ -170,9 +171,9 @@ impl Flusher {
         let is_oversized =
             backlog.is_some_and(|backlog| backlog.first_bytes > self.policy.max_bytes);
         let _permit = if is_oversized {
-            // Waiting for a permit to flush an oversized version may take long. Meanwhile, release the
-            // reserved memory, which other flushes need. Also leave the read barrier, because other flushes
-            // wait there until this one has finished reading.
+            // Waiting for a permit to flush an oversized version may take long. Meanwhile, release
+            // the reserved memory, which other flushes need. Also leave the read barrier, because
+            // other flushes wait there until this one has finished reading.
             drop(reading);
             resources.budget.shrink(&mut reserved, 0);
             let permit = resources.oversized.acquire().await?;
@@ -244,9 +245,9 @@ impl Flusher {
         Ok(flushed)
     }
 
-    /// Backs up everything committed before this call, with one attempt per space. Returns false if a
-    /// space's backup failed or stalled, or if a lease was paused or ended. The background jobs keep
-    /// retrying whatever is left.
+    /// Backs up everything committed before this call, with one attempt per space. Returns false if
+    /// a space's backup failed or stalled, or if a lease was paused or ended. The background jobs
+    /// keep retrying whatever is left.
     pub(super) async fn flush_all(&self) -> bool {
         let leases = self.leases.current().clone();
         self.breaker.close();

@@ -46,8 +46,8 @@ pub(super) struct GarbageCollector {
 }
 
 impl GarbageCollector {
-    /// Starts the deletion jobs. The caller must trigger `uploads` whenever the leader lease becomes
-    /// valid.
+    /// Starts the deletion jobs. The caller must trigger `uploads` whenever the leader lease
+    /// becomes valid.
     pub(super) fn spawn(self, runner: &Runner, uploads: &Queue) {
         let gc = Arc::new(self);
         gc.spaces
@@ -62,8 +62,8 @@ impl GarbageCollector {
         );
     }
 
-    /// Removes abandoned multipart uploads. The job covers the whole bucket, so only the leader runs
-    /// it.
+    /// Removes abandoned multipart uploads. The job covers the whole bucket, so only the leader
+    /// runs it.
     async fn expire_uploads(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let _permit = self.pause.permit().await?;
         if self.leases.for_shard(Shard::LEADER).is_none() {
@@ -75,17 +75,17 @@ impl GarbageCollector {
     }
 
     /// Returns the cutoff for deleting files, in Unix seconds: a file may be deleted if it became
-    /// unreferenced by that time. An unreferenced file is kept for `compact_after`, because the dropped
-    /// version bodies that named it stay in the bucket for that long.
+    /// unreferenced by that time. An unreferenced file is kept for `compact_after`, because the
+    /// dropped version bodies that named it stay in the bucket for that long.
     async fn file_cutoff(&self) -> Result<u64, StoreError> {
         let now = self.retention.read().await?.trusted();
         Ok(now.saturating_sub(self.compact_after.as_secs()))
     }
 
-    /// Returns whether deletions in the shard must wait because one of its spaces needs a restore (08 §15).
-    /// They must wait because a version that is not yet restored may reference a file that looks
-    /// unreferenced now. If the result is true, this method has also scheduled later scans for spaces and
-    /// files to delete.
+    /// Returns whether deletions in the shard must wait because one of its spaces needs a restore
+    /// (08 §15). They must wait because a version that is not yet restored may reference a file
+    /// that looks unreferenced now. If the result is true, this method has also scheduled later
+    /// scans for spaces and files to delete.
     async fn defer_for_restore(&self, shard: Shard) -> Result<bool, StoreError> {
         let is_restoring = !self.store.spaces_to_restore(shard, 1).await?.is_empty();
         if is_restoring {
@@ -135,7 +135,8 @@ impl SpaceJob for SpaceDeletion {
         let _repair = gc.repairs.guard(lease, space);
         let deletion = delete_space(&gc.store, &gc.bucket, lease, &space, unix_seconds());
         // An operator's `bucket pause` cancels the deletion rather than waiting for it to finish.
-        // Deleting a large space takes too long to wait for, and a deletion can resume from any point.
+        // Deleting a large space takes too long to wait for, and a deletion can resume from any
+        // point.
         let Some(result) = gc.pause.unless_paused(deletion).await else {
             return Ok(Next::Continue);
         };
@@ -191,8 +192,9 @@ impl SpaceJob for FileDeletion {
         }
         let cutoff = gc.file_cutoff().await?;
         let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
-        // A new version may have referenced one of the files while it was being deleted. The host must then
-        // fetch that file again, so make the open space reload its list of files to fetch.
+        // A new version may have referenced one of the files while it was being deleted. The host
+        // must then fetch that file again, so make the open space reload its list of files to
+        // fetch.
         gc.router.rescan_files(space).await;
         Ok(if has_more? {
             Next::Continue

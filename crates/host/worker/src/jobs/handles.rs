@@ -38,7 +38,8 @@ pub(crate) struct CommonHandles {
     pub(crate) accounts: Arc<Accounts>,
     pub(crate) pool: Arc<CpuPool>,
     pub(crate) histories: Arc<HistoryLoader>,
-    /// All jobs share these locks, because deleting a space's objects must not overlap with writing them.
+    /// All jobs share these locks, because deleting a space's objects must not overlap with writing
+    /// them.
     pub(crate) locks: SpaceLocks,
 }
 

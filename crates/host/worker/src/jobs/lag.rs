@@ -1,5 +1,5 @@
-//! Reports how far the bucket lags behind the database, and logs an error when the lag stays above the
-//! highest value that is considered healthy.
+//! Reports how far the bucket lags behind the database, and logs an error when the lag stays above
+//! the highest value that is considered healthy.
 
 use std::sync::Arc;
 
@@ -17,13 +17,14 @@ use crate::shards::LeaseWatch;
 
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The metric of files that the host has yet to fetch counts at most this many files, which caps the cost
-/// of its query.
+/// The metric of files that the host has yet to fetch counts at most this many files, which caps
+/// the cost of its query.
 const MAX_FILES: usize = 10_000;
 
 /// Returns the highest flush lag and compaction lag that are considered healthy. The bound on the
-/// compaction lag is twice `compact_after`, which is one day with the default settings. That matches the
-/// requirement that a dropped version body be gone from the bucket within one day (08 §14.4).
+/// compaction lag is twice `compact_after`, which is one day with the default settings. That
+/// matches the requirement that a dropped version body be gone from the bucket within one day
+/// (08 §14.4).
 fn bounds(config: &WorkerConfig) -> BackupLag {
     BackupLag {
         flush: config.max_flush_lag(),
@@ -49,8 +50,8 @@ pub(super) fn spawn(
     metrics: &WorkerMetrics,
 ) {
     let bounds = bounds(config);
-    // After long downtime, the lags are above their bounds from the start. Delay the alerts, so that the
-    // jobs have time to catch up.
+    // After long downtime, the lags are above their bounds from the start. Delay the alerts, so
+    // that the jobs have time to catch up.
     let grace = bounds.flush;
     let lag = |label, bound| {
         let seconds = metrics.backup_lag_threshold.with_label_values(&[label]);
@@ -108,11 +109,12 @@ fn whole_seconds(duration: Duration) -> i64 {
     gauge_value(duration.as_secs())
 }
 
-/// An event to log when a backup lag becomes overdue or returns within its bound. Each such change is
-/// logged once.
+/// An event to log when a backup lag becomes overdue or returns within its bound. Each such change
+/// is logged once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alert {
-    /// The lag has stayed above its bound for the time set in `Lag::grace`. The value is the current lag.
+    /// The lag has stayed above its bound for the time set in `Lag::grace`. The value is the
+    /// current lag.
     Overdue(Duration),
     CaughtUp,
 }
@@ -142,7 +144,8 @@ impl Lag {
     }
 
     /// Records a reading of the lag, and returns an alert if one must be logged. A `reading` of
-    /// `None` means that the query failed, in which case the job is assumed to have made no progress.
+    /// `None` means that the query failed, in which case the job is assumed to have made no
+    /// progress.
     fn observe(&mut self, now: Instant, reading: Option<Duration>) -> Option<Alert> {
         let lag = reading.unwrap_or_else(|| match self.last {
             Some((at, lag)) if !lag.is_zero() => lag + (now - at),

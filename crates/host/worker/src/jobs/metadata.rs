@@ -1,7 +1,7 @@
 //! Keeps each space's metadata backup in the bucket consistent with its database row (08 §14.1).
 //!
-//! A change to the row normally triggers the job. However, a database write can commit and still report an
-//! error, in which case nothing may trigger the job. A periodic scan finds such changes.
+//! A change to the row normally triggers the job. However, a database write can commit and still
+//! report an error, in which case nothing may trigger the job. A periodic scan finds such changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +49,8 @@ impl SpaceJob for MetadataBackup {
     }
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
-        // Take the space's lock before reading its row. Otherwise the space could be deleted after the
-        // read, and this job would recreate the deleted space's metadata backup.
+        // Take the space's lock before reading its row. Otherwise the space could be deleted after
+        // the read, and this job would recreate the deleted space's metadata backup.
         let _lock = self.locks.lock(space).await;
         let Some(pending) = self.store.pending_metadata_backup(&space).await? else {
             return Ok(Next::Done);
@@ -63,16 +63,17 @@ impl SpaceJob for MetadataBackup {
 }
 
 /// Identifies a scheduled rewrite of a metadata backup by its space, lease and delay. One write can
-/// schedule both an immediate and a delayed rewrite. The delay is part of the key so that the queue does
-/// not merge the two.
+/// schedule both an immediate and a delayed rewrite. The delay is part of the key so that the queue
+/// does not merge the two.
 type RepairKey = (ContentId, Lease, Duration);
 
-/// Rewrites a space's metadata backup if it was written at about the time that the space's shard changed
-/// owner. The metadata backup is the only object that successive owners overwrite. A bucket request of
-/// the old owner that completes after its lease has ended can therefore undo the new owner's write.
+/// Rewrites a space's metadata backup if it was written at about the time that the space's shard
+/// changed owner. The metadata backup is the only object that successive owners overwrite. A bucket
+/// request of the old owner that completes after its lease has ended can therefore undo the new
+/// owner's write.
 ///
-/// Both owners schedule a rewrite, because neither rewrite is enough alone. The old owner may exit before
-/// its rewrite, and the new owner cannot know how long the old owner's process stays frozen.
+/// Both owners schedule a rewrite, because neither rewrite is enough alone. The old owner may exit
+/// before its rewrite, and the new owner cannot know how long the old owner's process stays frozen.
 pub(super) struct MetadataRepair {
     store: Arc<Store>,
     leases: LeaseWatch,
@@ -102,8 +103,9 @@ impl MetadataRepair {
         repairs
     }
 
-    /// Returns a guard that the caller must hold while writing or deleting the space's metadata backup.
-    /// When dropped, the guard schedules a rewrite if the shard changed owner at about that time.
+    /// Returns a guard that the caller must hold while writing or deleting the space's metadata
+    /// backup. When dropped, the guard schedules a rewrite if the shard changed owner at about that
+    /// time.
     pub(super) fn guard(&self, lease: &Lease, space: ContentId) -> RepairGuard<'_> {
         RepairGuard {
             repairs: self,
@@ -115,9 +117,9 @@ impl MetadataRepair {
 
     /// Makes the current owner rewrite the space's metadata backup.
     async fn repair(self: Arc<Self>, (space, lease, _): RepairKey) -> Result<Next, Error> {
-        // Record revision 0 as the backed-up revision of the space's metadata. That marks the backup as
-        // outdated, so the shard's owner rewrites it. The store accepts this write even if another worker
-        // has taken over the lease.
+        // Record revision 0 as the backed-up revision of the space's metadata. That marks the
+        // backup as outdated, so the shard's owner rewrites it. The store accepts this write even
+        // if another worker has taken over the lease.
         match self.store.mark_metadata_backed_up(&lease, &space, 0).await {
             Ok(()) => self.backups.trigger(space),
             Err(StoreError::Fenced | StoreError::NotHosted) => {}
@@ -127,8 +129,8 @@ impl MetadataRepair {
     }
 }
 
-/// Covers one write of a metadata backup. When dropped, it schedules a rewrite if the write may have
-/// raced with a write by the shard's previous or next owner.
+/// Covers one write of a metadata backup. When dropped, it schedules a rewrite if the write may
+/// have raced with a write by the shard's previous or next owner.
 pub(super) struct RepairGuard<'a> {
     repairs: &'a MetadataRepair,
     lease: Lease,

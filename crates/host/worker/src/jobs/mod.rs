@@ -1,13 +1,13 @@
 //! The worker's background jobs, for the shards it owns.
 //!
-//! The database records all pending work. Periodic scans of the database, and this worker's own commits,
-//! put that work into in-memory queues that are keyed by space. A job runs for several spaces concurrently,
-//! but at most once at a time for each key. A slow or failing space therefore occupies only one of the
-//! job's concurrent executions, and leaves the rest to other spaces.
+//! The database records all pending work. Periodic scans of the database, and this worker's own
+//! commits, put that work into in-memory queues that are keyed by space. A job runs for several
+//! spaces concurrently, but at most once at a time for each key. A slow or failing space therefore
+//! occupies only one of the job's concurrent executions, and leaves the rest to other spaces.
 //!
 //! Each job is a struct of the handles it uses. To add a job that runs per space, implement
-//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in the `start_*` function
-//! of its subject.
+//! `scan::SpaceJob`, add its queue to [`Queues`] and to `Queues::scan`, and start it in the
+//! `start_*` function of its subject.
 
 mod breaker;
 mod budget;
@@ -59,16 +59,18 @@ use suspensions::Suspender;
 /// How long shutdown waits for running compaction and deletion steps before cancelling them.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// How often disk space is reclaimed, which bounds how long deleted contents stay in SQLite's files.
+/// How often disk space is reclaimed, which bounds how long deleted contents stay in SQLite's
+/// files.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(15);
 
-/// The upper limit on the circuit breaker's cooldown. After the bucket is found to be down, backups fail at
-/// once during the cooldown, and then the bucket is tested again.
+/// The upper limit on the circuit breaker's cooldown. After the bucket is found to be down, backups
+/// fail at once during the cooldown, and then the bucket is tested again.
 const MAX_BREAKER_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// The two groups of jobs, which stop at different times.
 struct Runners {
-    /// Runs the jobs that must continue during shutdown, until the worker's last flush has finished.
+    /// Runs the jobs that must continue during shutdown, until the worker's last flush has
+    /// finished.
     backup: Runner,
     maintenance: Runner,
 }
@@ -82,8 +84,9 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Reads the outbox once and starts the jobs. Call this before any space opens. Otherwise a change
-    /// that was left in the outbox from before the start could needlessly disconnect that space's peers.
+    /// Reads the outbox once and starts the jobs. Call this before any space opens. Otherwise a
+    /// change that was left in the outbox from before the start could needlessly disconnect that
+    /// space's peers.
     pub(crate) async fn start(
         common: &CommonHandles,
         sync: &SyncHandles,
@@ -107,8 +110,9 @@ impl Jobs {
         }
     }
 
-    /// Starts two periodic jobs. One probes the database on behalf of `monitor`, and the other reclaims
-    /// the database's disk space. `store` must be a handle without the monitor's middleware.
+    /// Starts two periodic jobs. One probes the database on behalf of `monitor`, and the other
+    /// reclaims the database's disk space. `store` must be a handle without the monitor's
+    /// middleware.
     pub(crate) fn spawn_database_jobs(&self, monitor: Arc<StoreMonitor>, store: Arc<Store>) {
         self.runners.maintenance.spawn_periodic(
             Job::new("reclaim_disk"),

@@ -18,7 +18,8 @@ use crate::shards::LeaseWatch;
 /// The most orphaned spaces that one run marks for deletion.
 const EXPIRE_BATCH: usize = 64;
 
-/// Holds the state of two jobs. One marks orphaned spaces for deletion, and the other strips spaces.
+/// Holds the state of two jobs. One marks orphaned spaces for deletion, and the other strips
+/// spaces.
 pub(super) struct OrphanCollector {
     /// `None` if the host does not offer subscriptions, which leaves the jobs without work.
     pub(super) hosting: Option<Arc<HostingContext>>,
@@ -38,8 +39,9 @@ impl OrphanCollector {
         runner.spawn(job, expire, collector, Self::expire);
     }
 
-    /// Processes one batch of a shard's expired data. Orphaned spaces whose retention period is over are
-    /// marked for deletion, and waiting versions whose retention period is over are deleted.
+    /// Processes one batch of a shard's expired data. Orphaned spaces whose retention period is
+    /// over are marked for deletion, and waiting versions whose retention period is over are
+    /// deleted.
     async fn expire(self: Arc<Self>, shard: Shard) -> Result<Next, Error> {
         let _permit = self.pause.permit().await?;
         let (Some(hosting), Some(lease)) = (&self.hosting, self.leases.for_shard(shard)) else {

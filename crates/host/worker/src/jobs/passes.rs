@@ -1,5 +1,6 @@
-//! The job that applies the passes that are stored but not yet in effect, for example after a crash or
-//! after an account attaches a carry space. Each execution applies one page of one carry space's passes.
+//! The job that applies the passes that are stored but not yet in effect, for example after a crash
+//! or after an account attaches a carry space. Each execution applies one page of one carry space's
+//! passes.
 
 use jobs::{Error, Job, Next};
 use minca_record::content_id::ContentId;

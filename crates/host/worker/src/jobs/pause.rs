@@ -1,8 +1,9 @@
-//! This worker's view of an operator's `bucket pause`, which suspends compaction, deletion and scrubbing.
+//! This worker's view of an operator's `bucket pause`, which suspends compaction, deletion and
+//! scrubbing.
 //!
-//! The worker caches whether maintenance is paused. While the cached value says that it is, jobs wait or
-//! are cancelled. The cached value may be outdated, so a job also checks the database before it starts each
-//! maintenance step.
+//! The worker caches whether maintenance is paused. While the cached value says that it is, jobs
+//! wait or are cancelled. The cached value may be outdated, so a job also checks the database
+//! before it starts each maintenance step.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,8 +20,8 @@ pub(crate) struct Pause {
     control: Control,
     is_paused: watch::Sender<bool>,
     is_shut_down: AtomicBool,
-    /// While maintenance is paused, the version number that the database gave to the pause state. `None`
-    /// while maintenance is not paused.
+    /// While maintenance is paused, the version number that the database gave to the pause state.
+    /// `None` while maintenance is not paused.
     paused_at: Mutex<Option<i64>>,
     gauge: IntGauge,
 }
@@ -40,15 +41,15 @@ impl Pause {
         Ok(pause)
     }
 
-    /// Whether an operator's `bucket pause` was in effect when the pause state was last read from the
-    /// database.
+    /// Whether an operator's `bucket pause` was in effect when the pause state was last read from
+    /// the database.
     pub(crate) fn is_requested(&self) -> bool {
         self.paused_at.lock().is_some()
     }
 
     /// Reads from the database whether maintenance is paused, and caches the result. If a database
-    /// rollback has lost an operator's `bucket pause` that this worker had seen, writes that pause to the
-    /// database again.
+    /// rollback has lost an operator's `bucket pause` that this worker had seen, writes that pause
+    /// to the database again.
     pub(super) async fn reload(&self) -> Result<PauseState, StoreError> {
         let store = &self.store;
         let mut state = store.pause_state().await?;
@@ -82,8 +83,8 @@ impl Pause {
         self.drain().await;
     }
 
-    /// Returns a permit for one maintenance step, or `None` while maintenance is paused. The worker does
-    /// not acknowledge an operator's `bucket pause` until all permits are dropped.
+    /// Returns a permit for one maintenance step, or `None` while maintenance is paused. The worker
+    /// does not acknowledge an operator's `bucket pause` until all permits are dropped.
     pub(super) async fn try_permit(&self) -> Result<Option<RwLockReadGuard<'_, ()>>, StoreError> {
         let permit = self.control.maintenance_permit().await?;
         if permit.is_none() {
@@ -94,9 +95,9 @@ impl Pause {
         Ok(permit.filter(|_| !*self.is_paused.borrow()))
     }
 
-    /// Like [`Pause::try_permit`], but if maintenance is paused, waits until it resumes. The caller must
-    /// not hold a space's lock during this call, because that would block the space's flushes for as long
-    /// as maintenance is paused.
+    /// Like [`Pause::try_permit`], but if maintenance is paused, waits until it resumes. The caller
+    /// must not hold a space's lock during this call, because that would block the space's flushes
+    /// for as long as maintenance is paused.
     pub(super) async fn permit(&self) -> Result<RwLockReadGuard<'_, ()>, StoreError> {
         loop {
             self.resumed().await;

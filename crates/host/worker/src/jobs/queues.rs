@@ -1,5 +1,5 @@
-//! The queues of all background jobs. The queues are created before the jobs start, so that a worker that
-//! acquires a lease during startup can already queue the scans of that shard.
+//! The queues of all background jobs. The queues are created before the jobs start, so that a
+//! worker that acquires a lease during startup can already queue the scans of that shard.
 
 use std::sync::Arc;
 
@@ -66,7 +66,8 @@ impl Queues {
         self.passes.spaces()
     }
 
-    /// Returns the repair job's queue. Code that finds damage while reading a space reports it there.
+    /// Returns the repair job's queue. Code that finds damage while reading a space reports it
+    /// there.
     pub(crate) fn damage(&self) -> DamageQueue {
         self.damage.clone()
     }
@@ -81,8 +82,8 @@ impl Queues {
         self.scrub.spaces()
     }
 
-    /// Returns the queue of the job that searches the bucket for files that a space references but the host
-    /// has not stored yet.
+    /// Returns the queue of the job that searches the bucket for files that a space references but
+    /// the host has not stored yet.
     pub(crate) fn file_copies(&self) -> Queue<ContentId> {
         self.copy_files.spaces()
     }

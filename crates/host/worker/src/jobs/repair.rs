@@ -86,8 +86,8 @@ impl Repairer {
     }
 
     async fn run(self: Arc<Self>, (space, damage): (ContentId, Damage)) -> Result<Next, Error> {
-        // If this worker no longer owns the space, drop the report. The next owner's reads will find
-        // the damage again.
+        // If this worker no longer owns the space, drop the report. The next owner's reads will
+        // find the damage again.
         let Some(lease) = self.leases.for_space(&space) else {
             return Ok(Next::Done);
         };
@@ -127,8 +127,9 @@ impl Repairer {
             );
         }
         let report = Box::pin(self.scrubber(&space).find_damaged_rows()).await?;
-        // This partial check can miss damage that a full scrub would find. So if the check found nothing,
-        // return only when a scrub is already in progress. Otherwise the code below starts one.
+        // This partial check can miss damage that a full scrub would find. So if the check found
+        // nothing, return only when a scrub is already in progress. Otherwise the code below starts
+        // one.
         if report.inconsistencies.is_empty() && row.schedule.started_at.is_some() {
             return Ok(());
         }
@@ -161,16 +162,17 @@ impl Repairer {
                 .damage
                 .schedule((space, Damage::LostFile(id)), LOST_FILE_DELAY);
         } else if report.inconsistencies.is_empty() {
-            // An intact copy of the file may exist under one of the host's own store writers whose writer
-            // marker is lost. Without its marker, that store writer looks like another client's. So run the
-            // job that copies files from other clients' store writers, which can find such a copy.
+            // An intact copy of the file may exist under one of the host's own store writers whose
+            // writer marker is lost. Without its marker, that store writer looks like another
+            // client's. So run the job that copies files from other clients' store writers, which
+            // can find such a copy.
             self.queues.copy_files.spaces().run_now(space).await;
         }
         Ok(())
     }
 
-    /// Checks a file again after an attempt to repair it. The scrub metric counts the file as repaired if
-    /// it is now intact, and as damaged otherwise.
+    /// Checks a file again after an attempt to repair it. The scrub metric counts the file as
+    /// repaired if it is now intact, and as damaged otherwise.
     async fn recheck_file(&self, lease: &Lease, space: ContentId, id: FileId) -> Result<(), Error> {
         let (mut report, _) = self.scrubber(&space).scrub_file(id).await?;
         if self.repair(lease, space, &report).await?.is_attempted {
@@ -187,9 +189,9 @@ impl Repairer {
         Ok(())
     }
 
-    /// Begins a scrub that checks whether the inconsistencies in `report` were repaired. If the recorded
-    /// time of the space's last scrub is later than `due_since` (Unix seconds), it is lowered to
-    /// `due_since`; see [`Store::begin_scrub`].
+    /// Begins a scrub that checks whether the inconsistencies in `report` were repaired. If the
+    /// recorded time of the space's last scrub is later than `due_since` (Unix seconds), it is
+    /// lowered to `due_since`; see [`Store::begin_scrub`].
     pub(super) async fn begin_confirming_scrub(
         &self,
         space: ContentId,
@@ -205,8 +207,9 @@ impl Repairer {
         Ok(())
     }
 
-    /// Repairs those inconsistencies in `report` that can be fixed without a restore. The result says
-    /// whether the space also needs a rebuild or a restore, so pass it to [`Repairer::replace_rows`].
+    /// Repairs those inconsistencies in `report` that can be fixed without a restore. The result
+    /// says whether the space also needs a rebuild or a restore, so pass it to
+    /// [`Repairer::replace_rows`].
     pub(super) async fn repair(
         &self,
         lease: &Lease,
@@ -244,15 +247,15 @@ impl Repairer {
         let store = &self.store;
         let cause = DisconnectCause::RestoreNeeded;
         if outcome.needs_rebuild {
-            // Close the space and wait for its commits first. A commit that is based on the old rows
-            // must not be applied to the rebuilt rows.
+            // Close the space and wait for its commits first. A commit that is based on the old
+            // rows must not be applied to the rebuilt rows.
             store.set_damaged(lease, &space).await?;
             self.router.disconnect(space, cause).await;
             let _lock = self.locks.lock(space).await;
             let settled = self.batcher.settle_space(lease.shard, space).await;
             settled.map_err(|_| "the commits of a damaged space did not finish")?;
-            // Check again that the space is still kept and marked as damaged. While this task waited,
-            // another job may have rebuilt the space or begun to delete it.
+            // Check again that the space is still kept and marked as damaged. While this task
+            // waited, another job may have rebuilt the space or begun to delete it.
             if store
                 .kept_space(&space)
                 .await?

@@ -12,14 +12,14 @@ use crate::connection::RouterHandle;
 use crate::shards::LeaseWatch;
 use crate::space::{DisconnectCause, RestoreOutcome};
 
-/// The restore job. It asks the task of each space to restore that space from the bucket. The space's
-/// task does the work, and logs the cause of a failure.
+/// The restore job. It asks the task of each space to restore that space from the bucket. The
+/// space's task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
     pub(super) store: Arc<Store>,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
-    /// The scrub job's queue. A space cannot be scrubbed while it needs a restore, so the space is added
-    /// to this queue once its restore is complete.
+    /// The scrub job's queue. A space cannot be scrubbed while it needs a restore, so the space is
+    /// added to this queue once its restore is complete.
     pub(super) scrubs: Queue<ContentId>,
 }
 
@@ -44,8 +44,8 @@ impl SpaceJob for Restorer {
     async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
         let row = self.store.kept_space(&space).await?;
         if !row.is_some_and(|row| row.needs_restore) {
-            // The space's task normally triggers the scrub after a restore. It fails to do so if the
-            // space closes just as the restore commits, so trigger the scrub here as well.
+            // The space's task normally triggers the scrub after a restore. It fails to do so if
+            // the space closes just as the restore commits, so trigger the scrub here as well.
             self.scrubs.trigger(space);
             return Ok(Next::Done);
         }

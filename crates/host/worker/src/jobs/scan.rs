@@ -13,8 +13,8 @@ use crate::shards::LeaseWatch;
 /// The shortest interval of a job, so that a setting of zero does not cause a busy loop.
 pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns the interval at which to scan the database for work that becomes due `delay` after it arises.
-/// The interval is a quarter of `delay`, within fixed limits.
+/// Returns the interval at which to scan the database for work that becomes due `delay` after it
+/// arises. The interval is a quarter of `delay`, within fixed limits.
 pub(super) fn scan_interval(delay: Duration) -> Duration {
     (delay / 4).clamp(MIN_INTERVAL, Duration::from_secs(3_600))
 }
@@ -44,8 +44,9 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
     /// Returns at most `limit` spaces of the lease's shard that need the job.
     fn find(&self, lease: &Lease, limit: usize) -> impl Future<Output = ScanResult> + Send;
 
-    /// Whether the space still needs the job. This is checked before each call of `run`, because the
-    /// space may have been queued long ago, before an operator's `bucket pause` or a retry delay.
+    /// Whether the space still needs the job. This is checked before each call of `run`, because
+    /// the space may have been queued long ago, before an operator's `bucket pause` or a retry
+    /// delay.
     fn is_needed(
         &self,
         lease: &Lease,
@@ -63,8 +64,8 @@ pub(super) trait SpaceJob: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Next, Error>> + Send;
 }
 
-/// The two queues of one job: the shards to scan for work, and the spaces that the scans have found.
-/// Clones share the queues.
+/// The two queues of one job: the shards to scan for work, and the spaces that the scans have
+/// found. Clones share the queues.
 #[derive(Clone, Default)]
 pub(super) struct ScanQueue {
     shards: Queue<Shard>,
@@ -86,8 +87,8 @@ impl ScanQueue {
         self.spaces.clone()
     }
 
-    /// Starts two tasks on `runner`. One scans the queued shards for spaces that need `job`, and the
-    /// other runs `job` for the queued spaces.
+    /// Starts two tasks on `runner`. One scans the queued shards for spaces that need `job`, and
+    /// the other runs `job` for the queued spaces.
     pub(super) fn spawn<J: SpaceJob>(&self, runner: &Runner, leases: &LeaseWatch, job: Arc<J>) {
         let settings = job.settings();
         let driver = Arc::new(Driver {

@@ -1,10 +1,10 @@
-//! Compares each kept space with its backup, at a limited rate, and passes the differences to the repair
-//! job. This job also does the work of `holdfast verify --repair`.
+//! Compares each kept space with its backup, at a limited rate, and passes the differences to the
+//! repair job. This job also does the work of `holdfast verify --repair`.
 //!
-//! Each execution of the job checks a bounded part (a *slice*) of one space. The spaces that are due take
-//! turns, and the database records where each space's scrub resumes. A large space therefore neither
-//! blocks the others nor starts over after a handover. If a space appears unchanged since a scrub found
-//! it intact, several of its scheduled scrubs in a row are skipped.
+//! Each execution of the job checks a bounded part (a *slice*) of one space. The spaces that are
+//! due take turns, and the database records where each space's scrub resumes. A large space
+//! therefore neither blocks the others nor starts over after a handover. If a space appears
+//! unchanged since a scrub found it intact, several of its scheduled scrubs in a row are skipped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,24 +31,25 @@ use super::scan::{ScanResult, SpaceJob, scan_interval};
 const SLICE_SECONDS: u64 = 2;
 const MAX_SLICE_BYTES: u64 = 256 << 20;
 
-/// The most consecutive scrubs that are skipped for a space that appears unchanged. Damage that changes a
-/// count, a size or an object's entity tag makes the space appear changed, so skipping does not delay its
-/// discovery. Other damage is found only by the next full scrub. That delay is acceptable, because the
-/// database and the bucket each hold a copy, and data is lost only if both copies are damaged.
+/// The most consecutive scrubs that are skipped for a space that appears unchanged. Damage that
+/// changes a count, a size or an object's entity tag makes the space appear changed, so skipping
+/// does not delay its discovery. Other damage is found only by the next full scrub. That delay is
+/// acceptable, because the database and the bucket each hold a copy, and data is lost only if both
+/// copies are damaged.
 const MAX_SKIPPED_SCRUBS: i32 = 7;
 
-/// If a space references no files, the bucket is searched for leftover files of that space only once in
-/// this many scrub intervals.
+/// If a space references no files, the bucket is searched for leftover files of that space only
+/// once in this many scrub intervals.
 const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 
-/// How often a waiting scrub checks whether the database's clock has reached the next second. Times are
-/// recorded in whole seconds, and a scrub satisfies a scrub request only if it starts in a later second
-/// than the request.
+/// How often a waiting scrub checks whether the database's clock has reached the next second. Times
+/// are recorded in whole seconds, and a scrub satisfies a scrub request only if it starts in a
+/// later second than the request.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The longest time from the worker's start until it first lists the bucket to find spaces that the
-/// database lacks. Later listings are one scrub interval apart. If the first listing also waited that long,
-/// a worker that restarts more often than once per interval would never make one.
+/// database lacks. Later listings are one scrub interval apart. If the first listing also waited
+/// that long, a worker that restarts more often than once per interval would never make one.
 const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
 const LISTING_PAGE_SIZE: usize = 1_000;
 
@@ -67,8 +68,8 @@ pub(super) struct Scrubber {
     pub(super) oldest_scrub: IntGauge,
 }
 
-/// The current time by the database's clock, and the time of the last request to scrub everything (0
-/// if there was none), both in Unix seconds.
+/// The current time by the database's clock, and the time of the last request to scrub everything
+/// (0 if there was none), both in Unix seconds.
 #[derive(Clone, Copy)]
 struct ScrubTimes {
     now: u64,
@@ -145,9 +146,9 @@ impl Scrubber {
         let store = &self.repairer.store;
         let requested_at = store.milestone(Milestone::ScrubRequest).await?;
         let now = store.database_clock().await?;
-        // Ignore a request to scrub all spaces if its time lies in the future, which happens when the clock
-        // is set back. A scrub satisfies a request only if it starts after the request's time, so every
-        // space would be scrubbed repeatedly until then.
+        // Ignore a request to scrub all spaces if its time lies in the future, which happens when
+        // the clock is set back. A scrub satisfies a request only if it starts after the request's
+        // time, so every space would be scrubbed repeatedly until then.
         let requested_at = requested_at.filter(|at| *at <= now).unwrap_or(0);
         Ok(ScrubTimes { now, requested_at })
     }
@@ -157,9 +158,9 @@ impl Scrubber {
             || Duration::from_secs(times.now.saturating_sub(scrubbed_at)) >= self.interval
     }
 
-    /// Queues this worker's spaces whose scrub was requested or is unfinished. If an operator has asked to
-    /// scrub all spaces, also triggers two more jobs. One scans this worker's shards for spaces that are
-    /// due, and the other lists the bucket to find spaces that the database lacks.
+    /// Queues this worker's spaces whose scrub was requested or is unfinished. If an operator has
+    /// asked to scrub all spaces, also triggers two more jobs. One scans this worker's shards for
+    /// spaces that are due, and the other lists the bucket to find spaces that the database lacks.
     async fn read_requests(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let Repairer {
             store,
@@ -189,8 +190,8 @@ impl Scrubber {
         Ok(Next::Done)
     }
 
-    /// Lists the bucket to find spaces of this worker's shards that the database lacks, and restores
-    /// or deletes each of them.
+    /// Lists the bucket to find spaces of this worker's shards that the database lacks, and
+    /// restores or deletes each of them.
     async fn scrub_listing(self: Arc<Self>, (): ()) -> Result<Next, Error> {
         let Repairer {
             store,
@@ -237,8 +238,8 @@ impl Scrubber {
         Ok(Next::After(self.interval.max(Duration::from_secs(1))))
     }
 
-    /// Handles a space that is in the bucket but not in the database: restores the space, or deletes
-    /// its objects if it had been deleted.
+    /// Handles a space that is in the bucket but not in the database: restores the space, or
+    /// deletes its objects if it had been deleted.
     async fn restore_or_delete(&self, space: ContentId, times: ScrubTimes) -> Result<(), Error> {
         let Repairer {
             store,
@@ -263,9 +264,9 @@ impl Scrubber {
                 tracing::warn!("the bucket has a space that the database lacks; restoring it");
                 let mut report = ScrubReport::default();
                 report.add(InconsistencyKind::MissingSpace, RepairSource::Bucket);
-                // A request to scrub all spaces may still be waiting for the bucket's listing for this
-                // shard. In that case, mark this space as due since that request, so that the request
-                // also waits for this space's scrub.
+                // A request to scrub all spaces may still be waiting for the bucket's listing for
+                // this shard. In that case, mark this space as due since that request, so that the
+                // request also waits for this space's scrub.
                 let is_open = store
                     .listings_after(times.requested_at)
                     .await?
@@ -337,9 +338,9 @@ impl Scrubber {
         Ok(Next::Continue)
     }
 
-    /// Computes a cheap digest of the space, to see whether the space has changed since its last scrub.
-    /// Returns `None` if the space is unchanged and the scrub is skipped. Otherwise returns the checks
-    /// that were completed along the way, which the scrub need not repeat.
+    /// Computes a cheap digest of the space, to see whether the space has changed since its last
+    /// scrub. Returns `None` if the space is unchanged and the scrub is skipped. Otherwise returns
+    /// the checks that were completed along the way, which the scrub need not repeat.
     async fn survey(
         &self,
         lease: &Lease,
@@ -351,11 +352,12 @@ impl Scrubber {
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
         let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
         let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
-        // The digest that detects changes to the space includes the time of the last request to scrub all
-        // spaces. A new request therefore makes every space look changed, and no scrub is skipped.
+        // The digest that detects changes to the space includes the time of the last request to
+        // scrub all spaces. A new request therefore makes every space look changed, and no scrub is
+        // skipped.
         let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
-        // If the survey fails, or an operator's `bucket pause` cancels it, scrub the space in full. The
-        // scrub shows whether one object or the whole bucket is failing.
+        // If the survey fails, or an operator's `bucket pause` cancels it, scrub the space in full.
+        // The scrub shows whether one object or the whole bucket is failing.
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
             return Ok(Some(CompletedChecks::default()));
         };
@@ -364,8 +366,8 @@ impl Scrubber {
         Ok((!is_skipped.await?).then_some(survey.checked))
     }
 
-    /// Checks the next part of the space from `cursor`, and repairs the inconsistencies found there. Then
-    /// saves the new cursor, or the scrub's result if the scrub has finished.
+    /// Checks the next part of the space from `cursor`, and repairs the inconsistencies found
+    /// there. Then saves the new cursor, or the scrub's result if the scrub has finished.
     async fn continue_scrub(
         &self,
         lease: &Lease,
@@ -383,9 +385,9 @@ impl Scrubber {
         if cursor.position() == ScrubPosition::Metadata
             && store.pending_metadata_backup(&space).await?.is_some()
         {
-            // The space's metadata backup is waiting to be rewritten. Rewrite it now, so that the scrub
-            // does not mistake the outdated backup for damage. If the write fails, the scrub reports the
-            // outdated backup.
+            // The space's metadata backup is waiting to be rewritten. Rewrite it now, so that the
+            // scrub does not mistake the outdated backup for damage. If the write fails, the scrub
+            // reports the outdated backup.
             queues.metadata.spaces().run_now(space).await;
         }
 
@@ -452,8 +454,9 @@ impl Scrubber {
             repairer.count(CheckOutcome::Intact);
         }
 
-        // A request to scrub all spaces may have arrived while this last part of the space was being
-        // checked. This scrub began too early to satisfy such a request, so scrub the space again.
+        // A request to scrub all spaces may have arrived while this last part of the space was
+        // being checked. This scrub began too early to satisfy such a request, so scrub the space
+        // again.
         let is_superseded = started_at <= self.times().await?.requested_at;
         Ok(if is_superseded {
             Next::Continue

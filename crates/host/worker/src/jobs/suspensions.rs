@@ -1,5 +1,5 @@
-//! Completes the suspensions that are pending during a restore. The job restores each suspended carry
-//! space and applies its passes, which pauses the carry space.
+//! Completes the suspensions that are pending during a restore. The job restores each suspended
+//! carry space and applies its passes, which pauses the carry space.
 //!
 //! The job has its own queue, so that a suspension does not wait for the restores of other spaces.
 

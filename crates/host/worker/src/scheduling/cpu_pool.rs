@@ -1,7 +1,8 @@
 //! The thread pool for CPU-bound work, scheduled by a [`FairQueue`].
 //!
-//! Tasks are not preempted, so callers must keep them short. The pool does not limit the length of its
-//! queue. The queue stays bounded because callers allow each peer only a few messages in flight.
+//! Tasks are not preempted, so callers must keep them short. The pool does not limit the length of
+//! its queue. The queue stays bounded because callers allow each peer only a few messages in
+//! flight.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -62,8 +63,8 @@ impl CpuPool {
             thread.spawn(move || {
                 while let Some(task) = queue.pop() {
                     let started = Instant::now();
-                    // Keep the thread alive if the task panics. The panic hook reports the panic, and the
-                    // task's submitter sees that the result channel has closed.
+                    // Keep the thread alive if the task panics. The panic hook reports the panic,
+                    // and the task's submitter sees that the result channel has closed.
                     let _ = catch_unwind(AssertUnwindSafe(task));
                     busy.inc_by(started.elapsed().as_secs_f64());
                 }
@@ -77,9 +78,9 @@ impl CpuPool {
         self.index.clone()
     }
 
-    /// Queues `work` at once, without waiting for the future to be polled. `micros` is its estimated
-    /// duration. The future resolves to `None` if `work` panics. Dropping the future cancels the work
-    /// unless it has started.
+    /// Queues `work` at once, without waiting for the future to be polled. `micros` is its
+    /// estimated duration. The future resolves to `None` if `work` panics. Dropping the future
+    /// cancels the work unless it has started.
     pub(crate) fn run<T, F>(
         &self,
         from: Submitter,

@@ -1,6 +1,6 @@
-//! Hierarchical fair queueing by cost. Capacity is shared first between lanes, then between payers, then
-//! spaces, then principals (accounts or addresses), and finally peers. A submitter with little work is
-//! served promptly, and a submitter without competition gets all the capacity.
+//! Hierarchical fair queueing by cost. Capacity is shared first between lanes, then between payers,
+//! then spaces, then principals (accounts or addresses), and finally peers. A submitter with little
+//! work is served promptly, and a submitter without competition gets all the capacity.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -36,15 +36,15 @@ impl Submitter {
     }
 }
 
-/// A queue that shares service fairly between submitters, according to the cost of their items. Costs
-/// may be in any unit that all items share, and an item costs at least 1.
+/// A queue that shares service fairly between submitters, according to the cost of their items.
+/// Costs may be in any unit that all items share, and an item costs at least 1.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     lanes: FairScheduler<Lane>,
     index: PayerIndex,
     payers: BTreeMap<Lane, FairScheduler<PayerId>>,
-    /// The spaces with waiting items, by lane and payer. The maps `spaces`, `peers` and `waiting` keep no
-    /// empty entries.
+    /// The spaces with waiting items, by lane and payer. The maps `spaces`, `peers` and `waiting`
+    /// keep no empty entries.
     spaces: HashMap<(Lane, PayerId), FairScheduler<ContentId>>,
     peers: HashMap<(Lane, ContentId), PeerScheduler>,
     waiting: HashMap<Submitter, VecDeque<(T, u64)>>,
@@ -62,7 +62,8 @@ impl<T> FairQueue<T> {
         }
     }
 
-    /// Adds an item. Items from the same submitter are popped in the order in which they were pushed.
+    /// Adds an item. Items from the same submitter are popped in the order in which they were
+    /// pushed.
     pub(crate) fn push(&mut self, from: Submitter, item: T, cost: u64) {
         let Submitter {
             lane,

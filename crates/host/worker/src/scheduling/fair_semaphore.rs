@@ -31,9 +31,9 @@ impl FairSemaphore {
         })))
     }
 
-    /// Waits for a permit. `cost` is the estimated size of the caller's work, by which the semaphore
-    /// shares permits fairly between submitters. It may be in any unit, as long as all callers use the
-    /// same one.
+    /// Waits for a permit. `cost` is the estimated size of the caller's work, by which the
+    /// semaphore shares permits fairly between submitters. It may be in any unit, as long as all
+    /// callers use the same one.
     pub(crate) async fn acquire(&self, from: Submitter, cost: usize) -> Permit {
         let (sender, permit) = oneshot::channel();
         {
@@ -44,8 +44,8 @@ impl FairSemaphore {
             }
             state.waiters.push(from, sender, cost as u64);
         }
-        // Receiving fails only if the sender is dropped unused. That cannot happen, because a sender leaves
-        // the queue only when a permit is sent through it.
+        // Receiving fails only if the sender is dropped unused. That cannot happen, because a
+        // sender leaves the queue only when a permit is sent through it.
         permit.await.unwrap_or(Permit(None))
     }
 }
@@ -64,8 +64,8 @@ impl Drop for Permit {
             drop(state);
             match waiter.send(Permit(Some(semaphore.clone()))) {
                 Ok(()) => return,
-                // The waiter was cancelled, so the permit came back. Empty that permit, so that dropping
-                // it releases nothing, and try the next waiter.
+                // The waiter was cancelled, so the permit came back. Empty that permit, so that
+                // dropping it releases nothing, and try the next waiter.
                 Err(mut unused) => unused.0 = None,
             }
         }
@@ -123,7 +123,8 @@ mod tests {
         assert!((&mut granted).now_or_never().is_none());
         drop(cancelled);
         drop(first);
-        // Cancel this waiter after the permit was sent to it, but before it has received the permit.
+        // Cancel this waiter after the permit was sent to it, but before it has received the
+        // permit.
         drop(granted);
         assert_eq!(semaphore.0.lock().free, 1);
         semaphore.acquire(from(1, 3), 1).await;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use minca_record::content_id::ContentId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// One fair lock per space, which excludes other tasks of this process. Other processes are excluded
-/// by the shard's lease. Clones share the locks.
+/// One fair lock per space, which excludes other tasks of this process. Other processes are
+/// excluded by the shard's lease. Clones share the locks.
 #[derive(Clone, Default)]
 pub(crate) struct SpaceLocks(Arc<parking_lot::Mutex<HashMap<ContentId, Lock>>>);
 

@@ -26,7 +26,8 @@ impl PayerId {
         self.0
     }
 
-    /// The share of a front-end's sockets that the anonymous readers of the payer's public spaces use.
+    /// The share of a front-end's sockets that the anonymous readers of the payer's public spaces
+    /// use.
     pub(crate) fn anonymous_share(self) -> u64 {
         self.0 ^ 1
     }
@@ -37,8 +38,8 @@ impl PayerId {
     }
 }
 
-/// Maps each open space to its payer, together with the number of [`IndexEntry`] guards that keep the
-/// space in the index. Clones share the index.
+/// Maps each open space to its payer, together with the number of [`IndexEntry`] guards that keep
+/// the space in the index. Clones share the index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PayerIndex(Arc<Mutex<HashMap<ContentId, (PayerId, usize)>>>);
 
@@ -46,8 +47,8 @@ pub(crate) struct PayerIndex(Arc<Mutex<HashMap<ContentId, (PayerId, usize)>>>);
 pub(crate) struct IndexEntry(PayerIndex, ContentId);
 
 impl PayerIndex {
-    /// Adds a space to the index until the returned entry is dropped. If the space is already in the
-    /// index, it keeps its existing payer.
+    /// Adds a space to the index until the returned entry is dropped. If the space is already in
+    /// the index, it keeps its existing payer.
     pub(crate) fn insert(&self, space: ContentId, payer: PayerId) -> IndexEntry {
         self.0.lock().entry(space).or_insert((payer, 0)).1 += 1;
         IndexEntry(self.clone(), space)

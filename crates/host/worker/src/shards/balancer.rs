@@ -1,9 +1,9 @@
 //! Acquires and releases leases so that this worker owns the shards that are assigned to it.
 //!
-//! The balancer works in rounds. Each round reads the cluster's state from the database and compares it
-//! with this worker's in-memory lease table, so a failed request or a lost reply is corrected by the next
-//! round. A handover closes a shard's spaces and removes its lease from the table. The following round
-//! releases the lease in the database.
+//! The balancer works in rounds. Each round reads the cluster's state from the database and
+//! compares it with this worker's in-memory lease table, so a failed request or a lost reply is
+//! corrected by the next round. A handover closes a shard's spaces and removes its lease from the
+//! table. The following round releases the lease in the database.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,9 +30,9 @@ use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 use crate::metrics::WorkerMetrics;
 
-/// The most leases that may be waiting for one worker to acquire them before handovers to that worker
-/// pause. A crashed worker stays registered for up to a lease duration, and any shard that is handed to it
-/// has no owner for that time.
+/// The most leases that may be waiting for one worker to acquire them before handovers to that
+/// worker pause. A crashed worker stays registered for up to a lease duration, and any shard that
+/// is handed to it has no owner for that time.
 const MAX_UNCLAIMED_LEASES: usize = 4;
 /// How long a handover waits for commits in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,13 +40,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Replaces [`POLL_INTERVAL`] while shards are moving.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long after a lease's expected expiry the balancer reads the cluster's state again. The margin is
-/// needed because the database rounds the lease's remaining time.
+/// How long after a lease's expected expiry the balancer reads the cluster's state again. The
+/// margin is needed because the database rounds the lease's remaining time.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a stopping worker tries to hand over its shards. The worker that should take the shards may
-/// have crashed, and the shards are then reassigned only when its registration expires, after one lease
-/// duration. This timeout is longer than the default lease duration, to leave time for that.
+/// How long a stopping worker tries to hand over its shards. The worker that should take the shards
+/// may have crashed, and the shards are then reassigned only when its registration expires, after
+/// one lease duration. This timeout is longer than the default lease duration, to leave time for
+/// that.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A stopping worker gives up after failing to reach the database for this long.
 const LEAVE_RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -58,10 +59,10 @@ pub(super) struct Balancer {
     heartbeat: Arc<Heartbeat>,
     id: Holder,
     listener: Listener,
-    /// The workers to which shards were assigned in the last balancing round. The first worker in the list
-    /// acquires the leader lease if that lease is free. After a suspected database outage, workers whose
-    /// registration has expired stay at the front of the list for a short time. Their shards and the leader
-    /// lease are thus reserved for them while they reconnect.
+    /// The workers to which shards were assigned in the last balancing round. The first worker in
+    /// the list acquires the leader lease if that lease is free. After a suspected database outage,
+    /// workers whose registration has expired stay at the front of the list for a short time. Their
+    /// shards and the leader lease are thus reserved for them while they reconnect.
     members: Vec<Holder>,
     health: Health,
     drain: DrainSuspension,
@@ -74,7 +75,8 @@ pub(super) struct Balancer {
     handover_duration: Histogram,
 }
 
-/// The result of one balancing round, which compares this worker's leases with the shards assigned to it.
+/// The result of one balancing round, which compares this worker's leases with the shards assigned
+/// to it.
 pub(super) struct Round {
     /// Whether every shard has an owner and no shard is moving to or from this worker.
     is_settled: bool,
@@ -108,8 +110,8 @@ impl Balancer {
         }
     }
 
-    /// Returns a receiver of the reason why this worker is unhealthy. The value is `None` while it is
-    /// healthy.
+    /// Returns a receiver of the reason why this worker is unhealthy. The value is `None` while it
+    /// is healthy.
     pub(super) fn unhealthy_cause(&self) -> watch::Receiver<Option<String>> {
         self.health.cause()
     }
@@ -127,11 +129,12 @@ impl Balancer {
         }
     }
 
-    /// Marks this worker as draining and hands its shards over. Returns whether every shard has an owner.
+    /// Marks this worker as draining and hands its shards over. Returns whether every shard has an
+    /// owner.
     ///
-    /// If no other worker can take over, this worker keeps its shards and also acquires the free ones. A
-    /// shard may be free because this worker released it to another worker that has since stopped.
-    /// Acquiring it again ensures that this worker's last flush covers it.
+    /// If no other worker can take over, this worker keeps its shards and also acquires the free
+    /// ones. A shard may be free because this worker released it to another worker that has since
+    /// stopped. Acquiring it again ensures that this worker's last flush covers it.
     pub(super) async fn leave(&mut self) -> bool {
         self.is_leaving = true;
         let rounds = async {
@@ -164,8 +167,8 @@ impl Balancer {
         }
     }
 
-    /// Runs one balancing round, with a timeout of a third of the lease duration. Returns `None` if the
-    /// round failed or timed out; the store monitor logs the error.
+    /// Runs one balancing round, with a timeout of a third of the lease duration. Returns `None` if
+    /// the round failed or timed out; the store monitor logs the error.
     async fn timed_round(&mut self) -> Option<Round> {
         let monitor = Arc::clone(&self.monitor);
         let limit = self.table.ttl() / 3;
@@ -243,16 +246,16 @@ impl Balancer {
         }
         self.log_change();
 
-        // No notification is sent when a lease or a registration expires, so schedule the next round
-        // for the earliest expiry.
+        // No notification is sent when a lease or a registration expires, so schedule the next
+        // round for the earliest expiry.
         let leases = snapshot.shards.iter().flatten().chain(&snapshot.leader);
         let workers = snapshot.workers.iter().map(|worker| worker.expires_in);
         let expiries = leases.map(|lease| lease.expires_in).chain(workers);
         Ok(Round {
             is_settled: true,
-            // Run about three balancing rounds per lease duration, or more. Each round also checks this
-            // worker for faults. The worker's rank depends on how long a fault has lasted, and measuring
-            // that requires frequent checks.
+            // Run about three balancing rounds per lease duration, or more. Each round also checks
+            // this worker for faults. The worker's rank depends on how long a fault has lasted, and
+            // measuring that requires frequent checks.
             next_in: expiries.fold(self.table.ttl() / 3, Duration::min) + EXPIRY_MARGIN,
         })
     }
@@ -268,17 +271,17 @@ impl Balancer {
 
     /// Updates `members`, the list of workers to which shards are assigned.
     ///
-    /// After a database outage, every worker's registration has expired. The first worker to reconnect
-    /// keeps the other workers in the list for a short time, so that they can reconnect and keep their
-    /// shards.
+    /// After a database outage, every worker's registration has expired. The first worker to
+    /// reconnect keeps the other workers in the list for a short time, so that they can reconnect
+    /// and keep their shards.
     fn update_members(&mut self, snapshot: &ClusterSnapshot) {
         let keeps_expired = self.heartbeat.suspects_outage();
         let previous = self.members.clone();
         self.members
             .retain(|id| keeps_expired && snapshot.worker(*id).is_none());
-        // While the list still contains workers whose registration has expired, add a new worker only if it
-        // is healthy. The expired workers may be about to reconnect, and a worker with a fault must not
-        // take shards that they could serve better.
+        // While the list still contains workers whose registration has expired, add a new worker
+        // only if it is healthy. The expired workers may be about to reconnect, and a worker with a
+        // fault must not take shards that they could serve better.
         let is_complete = self.members.is_empty();
         let active = snapshot.workers.iter().filter(|worker| {
             let was_member = previous.contains(&worker.info.id);
@@ -300,7 +303,8 @@ impl Balancer {
             .chain(shards)
             .map(|(shard, target)| (shard, target.unwrap_or(self.id)))
             .collect();
-        // For each worker, count the leases assigned to it that are free or that this worker is giving up.
+        // For each worker, count the leases assigned to it that are free or that this worker is
+        // giving up.
         let mut unclaimed: BTreeMap<Holder, usize> = BTreeMap::new();
         for (shard, target) in &targets {
             let is_serving = self
@@ -332,8 +336,9 @@ impl Balancer {
                     let is_worker = snapshot.worker(lease.holder).is_some();
                     plan.is_moving |= is_wanted && is_worker && !self.members.is_empty();
                 }
-                // This worker is not using the shard. The lease is free, or is still this worker's in
-                // the database because the shard was drained or the reply to an acquisition was lost.
+                // This worker is not using the shard. The lease is free, or is still this worker's
+                // in the database because the shard was drained or the reply to an acquisition was
+                // lost.
                 (None, unused) => {
                     plan.is_moving |= is_wanted || unused.is_some();
                     plan.release.extend(unused);

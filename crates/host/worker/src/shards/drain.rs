@@ -1,9 +1,9 @@
 //! Suspends an operator's drain of this worker while the workers that replace it have a fault.
 //!
-//! The worker suspends the drain by clearing its own draining flag in the database, and resumes the drain
-//! by setting the flag again. The rule that assigns shards stays the same, so workers of every release
-//! agree on the assignment. A suspension moves shards only as `holdfast admin drain --undo` would, and the
-//! ranks then decide which workers keep shards.
+//! The worker suspends the drain by clearing its own draining flag in the database, and resumes the
+//! drain by setting the flag again. The rule that assigns shards stays the same, so workers of
+//! every release agree on the assignment. A suspension moves shards only as
+//! `holdfast admin drain --undo` would, and the ranks then decide which workers keep shards.
 
 use store::{ClusterSnapshot, WorkerStatus};
 use tokio::sync::watch;
@@ -14,10 +14,11 @@ use super::hysteresis::{Fault, Hysteresis};
 
 /// Decides when this worker suspends and resumes its drain.
 pub(super) struct DrainSuspension {
-    /// The state of the other workers, taken as one. The drain is suspended while they are out of service.
+    /// The state of the other workers, taken as one. The drain is suspended while they are out of
+    /// service.
     others: Hysteresis,
-    /// True from before the draining flag is cleared until a snapshot shows that the flag is set again, so
-    /// that a failed request or a lost reply cannot cancel the drain.
+    /// True from before the draining flag is cleared until a snapshot shows that the flag is set
+    /// again, so that a failed request or a lost reply cannot cancel the drain.
     is_suspended: watch::Sender<bool>,
 }
 
@@ -35,8 +36,8 @@ impl DrainSuspension {
         self.is_suspended.subscribe()
     }
 
-    /// Returns the value that this worker's draining flag should have. `own` is this worker's entry in
-    /// `snapshot`. Do not call this method for a stopping worker, which must stay draining.
+    /// Returns the value that this worker's draining flag should have. `own` is this worker's entry
+    /// in `snapshot`. Do not call this method for a stopping worker, which must stay draining.
     pub(super) fn should_drain(&mut self, snapshot: &ClusterSnapshot, own: &WorkerStatus) -> bool {
         let was_suspended = *self.is_suspended.borrow();
         if !own.is_draining && !was_suspended {
@@ -65,9 +66,10 @@ impl DrainSuspension {
 
 /// Compares the other workers with `own`, a worker that an operator has drained.
 ///
-/// - [`Fault::Absent`]: a worker that is not drained takes shards, and serves at least as well as `own`.
-/// - [`Fault::Local`]: shards depend on a worker that serves worse than `own`, and only a drained worker
-///   could serve them better.
+/// - [`Fault::Absent`]: a worker that is not drained takes shards, and serves at least as well as
+///   `own`.
+/// - [`Fault::Local`]: shards depend on a worker that serves worse than `own`, and only a drained
+///   worker could serve them better.
 /// - [`Fault::Shared`]: neither is the case, so the drain stays as it is.
 fn fault_of_others(snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Fault {
     let own_rank = snapshot.proven_rank(own.info.id, snapshot.worker_fault(own.info.id));
@@ -79,8 +81,8 @@ fn fault_of_others(snapshot: &ClusterSnapshot, own: &WorkerStatus) -> Fault {
         let workers = snapshot.workers.iter();
         workers.filter(|worker| worker.info.id != own.info.id)
     };
-    // Leave out workers whose drain is suspended. Two of them would otherwise rely on each other, and both
-    // would resume their drains.
+    // Leave out workers whose drain is suspended. Two of them would otherwise rely on each other,
+    // and both would resume their drains.
     let undrained = || {
         others()
             .filter(|worker| !worker.is_draining && !snapshot.is_drain_suspended(worker.info.id))

@@ -1,8 +1,9 @@
 //! Decides this worker's rank.
 //!
-//! Each worker decides only its own rank and publishes it in the database. All workers therefore compute
-//! the assignment of shards from the same data. A fault worsens a worker's rank only while another worker
-//! is known not to have that fault, so a fault that all workers share moves no shards.
+//! Each worker decides only its own rank and publishes it in the database. All workers therefore
+//! compute the assignment of shards from the same data. A fault worsens a worker's rank only while
+//! another worker is known not to have that fault, so a fault that all workers share moves no
+//! shards.
 
 use prometheus::IntGauge;
 use store::{ClusterSnapshot, Rank, WorkerStatus};
@@ -11,16 +12,17 @@ use tokio::time::Duration;
 
 use super::hysteresis::{Fault, Hysteresis};
 
-/// A worker whose fault keeps recurring waits longer each time before it takes shards again. This is the
-/// longest such wait after the fault ends, as a multiple of the lease duration.
+/// A worker whose fault keeps recurring waits longer each time before it takes shards again. This
+/// is the longest such wait after the fault ends, as a multiple of the lease duration.
 pub(super) const MAX_WAIT_PERIODS: u32 = 32;
 
 pub(super) struct Health {
-    /// One entry for each kind of fault: the rank that the fault gives the worker, and the state that
-    /// decides whether the fault is in effect. The entries are ordered from the better rank to the worse.
+    /// One entry for each kind of fault: the rank that the fault gives the worker, and the state
+    /// that decides whether the fault is in effect. The entries are ordered from the better rank to
+    /// the worse.
     faults: [(Rank, Hysteresis); 2],
-    /// Whether the worker has not yet been healthy since it started. While this is true, a fault changes
-    /// the worker's rank at once, without the usual delay.
+    /// Whether the worker has not yet been healthy since it started. While this is true, a fault
+    /// changes the worker's rank at once, without the usual delay.
     is_new: bool,
     cause: watch::Sender<Option<String>>,
     gauge: IntGauge,
@@ -38,15 +40,15 @@ impl Health {
         }
     }
 
-    /// Returns a receiver of the reason why the worker takes no shards. The value is `None` while it
-    /// takes shards.
+    /// Returns a receiver of the reason why the worker takes no shards. The value is `None` while
+    /// it takes shards.
     pub(super) fn cause(&self) -> watch::Receiver<Option<String>> {
         self.cause.subscribe()
     }
 
     /// Records that other workers took over this worker's leases. The takeover shows that the other
-    /// workers are working while this one was not, so this worker is marked as unable to serve without
-    /// the usual delay.
+    /// workers are working while this one was not, so this worker is marked as unable to serve
+    /// without the usual delay.
     pub(super) fn record_takeover(&mut self) {
         self.faults[1].1.leave();
     }
@@ -71,9 +73,9 @@ impl Health {
             .map(|worker| (worker.info.id, snapshot.worker_fault(worker.info.id)))
             .collect();
 
-        // Only front-ends report whether a worker's link works. While no front-end is running, a worker
-        // that was taken out of service as unable to sync cannot be seen to recover, so it stays out of
-        // service.
+        // Only front-ends report whether a worker's link works. While no front-end is running, a
+        // worker that was taken out of service as unable to sync cannot be seen to recover, so it
+        // stays out of service.
         let is_unobserved = !snapshot.processes.is_empty() && snapshot.fronts().next().is_none();
         for (rank, state) in &mut self.faults {
             let is_pending = is_unobserved && *rank == Rank::NoSync && state.is_out_of_service();
@@ -89,9 +91,9 @@ impl Health {
                 Fault::Local
             });
 
-            // A worker that has just started without the bucket normally leaves service at once. Make an
-            // exception if every other worker has a fault too. The bucket is then probably down for all of
-            // them, so the new worker serves no worse than they do.
+            // A worker that has just started without the bucket normally leaves service at once.
+            // Make an exception if every other worker has a fault too. The bucket is then probably
+            // down for all of them, so the new worker serves no worse than they do.
             let is_outage =
                 *rank == Rank::NoBucket && faults.iter().all(|(_, fault)| fault.is_some());
             if has_fault && self.is_new && !is_outage {
@@ -143,8 +145,8 @@ mod tests {
     }
 
     impl Cluster {
-        /// Starts a cluster in which every front-end has a working link to every worker. The workers have
-        /// the ids `0..workers`, and the front-ends have the ids that follow.
+        /// Starts a cluster in which every front-end has a working link to every worker. The
+        /// workers have the ids `0..workers`, and the front-ends have the ids that follow.
         async fn start(workers: u8, fronts: u8) -> Cluster {
             let mut cluster = Cluster {
                 snapshot: ClusterSnapshot::default(),

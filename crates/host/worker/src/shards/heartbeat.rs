@@ -1,5 +1,5 @@
-//! Keeps the worker registered and its leases renewed. One database request does both, and it is sent
-//! three times per lease duration.
+//! Keeps the worker registered and its leases renewed. One database request does both, and it is
+//! sent three times per lease duration.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use tokio::time::{Duration, Instant, sleep_until};
 use super::table::LeaseTable;
 use crate::database::StoreMonitor;
 
-/// How soon a failed heartbeat is retried. The delay is short, because failed heartbeats pause the worker's
-/// leases, and its spaces then cannot read or write until a heartbeat renews those leases.
+/// How soon a failed heartbeat is retried. The delay is short, because failed heartbeats pause the
+/// worker's leases, and its spaces then cannot read or write until a heartbeat renews those leases.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Heartbeat {
@@ -93,8 +93,8 @@ impl Heartbeat {
         let mut state = self.state.lock();
         if lost > 0 {
             state.has_lost_leases = true;
-            // Do not suspect a database outage here. Other workers took over the lost leases, which they
-            // could do only while the database was reachable.
+            // Do not suspect a database outage here. Other workers took over the lost leases, which
+            // they could do only while the database was reachable.
             tracing::warn!(
                 leases = lost,
                 "leases expired and were taken over by another process"
@@ -118,8 +118,8 @@ impl Heartbeat {
         state.last_success.elapsed() > self.table.ttl() / 2 || Instant::now() < state.grace_until
     }
 
-    /// Whether this worker's registration in the database is still unexpired, according to this process's
-    /// clock.
+    /// Whether this worker's registration in the database is still unexpired, according to this
+    /// process's clock.
     pub(super) fn is_registered(&self) -> bool {
         self.state.lock().last_success.elapsed() < self.table.ttl()
     }

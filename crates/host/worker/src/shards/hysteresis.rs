@@ -2,14 +2,15 @@
 
 use tokio::time::{Duration, Instant};
 
-/// `Hysteresis` accumulates the time for which a fault is present. Each second without the fault reduces
-/// that total by one second divided by this number. The total therefore grows if the fault is present
-/// more than a fifth of the time.
+/// `Hysteresis` accumulates the time for which a fault is present. Each second without the fault
+/// reduces that total by one second divided by this number. The total therefore grows if the fault
+/// is present more than a fifth of the time.
 const DECAY_DIVISOR: u32 = 4;
 
-/// A relapse occurs when a process leaves service again soon after returning to it. Each relapse doubles
-/// how long the process must be free of the fault before it returns (its wait). A departure counts as a
-/// relapse if the time since the return is less than the current wait multiplied by this number.
+/// A relapse occurs when a process leaves service again soon after returning to it. Each relapse
+/// doubles how long the process must be free of the fault before it returns (its wait). A departure
+/// counts as a relapse if the time since the return is less than the current wait multiplied by
+/// this number.
 const RELAPSE_WAITS: u32 = 4;
 
 /// Whether a process has a fault, and whether the other processes have it too.
@@ -24,8 +25,8 @@ pub enum Fault {
     Shared,
 }
 
-/// Decides whether a process is out of service because of one kind of fault, and keeps that decision
-/// stable when the fault comes and goes.
+/// Decides whether a process is out of service because of one kind of fault, and keeps that
+/// decision stable when the fault comes and goes.
 #[derive(Debug)]
 pub struct Hysteresis {
     period: Duration,
@@ -35,15 +36,16 @@ pub struct Hysteresis {
     /// The accumulated time with the fault, which decays while the fault is absent.
     total: Duration,
     observed_at: Option<Instant>,
-    /// When the fault was last seen, if the process is out of service. `None` while it is in service.
+    /// When the fault was last seen, if the process is out of service. `None` while it is in
+    /// service.
     failed_at: Option<Instant>,
     returned_at: Option<Instant>,
 }
 
 impl Hysteresis {
     /// Creates the state of a process that is in service. The process leaves service once its time
-    /// with the fault adds up to `period`, and returns after `period` without the fault. Each relapse
-    /// doubles the wait before returning, up to `max_wait`.
+    /// with the fault adds up to `period`, and returns after `period` without the fault. Each
+    /// relapse doubles the wait before returning, up to `max_wait`.
     pub fn new(period: Duration, max_wait: Duration) -> Hysteresis {
         Hysteresis {
             period,
@@ -102,7 +104,8 @@ impl Hysteresis {
         self.total = Duration::ZERO;
     }
 
-    /// Returns the process to service without a wait. Call this when no other process serves better.
+    /// Returns the process to service without a wait. Call this when no other process serves
+    /// better.
     pub fn end_wait(&mut self) {
         self.failed_at = None;
     }
@@ -114,8 +117,8 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_secs(15);
 
-    /// Observes `fault` once a second for `seconds` seconds, and returns whether the process is then out
-    /// of service.
+    /// Observes `fault` once a second for `seconds` seconds, and returns whether the process is
+    /// then out of service.
     async fn run(state: &mut Hysteresis, seconds: u32, fault: Fault) -> bool {
         for _ in 0..seconds {
             tokio::time::advance(Duration::from_secs(1)).await;

@@ -1,4 +1,5 @@
-//! The read-only view of the worker's leases, which open spaces, the batcher and background jobs use.
+//! The read-only view of the worker's leases, which open spaces, the batcher and background jobs
+//! use.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -12,8 +13,8 @@ use tokio::time::Instant;
 
 /// A snapshot of this worker's leases.
 ///
-/// A lease is *valid* until it expires by this process's clock. After that it is *paused*: nothing is
-/// read or written under it, but it resumes if it is renewed before another worker takes over.
+/// A lease is *valid* until it expires by this process's clock. After that it is *paused*: nothing
+/// is read or written under it, but it resumes if it is renewed before another worker takes over.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
     /// The lease of each shard that this worker holds, including the leader lease under
@@ -26,8 +27,8 @@ pub(super) struct Entry {
     pub(super) lease: Lease,
     /// When the lease was acquired or last resumed.
     pub(super) valid_since: Instant,
-    /// When the lease expires by this process's clock. It is measured from before the renewal request
-    /// was sent, so it is never later than the expiry in the database.
+    /// When the lease expires by this process's clock. It is measured from before the renewal
+    /// request was sent, so it is never later than the expiry in the database.
     pub(super) valid_until: Instant,
     /// Tells the shard's open spaces when to close. Each open space holds one receiver.
     pub(super) phase: watch::Sender<Phase>,
@@ -150,8 +151,8 @@ impl LeaseWatch {
     pub(crate) fn guard(&self, space: &ContentId) -> Option<ShardGuard> {
         let leases = self.current();
         let entry = leases.entries.get(&(self.shard_of)(space))?;
-        // Create the guard before checking whether the shard admits peers. A concurrent handover then
-        // either waits for this guard, or makes the check fail.
+        // Create the guard before checking whether the shard admits peers. A concurrent handover
+        // then either waits for this guard, or makes the check fail.
         let guard = ShardGuard {
             lease: entry.lease,
             phase: entry.phase.subscribe(),
@@ -160,8 +161,8 @@ impl LeaseWatch {
         entry.is_admitting().then_some(guard)
     }
 
-    /// Resolves once `lease` is valid, which is at once unless the lease is paused. Never resolves if
-    /// this worker no longer holds the lease.
+    /// Resolves once `lease` is valid, which is at once unless the lease is paused. Never resolves
+    /// if this worker no longer holds the lease.
     pub(crate) fn until_valid(&self, lease: Lease) -> impl Future<Output = ()> + use<> {
         let mut leases = self.leases.clone();
         async move {
@@ -174,10 +175,10 @@ impl LeaseWatch {
 
     /// Runs `work`, or cancels it and returns `None` once `lease` is not valid.
     ///
-    /// The lease's expiry is checked against the clock before every poll of `work`. A process that was
-    /// frozen in the middle of a job may have lost the lease meanwhile. It must not send the job's next
-    /// request to the bucket, because the bucket, unlike the database, cannot reject a former owner's
-    /// writes.
+    /// The lease's expiry is checked against the clock before every poll of `work`. A process that
+    /// was frozen in the middle of a job may have lost the lease meanwhile. It must not send the
+    /// job's next request to the bucket, because the bucket, unlike the database, cannot reject a
+    /// former owner's writes.
     pub(crate) async fn while_valid<T>(
         &self,
         lease: Lease,

@@ -16,9 +16,9 @@ use crate::metrics::WorkerMetrics;
 /// The timeout for each shutdown step that waits for the database.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The steps that a stopping worker runs, in the order of their declaration, while its leases are still
-/// being renewed. If another worker can take the shards during `flush`, the stopping worker tries to hand its
-/// shards to that worker, and repeats every step except `stop_backups`.
+/// The steps that a stopping worker runs, in the order of their declaration, while its leases are
+/// still being renewed. If another worker can take the shards during `flush`, the stopping worker
+/// tries to hand its shards to that worker, and repeats every step except `stop_backups`.
 pub(crate) trait ShutdownSteps: Send + Sync + 'static {
     /// Waits for the shard's queued commits.
     fn settle_commits(&self, shard: Shard) -> impl Future<Output = ()> + Send;
@@ -26,16 +26,16 @@ pub(crate) trait ShutdownSteps: Send + Sync + 'static {
     /// Stops the background jobs that the `flush` step does not need.
     fn stop_maintenance(&self) -> impl Future<Output = ()> + Send;
 
-    /// Backs up the shards that this worker still owns, and returns whether that succeeded. The caller
-    /// may cancel the future.
+    /// Backs up the shards that this worker still owns, and returns whether that succeeded. The
+    /// caller may cancel the future.
     fn flush(&self) -> impl Future<Output = bool> + Send;
 
     /// Stops the background jobs that `stop_maintenance` left running.
     fn stop_backups(&self) -> impl Future<Output = ()> + Send;
 }
 
-/// A handle to the task that acquires, renews and releases this worker's leases. Dropping the handle
-/// releases the leases without a handover or a flush.
+/// A handle to the task that acquires, renews and releases this worker's leases. Dropping the
+/// handle releases the leases without a handover or a flush.
 pub(crate) struct LeaseManager<S> {
     stop: mpsc::Sender<(S, oneshot::Sender<bool>)>,
     heartbeat: Arc<Heartbeat>,
@@ -45,8 +45,8 @@ pub(crate) struct LeaseManager<S> {
 }
 
 impl<S: ShutdownSteps> LeaseManager<S> {
-    /// Registers `worker`, acquires the free shards that are assigned to it, and starts the task that
-    /// manages the leases. Each heartbeat calls `load` and writes the result to the database.
+    /// Registers `worker`, acquires the free shards that are assigned to it, and starts the task
+    /// that manages the leases. Each heartbeat calls `load` and writes the result to the database.
     pub(crate) async fn start(
         store: Arc<Store>,
         monitor: Arc<StoreMonitor>,
@@ -68,9 +68,9 @@ impl<S: ShutdownSteps> LeaseManager<S> {
             metrics,
         );
 
-        // Clear this worker's draining flag in the database. A worker that restarts within one process
-        // reuses its id. If its previous run failed to deregister, the old registration is still marked as
-        // draining, and the worker would be assigned no shards.
+        // Clear this worker's draining flag in the database. A worker that restarts within one
+        // process reuses its id. If its previous run failed to deregister, the old registration is
+        // still marked as draining, and the worker would be assigned no shards.
         store.set_draining(id, false).await?;
         heartbeat.send().await?;
         if let Err(error) = balancer.round().await {
@@ -113,8 +113,8 @@ impl<S: ShutdownSteps> LeaseManager<S> {
         Ok(manager)
     }
 
-    /// Hands over or flushes the shards, and deregisters the worker. Returns whether every shard was
-    /// taken over or completely flushed. See [`crate::Worker::stop`].
+    /// Hands over or flushes the shards, and deregisters the worker. Returns whether every shard
+    /// was taken over or completely flushed. See [`crate::Worker::stop`].
     pub(crate) async fn stop(&self, steps: S) -> bool {
         let (reply, is_clean) = oneshot::channel();
         let _ = self.stop.send((steps, reply)).await;
@@ -173,8 +173,8 @@ async fn hand_over_or_flush(
     }
 }
 
-/// Closes the open spaces of all shards that this worker still owns, and waits for their commits. This
-/// ensures that no version is acknowledged after the worker's last flush.
+/// Closes the open spaces of all shards that this worker still owns, and waits for their commits.
+/// This ensures that no version is acknowledged after the worker's last flush.
 async fn close_spaces(table: &LeaseTable, steps: &impl ShutdownSteps) {
     let leases = table.all().into_iter();
     join_all(leases.map(|lease| table.drain(lease.shard, STEP_TIMEOUT))).await;

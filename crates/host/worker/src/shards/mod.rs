@@ -1,8 +1,9 @@
 //! Shard ownership: which shards this worker should own, and its leases on them.
 //!
-//! `heartbeat` renews the leases, and `balancer` acquires and releases them. The two run concurrently
-//! and share only the lease table, so a slow handover never delays a renewal. The safety of data
-//! depends on neither of them, because the store checks the lease's term in every write.
+//! `heartbeat` renews the leases, and `balancer` acquires and releases them. The two run
+//! concurrently and share only the lease table, so a slow handover never delays a renewal. The
+//! safety of data depends on neither of them, because the store checks the lease's term in every
+//! write.
 //!
 //! The rest of the worker reads the table through a [`LeaseWatch`].
 

@@ -13,8 +13,9 @@ use tokio::time::{Duration, Instant, timeout};
 use super::leases::{Entry, LeaseWatch, Leases, Phase};
 use crate::metrics::WorkerMetrics;
 
-/// How long peers stay attached to a shard whose lease is paused, as a multiple of the lease duration.
-/// With the default lease duration, peers stay attached through a database outage of one minute.
+/// How long peers stay attached to a shard whose lease is paused, as a multiple of the lease
+/// duration. With the default lease duration, peers stay attached through a database outage of one
+/// minute.
 const MAX_PAUSE_LEASES: u32 = 5;
 
 /// The leases that this worker holds.
@@ -112,8 +113,8 @@ impl LeaseTable {
         }
     }
 
-    /// Pauses the leases that expire within `margin`. Also closes the spaces of any shard whose lease
-    /// has been paused for longer than [`MAX_PAUSE_LEASES`] lease durations.
+    /// Pauses the leases that expire within `margin`. Also closes the spaces of any shard whose
+    /// lease has been paused for longer than [`MAX_PAUSE_LEASES`] lease durations.
     pub(super) fn pause_expiring(&self, margin: Duration) {
         let now = Instant::now();
         let mut paused = 0;
@@ -138,9 +139,9 @@ impl LeaseTable {
         }
     }
 
-    /// Immediately stops admitting peers to the shard's spaces. The returned future waits until those
-    /// spaces have finished their commits and closed. After `limit`, it tells the remaining spaces to
-    /// close at once, and resolves.
+    /// Immediately stops admitting peers to the shard's spaces. The returned future waits until
+    /// those spaces have finished their commits and closed. After `limit`, it tells the remaining
+    /// spaces to close at once, and resolves.
     pub(super) fn drain(&self, shard: Shard, limit: Duration) -> impl Future<Output = ()> + use<> {
         let phase = self.get(shard).map(|entry| entry.phase);
         if let Some(phase) = &phase {

@@ -5,8 +5,8 @@ use tokio::time::{Duration, Instant};
 
 use crate::accounts::{MemoryShare, MemoryUsage, Pressure};
 
-/// The estimated memory overhead of a space's task, in bytes. [`CONNECTION_BYTES`] is added for each
-/// connection.
+/// The estimated memory overhead of a space's task, in bytes. [`CONNECTION_BYTES`] is added for
+/// each connection.
 const TASK_BYTES: usize = 16 << 10;
 const CONNECTION_BYTES: usize = 4 << 10;
 
@@ -111,8 +111,8 @@ impl Activity {
         self.memory.count_reclaim(action);
     }
 
-    /// Returns when the idle timeout expires or the next memory report is due, whichever is earlier.
-    /// Returns `None` if the space is not idle and its last memory report is up to date.
+    /// Returns when the idle timeout expires or the next memory report is due, whichever is
+    /// earlier. Returns `None` if the space is not idle and its last memory report is up to date.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let idle = self.idle_since.map(|since| since + self.idle_timeout);
         let report_at = self.clock.to_instant(self.reported_at + REPORT_INTERVAL);

@@ -1,9 +1,9 @@
 //! Charges a space's outgoing messages to its payers. Once the payers' allowance is used up, each
 //! connection's messages are held, in order, until the minimum rate allows them to be sent.
 //!
-//! Only small messages have to wait here. Messages with versions or file data have already waited for the
-//! minimum rate when that data was read. The engine stops answering most requests of a peer whose held
-//! messages pile up. The held messages count as the space's memory.
+//! Only small messages have to wait here. Messages with versions or file data have already waited
+//! for the minimum rate when that data was read. The engine stops answering most requests of a peer
+//! whose held messages pile up. The held messages count as the space's memory.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ struct Output {
     share: Membership,
     /// Whether the connection was last reported to the engine as slowed.
     is_slowed: bool,
-    /// The messages that wait for the minimum rate, each with its size in bytes. While this queue is not
-    /// empty, `Egress::payments` contains a future that waits until the rate allows more bytes for this
-    /// connection.
+    /// The messages that wait for the minimum rate, each with its size in bytes. While this queue
+    /// is not empty, `Egress::payments` contains a future that waits until the rate allows more
+    /// bytes for this connection.
     held: VecDeque<(ToFront, u64)>,
 }
 
@@ -109,7 +109,8 @@ impl Egress {
         None
     }
 
-    /// Returns a message that costs nothing, unless it must wait behind the connection's held messages.
+    /// Returns a message that costs nothing, unless it must wait behind the connection's held
+    /// messages.
     pub(super) fn follow(&mut self, connection: ConnectionId, message: ToFront) -> Option<ToFront> {
         let output = self.outputs.get_mut(&connection)?;
         if output.held.is_empty() {

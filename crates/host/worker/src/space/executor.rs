@@ -28,10 +28,10 @@ use crate::scheduling::Submitter;
 use crate::shards::LeaseWatch;
 use crate::verify::{NoteVerifier, VersionVerifier};
 
-/// The longest collection name, in bytes, for which a space's database queries count as having a bounded
-/// cost. The store returns the name with each version, and the protocol does not limit its length. The
-/// queries of a space with a longer name may be expensive, so the batcher keeps them apart from the cheap
-/// queries.
+/// The longest collection name, in bytes, for which a space's database queries count as having a
+/// bounded cost. The store returns the name with each version, and the protocol does not limit its
+/// length. The queries of a space with a longer name may be expensive, so the batcher keeps them
+/// apart from the cheap queries.
 const MAX_EXPRESS_NAME_BYTES: usize = 1 << 10;
 
 /// The process-wide components to which executors delegate.
@@ -129,8 +129,8 @@ impl Executor {
         &self.account
     }
 
-    /// Starts a check of whether the space's payers now have room for data that was refused earlier, if
-    /// such a check is due.
+    /// Starts a check of whether the space's payers now have room for data that was refused
+    /// earlier, if such a check is due.
     pub(super) fn poll_for_storage(&mut self) {
         if let Some(poll) = self.account.poll_for_storage() {
             self.start(poll.map(|has_room| {
@@ -169,9 +169,9 @@ impl Executor {
         event
     }
 
-    /// Starts an asynchronous effect and returns `None`. For a synchronous effect, returns the action
-    /// that the caller must perform, if any. If the effect reads versions or a file for a peer, `meter`
-    /// must be that peer's traffic meter, or `None` if the peer has left.
+    /// Starts an asynchronous effect and returns `None`. For a synchronous effect, returns the
+    /// action that the caller must perform, if any. If the effect reads versions or a file for a
+    /// peer, `meter` must be that peer's traffic meter, or `None` if the peer has left.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
@@ -212,8 +212,8 @@ impl Executor {
 
                     let valid: Vec<_> = outcomes.results.iter().flatten().collect();
                     let room = if is_new && !valid.is_empty() {
-                        // Box the future, because it is large and would otherwise enlarge the future
-                        // of every verification.
+                        // Box the future, because it is large and would otherwise enlarge the
+                        // future of every verification.
                         Box::pin(account.admit(&valid, !checks_files, principal)).await
                     } else {
                         StorageGrant::All
@@ -345,17 +345,17 @@ impl Executor {
         }
     }
 
-    /// Adds `work` to the effects in flight. Always returns `None`, so that [`Executor::execute`] can
-    /// return the result directly.
+    /// Adds `work` to the effects in flight. Always returns `None`, so that [`Executor::execute`]
+    /// can return the result directly.
     fn start(&mut self, work: impl Future<Output = Event> + Send + 'static) -> Option<Action> {
         self.in_flight.push(work);
         None
     }
 
-    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid. Another
-    /// worker may have taken over the shard, so the result could contain versions that the other worker
-    /// committed. That worker may also have committed a member's removal. This engine would not know of the
-    /// removal, and could send the new versions to the removed member.
+    /// Like [`Executor::start`], but holds back the result of `read` while the lease is not valid.
+    /// Another worker may have taken over the shard, so the result could contain versions that the
+    /// other worker committed. That worker may also have committed a member's removal. This engine
+    /// would not know of the removal, and could send the new versions to the removed member.
     fn start_fenced(
         &mut self,
         read: impl Future<Output = Event> + Send + 'static,
@@ -370,9 +370,10 @@ struct InFlight(FuturesUnordered<BoxFuture<'static, Event>>);
 
 impl InFlight {
     fn new() -> InFlight {
-        // `FuturesUnordered` wakes its own task whenever it has polled all of its futures in one call. A
-        // space usually has one effect in flight, so each effect would cause an extra run of the task. A
-        // future that is never woken prevents that, and also keeps the stream from ending.
+        // `FuturesUnordered` wakes its own task whenever it has polled all of its futures in one
+        // call. A space usually has one effect in flight, so each effect would cause an extra run
+        // of the task. A future that is never woken prevents that, and also keeps the stream from
+        // ending.
         let futures = FuturesUnordered::new();
         futures.push(std::future::pending::<Event>().boxed());
         InFlight(futures)

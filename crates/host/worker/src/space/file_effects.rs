@@ -67,9 +67,10 @@ impl FileEffects {
                     .files_to_fetch(&space, after.as_ref(), max)
                     .await;
                 let quota = match &files {
-                    // Read the remaining storage quota unless the space has no files to fetch at all, which
-                    // is the case if the first page of such files is empty. If a later page is empty, the
-                    // engine still needs the quota for the files from earlier pages.
+                    // Read the remaining storage quota unless the space has no files to fetch at
+                    // all, which is the case if the first page of such files is empty. If a later
+                    // page is empty, the engine still needs the quota for the files from earlier
+                    // pages.
                     Ok(page) if after.is_some() || !page.files.is_empty() => {
                         let sizes: Vec<_> =
                             page.files.iter().map(|file| file.file_ref.size).collect();
@@ -110,8 +111,8 @@ impl FileEffects {
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());
                 Box::pin(async move {
-                    // Wait for the minimum rate before reserving memory, so that a payer that has used up
-                    // its allowance holds no memory while it waits.
+                    // Wait for the minimum rate before reserving memory, so that a payer that has
+                    // used up its allowance holds no memory while it waits.
                     let wait = released.run_until_cancelled(account.wait_for_part(bytes as u64));
                     if wait.await.is_some()
                         && let Some(reservation) = budget.reserve(payer, class, bytes).await

@@ -7,8 +7,8 @@ use minca_record::did::Did;
 use store::HostingState;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-/// The most inputs that can wait for a space's task. When the queue is full, connections wait, which
-/// applies backpressure to their sockets.
+/// The most inputs that can wait for a space's task. When the queue is full, connections wait,
+/// which applies backpressure to their sockets.
 const QUEUE_CAPACITY: usize = 64;
 
 /// The channel to a space's task.
@@ -29,8 +29,8 @@ pub(crate) enum Input {
         bytes: usize,
         span: tracing::Span,
     },
-    /// Tells the space that a connection has stopped forwarding messages until the barrier is dropped.
-    /// The space drops the barrier once it has handled the connection's earlier messages.
+    /// Tells the space that a connection has stopped forwarding messages until the barrier is
+    /// dropped. The space drops the barrier once it has handled the connection's earlier messages.
     Barrier(ConnectionId, Barrier),
     /// The front-end has written `bytes` to the peer's socket, so the engine may send more.
     Credit {
@@ -41,16 +41,17 @@ pub(crate) enum Input {
     Leave {
         connection: ConnectionId,
     },
-    /// Restores the space from the bucket, if it needs a restore. `done` receives the outcome, or is
-    /// dropped if the restore fails.
+    /// Restores the space from the bucket, if it needs a restore. `done` receives the outcome, or
+    /// is dropped if the restore fails.
     Restore {
         done: oneshot::Sender<RestoreOutcome>,
     },
-    /// Makes the space read again which files it has yet to fetch, because a background job may have
-    /// changed that list. An open space does not poll for such changes.
+    /// Makes the space read again which files it has yet to fetch, because a background job may
+    /// have changed that list. An open space does not poll for such changes.
     RescanFiles,
-    /// Reports a change to the space's database row. If the space's task does not already reflect the
-    /// change, it disconnects all peers and closes the space. `done` is signalled in either case.
+    /// Reports a change to the space's database row. If the space's task does not already reflect
+    /// the change, it disconnects all peers and closes the space. `done` is signalled in either
+    /// case.
     Disconnect {
         cause: DisconnectCause,
         done: oneshot::Sender<()>,
@@ -62,11 +63,11 @@ pub(crate) enum Input {
 pub(crate) enum DisconnectCause {
     /// The space must be restored from the bucket before it serves peers again.
     RestoreNeeded,
-    /// The space's read key has changed to this value. `None` means that the space has no read key, and
-    /// so is public.
+    /// The space's read key has changed to this value. `None` means that the space has no read key,
+    /// and so is public.
     ReadKey(Option<Did>),
-    /// The space's hosting state has changed to this value. `None` means that the space is no longer
-    /// hosted.
+    /// The space's hosting state has changed to this value. `None` means that the space is no
+    /// longer hosted.
     HostingState(Option<HostingState>),
 }
 
@@ -75,8 +76,8 @@ pub(crate) enum DisconnectCause {
 pub(crate) enum RestoreOutcome {
     /// The space needs no restore any more.
     Restored,
-    /// The space was closed before the restore finished, because its database row changed or its memory
-    /// was reclaimed. The restore resumes when the space is opened again.
+    /// The space was closed before the restore finished, because its database row changed or its
+    /// memory was reclaimed. The restore resumes when the space is opened again.
     Interrupted,
 }
 
@@ -100,8 +101,8 @@ impl AuthenticatedPeer {
 }
 
 /// A guard that keeps a connection from forwarding more messages, and keeps the connection's memory
-/// reservation, until it is dropped. The space's task drops it after handling all earlier messages of the
-/// connection.
+/// reservation, until it is dropped. The space's task drops it after handling all earlier messages
+/// of the connection.
 #[derive(Debug)]
 pub(crate) struct Barrier {
     _reservation: Option<OwnedSemaphorePermit>,

@@ -1,5 +1,5 @@
-//! Tracks the hosting state that each open space's task is using. When a space's hosting state changes in
-//! the database, its task is woken only if it is using a different state.
+//! Tracks the hosting state that each open space's task is using. When a space's hosting state
+//! changes in the database, its task is woken only if it is using a different state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Records the hosting state that the space's task uses. `None` means that the space is not hosted.
+    /// Records the hosting state that the space's task uses. `None` means that the space is not
+    /// hosted.
     pub(super) fn set_state(&self, state: Option<HostingState>) {
         self.spaces.0.lock().insert(self.space, state);
     }

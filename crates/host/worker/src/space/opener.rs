@@ -32,9 +32,9 @@ use crate::hosting::UserTracker;
 use crate::metrics::WorkerMetrics;
 use crate::shards::{LeaseWatch, ShardGuard};
 
-/// Once loading a space has taken this long, a change to the space's database row, such as a suspension,
-/// aborts the load and starts it again. Without this limit, the change could not be applied until the load
-/// had finished.
+/// Once loading a space has taken this long, a change to the space's database row, such as a
+/// suspension, aborts the load and starts it again. Without this limit, the change could not be
+/// applied until the load had finished.
 const LONG_LOAD_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Opens and runs the spaces of a worker.
@@ -72,8 +72,8 @@ impl SpaceOpener {
         }
     }
 
-    /// Waits for a peer to join, opens the space and runs it until it closes. When this returns, `inputs`
-    /// may still contain the join of a peer that arrived while the space was closing.
+    /// Waits for a peer to join, opens the space and runs it until it closes. When this returns,
+    /// `inputs` may still contain the join of a peer that arrived while the space was closing.
     pub(crate) async fn serve(
         &self,
         space: ContentId,
@@ -144,9 +144,9 @@ impl SpaceOpener {
             if bytes > config.max_space_bytes() {
                 return Err(Rejection::TooLarge.into());
             }
-            // Loading temporarily needs more memory than the open space does. Reserve that extra memory
-            // only while the total stays within half of the worker's budget for spaces, so that a large
-            // space need not wait for all other spaces to close.
+            // Loading temporarily needs more memory than the open space does. Reserve that extra
+            // memory only while the total stays within half of the worker's budget for spaces, so
+            // that a large space need not wait for all other spaces to close.
             let with_peak = bytes.saturating_add(HistoryLoader::peak_bytes(&measured.size));
             let reserved = with_peak.min(config.space_memory / 2).max(bytes);
             let mut memory = measured.account.request_memory(reserved);
@@ -281,7 +281,8 @@ impl Waiters {
             Input::Disconnect { done, .. } => {
                 let _ = done.send(());
             }
-            // Ignore the request, because the space reads its list of files to fetch anyway when it opens.
+            // Ignore the request, because the space reads its list of files to fetch anyway when it
+            // opens.
             Input::RescanFiles => {}
             Input::Leave { connection } => self.joining.retain(
                 |input| !matches!(input, Input::Join(authenticated) if authenticated.connection == connection),
@@ -307,8 +308,8 @@ impl Waiters {
                 biased;
                 () = share.granted() => return Ok(()),
                 input = inputs.recv() => match input {
-                    // Abort this attempt to open the space, so that the caller starts a new one. The
-                    // space may have been marked as damaged since this attempt read its size.
+                    // Abort this attempt to open the space, so that the caller starts a new one.
+                    // The space may have been marked as damaged since this attempt read its size.
                     Some(Input::Disconnect { cause: DisconnectCause::RestoreNeeded, done }) => {
                         let _ = done.send(());
                         break;
@@ -332,8 +333,8 @@ impl Waiters {
                     let _ = done.send(());
                     return OpenError::Interrupted;
                 }
-                // Keep the request for the space's task. The load may already have read the list of files
-                // to fetch, before the change that this request reports.
+                // Keep the request for the space's task. The load may already have read the list of
+                // files to fetch, before the change that this request reports.
                 Input::RescanFiles => self.joining.push_back(input),
                 input => self.handle(input),
             }

@@ -45,7 +45,8 @@ pub(super) struct Peers {
     registration: Registration,
     payer: PayerId,
     egress: Egress,
-    /// The [`Event::Slowed`]s that the engine has yet to handle. The task takes them after each event.
+    /// The [`Event::Slowed`]s that the engine has yet to handle. The task takes them after each
+    /// event.
     events: VecDeque<Event>,
     /// The number of access changes when the shares of all connections were last checked.
     checked_changes: Option<usize>,
@@ -80,8 +81,8 @@ impl Peers {
         let _ = self.to_front.send(message).await;
     }
 
-    /// Sends one of the engine's messages, or holds it until the payers' minimum rate allows it. Returns
-    /// true if the receiving peer has just become limited to the minimum rate.
+    /// Sends one of the engine's messages, or holds it until the payers' minimum rate allows it.
+    /// Returns true if the receiving peer has just become limited to the minimum rate.
     pub(super) async fn send_metered(&mut self, message: ToFront, engine: &mut Engine) -> bool {
         if let ToFront::Ticket {
             connection,
@@ -175,27 +176,27 @@ impl Peers {
         .await;
     }
 
-    /// Returns the traffic meter of a peer, or `None` if the peer is not connected. Also tells the meter
-    /// whether the peer is currently a member of the space.
+    /// Returns the traffic meter of a peer, or `None` if the peer is not connected. Also tells the
+    /// meter whether the peer is currently a member of the space.
     pub(super) fn meter(&self, peer: PeerId, engine: &mut Engine) -> Option<Arc<PeerMeter>> {
         let meter = self.egress.meter(to_connection_id(peer))?;
         meter.set_member(engine.is_member(peer));
         Some(Arc::clone(meter))
     }
 
-    /// Waits until the minimum rate allows some held outgoing messages to be sent, and returns those
-    /// messages. Cancel-safe.
+    /// Waits until the minimum rate allows some held outgoing messages to be sent, and returns
+    /// those messages. Cancel-safe.
     pub(super) async fn released(&mut self) -> Vec<ToFront> {
         self.egress.released().await
     }
 
-    /// Tells the front-end that a peer is admitted, so that the front-end sends the welcome message. Also
-    /// tells it which payer's share of sockets the connection counts against.
+    /// Tells the front-end that a peer is admitted, so that the front-end sends the welcome
+    /// message. Also tells it which payer's share of sockets the connection counts against.
     ///
-    /// For a private space, the payer is sent before the admission, so that a full front-end can still
-    /// refuse the socket. For a public space, the payer is sent after the admission. Members and
-    /// anonymous readers of a public space have separate shares, and only the peer's later `who` message
-    /// shows which of the two it is.
+    /// For a private space, the payer is sent before the admission, so that a full front-end can
+    /// still refuse the socket. For a public space, the payer is sent after the admission. Members
+    /// and anonymous readers of a public space have separate shares, and only the peer's later
+    /// `who` message shows which of the two it is.
     pub(super) async fn welcome(&mut self, connection: ConnectionId) {
         self.egress.add(connection);
         if !self.is_public() {
@@ -218,7 +219,8 @@ impl Peers {
         }
     }
 
-    /// Updates the shares of all connections if access changes have been committed since the last call.
+    /// Updates the shares of all connections if access changes have been committed since the last
+    /// call.
     pub(super) async fn follow_access_changes(&mut self, engine: &mut Engine) {
         let changes = engine.committed_access_changes();
         if changes.is_none() || changes == self.checked_changes {
@@ -236,8 +238,8 @@ impl Peers {
         self.send(ToFront::Payer { connection, payer }).await;
     }
 
-    /// The front-end divides its limit on sockets into shares. Each payer has two: one for the anonymous
-    /// readers of its public spaces, and one for all its other peers.
+    /// The front-end divides its limit on sockets into shares. Each payer has two: one for the
+    /// anonymous readers of its public spaces, and one for all its other peers.
     fn share_of(&self, membership: Membership) -> u64 {
         if membership == Membership::NonMember && self.is_public() {
             self.payer.anonymous_share()
@@ -267,16 +269,16 @@ impl Peers {
         }
     }
 
-    /// Hands all sockets back to their front-ends, which attach them to the shard's next owner or close
-    /// them.
+    /// Hands all sockets back to their front-ends, which attach them to the shard's next owner or
+    /// close them.
     pub(super) async fn detach_all(&mut self) {
         for connection in self.sockets.take_all() {
             self.send(ToFront::Detach { connection }).await;
         }
     }
 
-    /// Decides whether a joining peer gets a socket in the space. Returns `None` if the peer may not
-    /// read the space.
+    /// Decides whether a joining peer gets a socket in the space. Returns `None` if the peer may
+    /// not read the space.
     pub(super) fn admit(
         &mut self,
         peer: &AuthenticatedPeer,
@@ -317,8 +319,8 @@ impl Peers {
         Some(admission)
     }
 
-    /// Takes the slot of one peer if the space has too many identified peers. The caller must close the
-    /// returned connection.
+    /// Takes the slot of one peer if the space has too many identified peers. The caller must close
+    /// the returned connection.
     pub(super) fn evict_surplus(
         &mut self,
         engine: &mut Engine,
@@ -368,8 +370,8 @@ impl Peers {
         self.barriers.push((to_peer_id(connection), barrier));
     }
 
-    /// Drops the barrier of each connection whose earlier messages the engine has all handled, which lets
-    /// that connection forward messages again.
+    /// Drops the barrier of each connection whose earlier messages the engine has all handled,
+    /// which lets that connection forward messages again.
     pub(super) fn release_barriers(&mut self, engine: &Engine) {
         self.barriers
             .retain(|(peer, _)| engine.has_pending_messages(*peer));
@@ -384,8 +386,8 @@ impl Peers {
         self.registration.set_state(self.state);
     }
 
-    /// Returns the code with which to close all sockets after a change to the space's row, or `None`
-    /// if the space already reflects the change.
+    /// Returns the code with which to close all sockets after a change to the space's row, or
+    /// `None` if the space already reflects the change.
     pub(super) fn close_reason(&self, cause: DisconnectCause) -> Option<Close> {
         match cause {
             DisconnectCause::HostingState(None) => Some(Close::NotAReader),

@@ -19,8 +19,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// The number of extra sockets, above `max_peers`, for peers that have yet to identify themselves.
 const EXTRA_SLOTS: usize = 8;
 
-/// How long an evicted reader is refused while the space stays full. Its redials then back off, whereas a
-/// welcome would reset its backoff and make it evict the next reader, in an endless loop.
+/// How long an evicted reader is refused while the space stays full. Its redials then back off,
+/// whereas a welcome would reset its backoff and make it evict the next reader, in an endless loop.
 const EVICTION_MEMORY: Duration = Duration::from_secs(5 * 60);
 
 /// The number of evicted readers that a space remembers, as a multiple of its limit on peers.
@@ -29,8 +29,8 @@ const EVICTIONS_PER_PEER: usize = 4;
 /// The sockets of one space.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    /// The most concurrent peers. `max_replacements` limits how often per minute one DID may replace
-    /// its socket (04 §7.2).
+    /// The most concurrent peers. `max_replacements` limits how often per minute one DID may
+    /// replace its socket (04 §7.2).
     max_peers: usize,
     max_replacements: usize,
     by_did: HashMap<Did, Socket>,
@@ -134,8 +134,9 @@ impl Sockets {
         }
     }
 
-    /// Decides whether a joining peer gets a socket. `rank_of` returns the rank of a connected peer.
-    /// Call [`Sockets::evict_surplus`] first, so that identified peers hold none of the extra slots.
+    /// Decides whether a joining peer gets a socket. `rank_of` returns the rank of a connected
+    /// peer. Call [`Sockets::evict_surplus`] first, so that identified peers hold none of the extra
+    /// slots.
     pub(super) fn admit(
         &mut self,
         candidate: Candidate,
@@ -219,7 +220,8 @@ impl Sockets {
             }
         }
 
-        // Newcomers that competed for the last few slots would evict each other before their `who`s.
+        // Newcomers that competed for the last few slots would evict each other before their
+        // `who`s.
         let min_others = (self.max_peers / 2).clamp(1, EXTRA_SLOTS);
         let is_on_probation = candidate.rank == PeerRank::Probation;
         let has_extra_slot = self.by_did.len() < self.max_peers.saturating_add(EXTRA_SLOTS);
@@ -243,9 +245,9 @@ impl Sockets {
         self.by_did.len() > self.max_peers
     }
 
-    /// If more than `max_peers` peers are identified, removes one of them, and returns its connection and
-    /// session key. That peer is a non-member if there is one. `rank_of` returns `None` for a peer that has
-    /// yet to identify itself.
+    /// If more than `max_peers` peers are identified, removes one of them, and returns its
+    /// connection and session key. That peer is a non-member if there is one. `rank_of` returns
+    /// `None` for a peer that has yet to identify itself.
     pub(super) fn evict_surplus(
         &mut self,
         rank_of: impl FnMut(ConnectionId) -> Option<PeerRank>,
@@ -330,8 +332,8 @@ fn weakest_non_member(slots: &[Slot]) -> Option<Slot> {
     })
 }
 
-/// The newest slot of the account with the most. A newcomer thus loses a tie, so that devices do not
-/// displace each other in turn.
+/// The newest slot of the account with the most. A newcomer thus loses a tie, so that devices do
+/// not displace each other in turn.
 fn weakest_member(slots: &[Slot]) -> Option<Slot> {
     let counts = count_by(slots, Slot::member);
     let slots = slots.iter().copied();
@@ -504,9 +506,9 @@ mod tests {
         assert_eq!(admit(6), Admission::Full);
     }
 
-    /// Admits one peer for each of `numbers`, and returns the decisions. Peers numbered 100 or higher
-    /// have the rank `Probation`, and lower-numbered peers have the rank `others` once they are
-    /// connected.
+    /// Admits one peer for each of `numbers`, and returns the decisions. Peers numbered 100 or
+    /// higher have the rank `Probation`, and lower-numbered peers have the rank `others` once they
+    /// are connected.
     fn admit_all(sockets: &mut Sockets, numbers: Range<u8>, others: PeerRank) -> Vec<Admission> {
         let rank_of = |connection: ConnectionId| match connection.0 {
             100.. => Probation,

@@ -22,20 +22,20 @@ use crate::history::HistoryLoader;
 use crate::hosting::PassApplier;
 use crate::scheduling::{FairSemaphore, Submitter};
 
-/// The most bytes of versions that are read at a time for a peer that is limited to the minimum rate. At
-/// that rate, this amount can be sent before the peer's request times out.
+/// The most bytes of versions that are read at a time for a peer that is limited to the minimum
+/// rate. At that rate, this amount can be sent before the peer's request times out.
 const SLOWED_READ_BYTES: usize = 64 << 10;
 
-/// The size of the largest batch that the space's own task encodes for the database, in bytes. Encoding a
-/// batch of this size takes less time than handing it to the CPU pool.
+/// The size of the largest batch that the space's own task encodes for the database, in bytes.
+/// Encoding a batch of this size takes less time than handing it to the CPU pool.
 const MAX_INLINE_PACK_BYTES: u64 = 16 << 10;
 const PACKED_BYTES_PER_MICRO: u64 = 100;
 
 /// The most spaces that one statement measures.
 const MAX_MEASURED_GROUP: usize = 128;
 
-/// The most memory, in bytes, that a space may need to be loaded together with other spaces. The limit is
-/// below the size at which an access history is loaded in pages.
+/// The most memory, in bytes, that a space may need to be loaded together with other spaces. The
+/// limit is below the size at which an access history is loaded in pages.
 const MAX_SMALL_SPACE_BYTES: usize = 512 << 10;
 
 /// A statement that loads small spaces takes no more of them once they need this many bytes.
@@ -79,14 +79,15 @@ pub(super) struct MeasuredSpace {
 
 /// The initial state of a space's task.
 pub(super) struct LoadedSpace {
-    /// The space's stored state. The versions of the access history have been taken out to build `judge`.
+    /// The space's stored state. The versions of the access history have been taken out to build
+    /// `judge`.
     pub(super) stored: OpenedSpace,
     /// Decides write permissions according to the space's access history.
     pub(super) judge: Judge,
 }
 
-/// The store as open spaces use it. This type groups small loads, reads and commits across spaces, shares
-/// large loads and reads fairly between submitters, and applies the passes of carry spaces.
+/// The store as open spaces use it. This type groups small loads, reads and commits across spaces,
+/// shares large loads and reads fairly between submitters, and applies the passes of carry spaces.
 pub(crate) struct SpaceStorage {
     store: Arc<Store>,
     batcher: Batcher,
@@ -137,8 +138,8 @@ impl SpaceStorage {
         self.damage.trigger((space, damage));
     }
 
-    /// Converts the error of a store read into the failure type that the engine takes. If the error is
-    /// corrupt data, also reports the space to the repair job.
+    /// Converts the error of a store read into the failure type that the engine takes. If the error
+    /// is corrupt data, also reports the space to the repair job.
     pub(super) fn failure(&self, space: ContentId, error: StoreError) -> StoreFailure {
         if let StoreError::Corrupt(_) = error {
             self.report(space, Damage::CorruptRows);
@@ -146,14 +147,15 @@ impl SpaceStorage {
         to_store_failure(error)
     }
 
-    /// Returns the store itself, for small reads that need not wait in the fair queue for large reads.
+    /// Returns the store itself, for small reads that need not wait in the fair queue for large
+    /// reads.
     pub(super) fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Reads a space's payers and the amount of data to load. The caller must have obtained `lease` before
-    /// this call. No other worker can write to the space while the lease lasts, so no other worker's commit
-    /// can make the result outdated.
+    /// Reads a space's payers and the amount of data to load. The caller must have obtained `lease`
+    /// before this call. No other worker can write to the space while the lease lasts, so no other
+    /// worker's commit can make the result outdated.
     pub(super) async fn measure(
         &self,
         space: ContentId,
@@ -252,8 +254,8 @@ impl SpaceStorage {
             && state.has_changed_passes
             && let Some(passes) = &self.passes
         {
-            // Apply pending passes before any peer is admitted. A peer that finds itself level with the
-            // host assumes that its passes are in effect.
+            // Apply pending passes before any peer is admitted. A peer that finds itself level with
+            // the host assumes that its passes are in effect.
             passes.apply(lease, space).await?;
         }
         Ok(())
@@ -284,8 +286,8 @@ impl SpaceStorage {
         has_passes: bool,
         span: Span,
     ) -> Result<(), StoreFailure> {
-        // A batch that changes passes may be expensive, because the store may mark every pass of the
-        // space as pending.
+        // A batch that changes passes may be expensive, because the store may mark every pass of
+        // the space as pending.
         let cost = if has_passes { Cost::Unbounded } else { cost };
 
         let space = account.space();
@@ -302,9 +304,9 @@ impl SpaceStorage {
 
         let outcome = self.batcher.commit(lease, batch, cost, span).await;
         if outcome == Err(StoreFailure::Conflict) {
-            // A conflict may mean that the counter that numbers the space's version rows is damaged. Every
-            // new row would then get a number that is already in use, and every commit would fail with a
-            // conflict. Have the repair job check the space.
+            // A conflict may mean that the counter that numbers the space's version rows is
+            // damaged. Every new row would then get a number that is already in use, and every
+            // commit would fail with a conflict. Have the repair job check the space.
             self.report(space, Damage::MissingRows);
         }
 
@@ -316,9 +318,9 @@ impl SpaceStorage {
         outcome
     }
 
-    /// Reads versions to send to a peer. If the peer is limited to the minimum rate, reads fewer versions
-    /// and returns them only once that rate allows them to be sent. If `meter` is `None`, the peer has
-    /// left and nothing is read.
+    /// Reads versions to send to a peer. If the peer is limited to the minimum rate, reads fewer
+    /// versions and returns them only once that rate allows them to be sent. If `meter` is `None`,
+    /// the peer has left and nothing is read.
     pub(super) async fn versions_for_peer(
         self: Arc<Self>,
         from: Submitter,
@@ -334,8 +336,9 @@ impl SpaceStorage {
         let read = async |max_bytes| {
             let storage = Arc::clone(&self);
             let ids = Arc::clone(&ids);
-            // Read in a separate task. The read holds one of a limited number of permits, and if it ran
-            // in a busy space's task, it would keep that permit for as long as the task did not poll it.
+            // Read in a separate task. The read holds one of a limited number of permits, and if it
+            // ran in a busy space's task, it would keep that permit for as long as the task did not
+            // poll it.
             let read = tokio::spawn(async move { storage.versions(from, &ids, max_bytes).await });
             read.await.unwrap_or(Err(StoreFailure::Unavailable))
         };
@@ -367,8 +370,8 @@ impl SpaceStorage {
         }
     }
 
-    /// Reads the versions with these `ids` from the submitter's space. First waits for a permit of the
-    /// fair semaphore that limits concurrent large reads.
+    /// Reads the versions with these `ids` from the submitter's space. First waits for a permit of
+    /// the fair semaphore that limits concurrent large reads.
     async fn versions(
         &self,
         from: Submitter,

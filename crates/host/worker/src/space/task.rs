@@ -25,21 +25,21 @@ use crate::accounts::Pressure;
 use crate::hosting::UserTracker;
 use crate::shards::ShardGuard;
 
-/// The space's task yields to the async runtime after it has handled a certain number of bytes. Each
-/// event counts as at least this many bytes.
+/// The space's task yields to the async runtime after it has handled a certain number of bytes.
+/// Each event counts as at least this many bytes.
 const MIN_EVENT_WEIGHT: usize = 4 << 10;
 
 /// How long a space may take to finish its work in flight before it closes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// If restoring a space's access history takes longer than this, the peers that wait to join are told to
-/// redial (08 §15).
+/// If restoring a space's access history takes longer than this, the peers that wait to join are
+/// told to redial (08 §15).
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the task of a space that is being restored checks for shutdown. This duration has a second
-/// use: even if the access history is restored sooner, joining peers wait up to this long for the whole
-/// restore to finish. Most restores finish in that time, which saves the peers from resending versions that
-/// the bucket has.
+/// How often the task of a space that is being restored checks for shutdown. This duration has a
+/// second use: even if the access history is restored sooner, joining peers wait up to this long
+/// for the whole restore to finish. Most restores finish in that time, which saves the peers from
+/// resending versions that the bucket has.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the loop sleeps when no timer is set.
@@ -52,8 +52,8 @@ enum Flow {
     End,
 }
 
-/// The task of one open space. It owns the space's engine, and the components that feed the engine and
-/// perform its effects.
+/// The task of one open space. It owns the space's engine, and the components that feed the engine
+/// and perform its effects.
 pub(super) struct SpaceTask {
     guard: ShardGuard,
     engine: Engine,
@@ -92,15 +92,15 @@ impl SpaceTask {
         })
     }
 
-    /// Stores `users`, the tracker to which the task reports the space's writers and readers. `None` means
-    /// that they are not tracked.
+    /// Stores `users`, the tracker to which the task reports the space's writers and readers.
+    /// `None` means that they are not tracked.
     pub(super) fn with_users(mut self: Box<Self>, users: Option<UserTracker>) -> Box<SpaceTask> {
         self.users = users;
         self
     }
 
-    /// Runs the space until it has been idle for too long or must close. `joining` holds the inputs that
-    /// arrived while the space was opening, and they are handled before those from `inputs`.
+    /// Runs the space until it has been idle for too long or must close. `joining` holds the inputs
+    /// that arrived while the space was opening, and they are handled before those from `inputs`.
     pub(super) async fn run(
         mut self: Box<Self>,
         inputs: &mut Receiver<Input>,
@@ -185,9 +185,10 @@ impl SpaceTask {
                                 let _ = done.send(());
                                 continue;
                             };
-                            // Finish a commit that changes passes before disconnecting. If that commit
-                            // closes the carry space (`carry:closed`), it is itself the cause of this
-                            // disconnect, and its writer has not received the acknowledgement yet.
+                            // Finish a commit that changes passes before disconnecting. If that
+                            // commit closes the carry space (`carry:closed`), it is itself the
+                            // cause of this disconnect, and its writer has not received the
+                            // acknowledgement yet.
                             self.finish_work(|task| task.executor.is_committing_passes()).await;
                             self.peers.disconnect_all(close).await;
                             self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
@@ -319,9 +320,10 @@ impl SpaceTask {
                 }
                 Some(Action::ReadKeyChanged(read_key)) => self.peers.set_read_key(read_key),
                 Some(Action::Count(metric)) => self.metrics.count(metric),
-                // The engine abandons the space when the store reports that the lease is lost or that the
-                // space is no longer hosted, which can happen before this worker notices. Disconnect the
-                // peers. They redial, and either reach the shard's new owner or are refused.
+                // The engine abandons the space when the store reports that the lease is lost or
+                // that the space is no longer hosted, which can happen before this worker notices.
+                // Disconnect the peers. They redial, and either reach the shard's new owner or are
+                // refused.
                 Some(Action::Abandon) => {
                     self.peers.disconnect_all(Close::TryAgainLater).await;
                     return Flow::End;
@@ -377,15 +379,16 @@ impl SpaceTask {
                 None
             }
             Input::RescanFiles => Some(Event::RescanFiles),
-            // A `Disconnect` can end the space's task, which this method cannot do. The callers therefore
-            // handle that input themselves.
+            // A `Disconnect` can end the space's task, which this method cannot do. The callers
+            // therefore handle that input themselves.
             Input::Disconnect { .. } => None,
         }
     }
 
     /// Admits or refuses a peer (04 §5.3 steps 7–9). Admitting takes up to three actions: closing a
-    /// socket that the peer displaces, telling the front-end to send the welcome, and adding the peer to
-    /// the engine through the returned event. No other input is handled between these actions.
+    /// socket that the peer displaces, telling the front-end to send the welcome, and adding the
+    /// peer to the engine through the returned event. No other input is handled between these
+    /// actions.
     async fn join(&mut self, authenticated: AuthenticatedPeer) -> Option<Event> {
         let connection = authenticated.connection;
         if !self.guard.is_admitting() {
@@ -561,8 +564,8 @@ impl SpaceTask {
         Event::RestoreComplete
     }
 
-    /// Tells the peers that wait to join that they must redial. Returns [`Flow::End`] if a queued input
-    /// reports a change to the space's database row that requires the space to close.
+    /// Tells the peers that wait to join that they must redial. Returns [`Flow::End`] if a queued
+    /// input reports a change to the space's database row that requires the space to close.
     async fn reject_waiters(
         &mut self,
         inputs: &mut Receiver<Input>,
@@ -624,8 +627,8 @@ impl SpaceTask {
     }
 }
 
-/// Returns the cost of handling an event, in bytes. The space's task yields to the async runtime whenever
-/// these costs add up to a fixed budget.
+/// Returns the cost of handling an event, in bytes. The space's task yields to the async runtime
+/// whenever these costs add up to a fixed budget.
 fn event_weight(event: &Event) -> usize {
     match event {
         Event::Message { bytes, .. } => MIN_EVENT_WEIGHT.max(*bytes),

@@ -1,18 +1,19 @@
 //! Traces messages through a space's engine, which has no tracing spans of its own.
 //!
-//! One commit covers all messages that were verified since the previous commit. The commit's span is
-//! a child of the first message's `receive` span, and links to the spans of the other messages.
+//! One commit covers all messages that were verified since the previous commit. The commit's span
+//! is a child of the first message's `receive` span, and links to the spans of the other messages.
 
 use engine::{Event, JobId};
 use instrumentation::span;
 use tracing::Span;
 
-/// The most tracing spans of verified messages that are kept until the next commit. A limit is needed
-/// because some messages, such as duplicates, never lead to a commit, so their spans could pile up.
+/// The most tracing spans of verified messages that are kept until the next commit. A limit is
+/// needed because some messages, such as duplicates, never lead to a commit, so their spans could
+/// pile up.
 const MAX_VERIFIED: usize = 32;
 
-/// The `receive` tracing spans of the messages whose versions are being verified or committed. Empty
-/// while tracing is off.
+/// The `receive` tracing spans of the messages whose versions are being verified or committed.
+/// Empty while tracing is off.
 #[derive(Default)]
 pub(super) struct WriteTrace {
     /// The span of the message that the engine is handling.

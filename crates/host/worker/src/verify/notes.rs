@@ -6,9 +6,9 @@ use minca_record::note::Note;
 use minca_sync::who::verify_who_note;
 use tokio::sync::Semaphore;
 
-/// The most notes that are verified at once. Further notes wait in a queue that needs no limit of its own:
-/// a connection waits for the result for one note before it submits another, so the queue holds at most one
-/// note per connection.
+/// The most notes that are verified at once. Further notes wait in a queue that needs no limit of
+/// its own: a connection waits for the result for one note before it submits another, so the queue
+/// holds at most one note per connection.
 const MAX_CONCURRENT_CHECKS: usize = 2;
 
 #[derive(Debug)]

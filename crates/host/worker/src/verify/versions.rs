@@ -51,8 +51,8 @@ impl VersionVerifier {
         }
     }
 
-    /// Validates `versions`, which are estimated to take `micros` of CPU time in total. If any check
-    /// panics, the result is empty.
+    /// Validates `versions`, which are estimated to take `micros` of CPU time in total. If any
+    /// check panics, the result is empty.
     pub(crate) async fn verify(
         &self,
         from: Submitter,
@@ -84,8 +84,8 @@ impl VersionVerifier {
     }
 }
 
-/// Splits `versions` into short tasks and runs `check` on each version on the pool. Returns `None` if
-/// any check panics.
+/// Splits `versions` into short tasks and runs `check` on each version on the pool. Returns `None`
+/// if any check panics.
 async fn run_checks(
     pool: &CpuPool,
     check: Check,
@@ -108,8 +108,8 @@ async fn run_checks(
             Outcomes { results, notes }
         }));
     }
-    // Await the tasks in reverse order. When the last task has finished, the others usually have too, so
-    // the caller is woken about once instead of once per task.
+    // Await the tasks in reverse order. When the last task has finished, the others usually have
+    // too, so the caller is woken about once instead of once per task.
     let mut all = Outcomes::default();
     for task in tasks.into_iter().rev() {
         let outcomes = task.await?;

@@ -1,4 +1,5 @@
-//! A damaged row is never served, flushed or acknowledged, and the read that finds it starts the repair.
+//! A damaged row is never served, flushed or acknowledged, and the read that finds it starts the
+//! repair.
 
 use std::sync::atomic::Ordering;
 

@@ -80,7 +80,8 @@ impl Fixture {
         socket
     }
 
-    /// Stops the periodic comparison of stamps, which would otherwise make up for a missing wake-up.
+    /// Stops the periodic comparison of stamps, which would otherwise make up for a missing
+    /// wake-up.
     fn suspend_checks(&self) {
         let faults = &self.host.store.middleware;
         faults.delays_stamp_reads.store(true, Ordering::SeqCst);

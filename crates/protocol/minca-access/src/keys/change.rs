@@ -42,9 +42,9 @@ pub struct KeyChange<'a> {
 impl KeyChange<'_> {
     /// Decrypts `earlier` with the new key and returns its keys in order.
     ///
-    /// `first_key_id` is the constitution's `encryptionKeyId`. Malformed entries are skipped, and so
-    /// are the keys that fail `filter`. A reader may use only keys whose id and read key the history
-    /// lists.
+    /// `first_key_id` is the constitution's `encryptionKeyId`. Malformed entries are skipped, and
+    /// so are the keys that fail `filter`. A reader may use only keys whose id and read key the
+    /// history lists.
     ///
     /// # Errors
     /// [`EarlierKeysError`] if decryption or parsing fails, or the first key is missing.

@@ -136,9 +136,10 @@ impl Request<'_> {
         })
     }
 
-    /// Whether the signature is valid for this request with the DID in its path percent-encoded, which
-    /// means that a proxy decoded the path. This only explains a [`RequestAuthError::BadSignature`]. The
-    /// request is still invalid, because the signature covers the path exactly as sent (08 §5.1).
+    /// Whether the signature is valid for this request with the DID in its path percent-encoded,
+    /// which means that a proxy decoded the path. This only explains a
+    /// [`RequestAuthError::BadSignature`]. The request is still invalid, because the signature
+    /// covers the path exactly as sent (08 §5.1).
     pub fn was_decoded_in_transit(
         &self,
         authorization: Option<&str>,
@@ -164,7 +165,8 @@ struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    /// `^Minca did=(did:key:z[1-9A-HJ-NP-Za-km-z]{1,120}), at=(\d{1,12}), sig=([A-Za-z0-9_-]{1,200})$`
+    /// `^Minca did=(did:key:z[1-9A-HJ-NP-Za-km-z]{1,120}), at=(\d{1,12}),
+    /// sig=([A-Za-z0-9_-]{1,200})$`
     fn parse(text: &'a str) -> Option<Header<'a>> {
         let text = text.strip_prefix(REQUEST_SCHEME)?.strip_prefix(" did=")?;
         let (did, text) = text.split_once(", at=")?;

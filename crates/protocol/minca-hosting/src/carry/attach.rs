@@ -187,8 +187,9 @@ pub fn open_carry(carry: &Carry) -> Result<InvitedSpace, CarryInviteError> {
     parse_invite(&carry.invite, &carry.account, u64::MAX)
 }
 
-/// Whether a private space with one founder has the form of a derived carry space. Anyone who was ever
-/// invited to an ordinary space could otherwise attach it, and the host would discard its records.
+/// Whether a private space with one founder has the form of a derived carry space. Anyone who was
+/// ever invited to an ordinary space could otherwise attach it, and the host would discard its
+/// records.
 fn is_derived_carry_space(space: &Constitution) -> bool {
     let member = |name| space.object().str_member(name);
     space.roles().is_empty()

@@ -63,8 +63,8 @@ impl BucketSecret {
         hkdf(&*self.0, &format!("holdfast/keyed-hash/{name}"))
     }
 
-    /// Encrypts `plaintext` and binds it to the object name `name`. `nonce` must be random and never
-    /// reused.
+    /// Encrypts `plaintext` and binds it to the object name `name`. `nonce` must be random and
+    /// never reused.
     ///
     /// # Errors
     /// Returns [`SealError`] only if the plaintext exceeds the AES-GCM size limit.

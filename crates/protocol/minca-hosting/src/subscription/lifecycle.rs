@@ -36,8 +36,8 @@ const RENEWAL_PERIOD_SECONDS: u64 = 31 * DAY;
 /// A payment that was too small counts as an attempt to pay for this long.
 const RECENT_PAYMENT_SECONDS: u64 = 14 * DAY;
 
-/// A pass that was deleted at most this long before the account left the host, or replaced its carry
-/// space, was deleted for that reason. Otherwise the account left the pass's space.
+/// A pass that was deleted at most this long before the account left the host, or replaced its
+/// carry space, was deleted for that reason. Otherwise the account left the pass's space.
 const CLOSING_SECONDS: u64 = DAY;
 
 /// The host's decisions about a subscription's service. They are backed up with it.
@@ -71,17 +71,19 @@ pub struct Lifecycle {
     pub paused_renewals: Vec<String>,
     /// Whether a payment that was started after the account left has asked for the service again.
     pub is_return_requested: bool,
-    /// The most that the subscriber has chosen to pay for the time offline of spaces that are new to it.
+    /// The most that the subscriber has chosen to pay for the time offline of spaces that are new
+    /// to it.
     pub accepted_charge: Money,
     /// The spaces that an account hosted until it left the host or replaced its carry space, as
-    /// [`former_space_key`]s, most recent first. They are not new to that account. A space is listed
-    /// until a pass hosts it again.
+    /// [`former_space_key`]s, most recent first. They are not new to that account. A space is
+    /// listed until a pass hosts it again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_spaces: Vec<String>,
     /// The recently deleted passes. Their spaces become former spaces if the account leaves soon.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted_passes: Option<DeletedPasses>,
-    /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that lasts.
+    /// Until when the operator kept the subscription offline: 0 if never, `u64::MAX` while that
+    /// lasts.
     pub excused_until: u64,
     /// The last period in which the balance was used up although a payment was being collected.
     pub collection: Option<Collection>,
@@ -206,8 +208,8 @@ impl Lifecycle {
 
     /// Records that a pass which had hosted `space` for `account` was deleted at `now`.
     ///
-    /// That alone does not keep the space the account's own. Otherwise a stranger could fill a space
-    /// that the account has left, let it lapse, and drain the balance with a second invite.
+    /// That alone does not keep the space the account's own. Otherwise a stranger could fill a
+    /// space that the account has left, let it lapse, and drain the balance with a second invite.
     pub fn record_deleted_pass(&mut self, account: &Did, space: &ContentId, now: u64) {
         let mut deleted = self.take_deleted_passes(now).unwrap_or(DeletedPasses {
             since: now,
@@ -224,8 +226,8 @@ impl Lifecycle {
         }
     }
 
-    /// Remembers the spaces that a carry space of `account` with `usage` hosts or retains, before it
-    /// is replaced or detached at `now`.
+    /// Remembers the spaces that a carry space of `account` with `usage` hosts or retains, before
+    /// it is replaced or detached at `now`.
     pub fn remember_spaces(&mut self, account: &Did, usage: &Usage, now: u64) {
         self.remember_deleted_passes(now);
         let retained = usage
@@ -236,8 +238,8 @@ impl Lifecycle {
         prepend(&mut self.former_spaces, keys.collect());
     }
 
-    /// Forgets the former spaces that the current carry space of `account`, which has `usage`, hosts
-    /// again or has been removed from. Their passes then show whether they are new.
+    /// Forgets the former spaces that the current carry space of `account`, which has `usage`,
+    /// hosts again or has been removed from. Their passes then show whether they are new.
     pub fn forget_spaces(&mut self, account: &Did, usage: &Usage) {
         if self.former_spaces.is_empty() {
             return;
@@ -290,7 +292,8 @@ impl Subscription {
         true
     }
 
-    /// Whether a service that has lapsed or was left resumes as soon as its time offline is paid for.
+    /// Whether a service that has lapsed or was left resumes as soon as its time offline is paid
+    /// for.
     pub fn can_resume(&self, policy: &Policy, now: u64) -> bool {
         let lifecycle = &self.lifecycle;
         let is_requested = lifecycle.left_at.is_some() && lifecycle.is_return_requested;
@@ -371,8 +374,8 @@ impl Subscription {
             .filter(|_| notice.cause.is_undone_by_payment())
     }
 
-    /// The end of the time that the balance covers. A monthly payment that is due extends it by a few
-    /// days, because months differ in length and a payment takes time to settle.
+    /// The end of the time that the balance covers. A monthly payment that is due extends it by a
+    /// few days, because months differ in length and a payment takes time to settle.
     pub(super) fn covered_until(&self) -> u64 {
         let depleted_at = self.ledger.balance().depleted_at();
         let extended = depleted_at.saturating_add(RENEWAL_GRACE_SECONDS);
@@ -388,8 +391,8 @@ impl Subscription {
         }
     }
 
-    /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None` if
-    /// they fail, are too small, or come too late.
+    /// Until when monthly payments can be relied on to prevent an end of service at `end`. `None`
+    /// if they fail, are too small, or come too late.
     pub(crate) fn renewed_until(&self, end: u64) -> Option<u64> {
         let renewals = self.lifecycle.renewals.iter();
         let working = renewals.filter(|renewal| renewal.is_working());
@@ -429,14 +432,14 @@ impl Subscription {
     }
 }
 
-/// The idle deadline of an account that is active at `now`. It is rounded up to midnight, so that it
-/// changes at most daily.
+/// The idle deadline of an account that is active at `now`. It is rounded up to midnight, so that
+/// it changes at most daily.
 pub fn idle_deadline(idle_seconds: u64, now: u64) -> u64 {
     (now.saturating_add(idle_seconds) / DAY + 1).saturating_mul(DAY)
 }
 
-/// Identifies a space that `account` has hosted. The key includes the account because a subscription
-/// can go on to name any other account whose view-only invite its holder has.
+/// Identifies a space that `account` has hosted. The key includes the account because a
+/// subscription can go on to name any other account whose view-only invite its holder has.
 pub fn former_space_key(account: &Did, space: &ContentId) -> String {
     hex40(&format!("{account} {space}"))
 }

@@ -51,8 +51,8 @@ pub struct Subscription {
     /// The date until which the operator has granted service regardless of the balance, in Unix
     /// seconds, or 0.
     pub paid_until: u64,
-    /// The prepaid balance. The store derives it from the ledger, so it is not part of a revision or
-    /// of the backup document, and writing a subscription ignores it.
+    /// The prepaid balance. The store derives it from the ledger, so it is not part of a revision
+    /// or of the backup document, and writing a subscription ignores it.
     pub ledger: LedgerState,
     /// Creation time, in Unix seconds.
     pub created_at: u64,
@@ -230,8 +230,8 @@ impl Subscription {
         policy.free_tier_for(&self.id).map(|_| plan)
     }
 
-    /// The first second that neither the operator's date nor the balance covers, with a few more days
-    /// while a monthly payment is due.
+    /// The first second that neither the operator's date nor the balance covers, with a few more
+    /// days while a monthly payment is due.
     pub fn unpaid_from(&self) -> u64 {
         let granted = self.paid_until.saturating_add(1);
         granted.max(self.covered_until())

@@ -34,8 +34,8 @@ pub struct Policy {
     /// Older subscriptions count as paid until then, so that they get a grace period instead of
     /// lapsing immediately.
     pub charges_since: u64,
-    /// When the free tier was turned off, in Unix seconds, or 0 if it is on or never was. It has the
-    /// effect of `charges_since`, but only on accounts.
+    /// When the free tier was turned off, in Unix seconds, or 0 if it is on or never was. It has
+    /// the effect of `charges_since`, but only on accounts.
     pub free_tier_ended_at: u64,
     /// Default storage quota per subscription, in bytes. `None` means unlimited.
     pub quota: Option<u64>,
@@ -175,7 +175,8 @@ impl Policy {
         deletion_date(end, self.retention_days)
     }
 
-    /// The tariff of accounts, which includes the free allowance. Without prices its rates are zero.
+    /// The tariff of accounts, which includes the free allowance. Without prices its rates are
+    /// zero.
     pub fn account_tariff(&self) -> Tariff {
         Tariff {
             free_account_bytes: self.free_tier.map_or(0, |tier| tier.account_bytes),

@@ -23,8 +23,8 @@ pub(crate) const STATED_DAY_SECONDS: u64 = 36 * HOUR;
 /// The longest step by which a payment attempt postpones a deletion.
 const PAYMENT_WAIT_DAYS: u64 = 14;
 
-/// How long a deletion waits for pending payments in total. This is enough for the next monthly payment
-/// and a bank debit.
+/// How long a deletion waits for pending payments in total. This is enough for the next monthly
+/// payment and a bank debit.
 pub const MAX_PAYMENT_WAIT_DAYS: u64 = 42;
 
 /// Why a service ends. The first four causes concern all of a subscription's spaces.
@@ -56,8 +56,8 @@ pub enum PaymentAttempt {
     Checkout,
     /// The provider may retry a monthly payment that has failed.
     Retry,
-    /// A payment has yet to settle, a monthly one works, one that was too small has just arrived, or the
-    /// host could not take one.
+    /// A payment has yet to settle, a monthly one works, one that was too small has just arrived,
+    /// or the host could not take one.
     Payment,
     /// The outcome of a dispute may still pay.
     Dispute,
@@ -339,8 +339,8 @@ impl Retention {
         }
     }
 
-    /// Records that the carry space was replaced at `now`. The passes of the new one reopen the notices
-    /// about data that was already offline, which must not give it a new retention.
+    /// Records that the carry space was replaced at `now`. The passes of the new one reopen the
+    /// notices about data that was already offline, which must not give it a new retention.
     pub fn carry_over(&mut self, now: u64) {
         self.replaced_at = now;
     }
@@ -369,8 +369,8 @@ impl Retention {
         self.raise_kept_until();
     }
 
-    /// Records that the host could not open a checkout page for a valid request. The failure counts as a
-    /// pending payment for each open notice for which `is_affected` is true.
+    /// Records that the host could not open a checkout page for a valid request. The failure counts
+    /// as a pending payment for each open notice for which `is_affected` is true.
     pub fn record_failed_checkout(&mut self, is_affected: impl Fn(&Notice) -> bool) {
         for open in &mut self.notices {
             open.has_failed_checkout |= is_affected(&open.notice);
@@ -384,8 +384,8 @@ impl Retention {
         }
     }
 
-    /// Postpones each deletion that is due and has a payment `attempt` or a failed checkout, and returns
-    /// whether there was one. Only a dispute postpones without a limit.
+    /// Postpones each deletion that is due and has a payment `attempt` or a failed checkout, and
+    /// returns whether there was one. Only a dispute postpones without a limit.
     pub fn wait_for_payment(
         &mut self,
         attempt: impl Fn(&Notice) -> Option<PaymentAttempt>,
@@ -417,9 +417,10 @@ impl Retention {
         is_postponed
     }
 
-    /// Whether a due deletion must wait, because the host has not seen all wallet payments that were made
-    /// before it came due. `unread_since` returns the earliest time at which such a payment for a
-    /// notice's data may have been made. The wait moves no date, and has the limit of pending payments.
+    /// Whether a due deletion must wait, because the host has not seen all wallet payments that
+    /// were made before it came due. `unread_since` returns the earliest time at which such a
+    /// payment for a notice's data may have been made. The wait moves no date, and has the limit of
+    /// pending payments.
     pub fn waits_for_chain(
         &self,
         unread_since: impl Fn(&Notice) -> Option<u64>,

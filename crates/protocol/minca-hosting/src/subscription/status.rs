@@ -70,7 +70,8 @@ pub struct Status {
     pub allowances: Option<LimitsReport>,
     /// The payments that bring retained spaces back online.
     pub quote: Quote,
-    /// When the retention ended, in Unix seconds, if the host has deleted the subscription or the space.
+    /// When the retention ended, in Unix seconds, if the host has deleted the subscription or the
+    /// space.
     pub deleted_at: Option<u64>,
     /// Whether reminders reach an address, in an account's status on a host that sends them.
     pub has_reminders: Option<bool>,

@@ -12,8 +12,9 @@ use crate::constants::DAY;
 /// tolerance would give a stranger time to see a transfer and then ask for its amount.
 const BLOCK_TIME_TOLERANCE_SECONDS: u64 = 5;
 
-/// Reserves one amount for payments to one subscription. An invoice never changes, and every transfer
-/// of its amount counts until it expires. No request or payment can therefore void another.
+/// Reserves one amount for payments to one subscription. An invoice never changes, and every
+/// transfer of its amount counts until it expires. No request or payment can therefore void
+/// another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Invoice {
@@ -51,8 +52,8 @@ impl Invoice {
         self.created_at.saturating_add(Invoice::OPEN_SECONDS)
     }
 
-    /// Whether `transfer` has this invoice's amount and is in a block from the time that it was open.
-    /// The result does not depend on when the host reads the block.
+    /// Whether `transfer` has this invoice's amount and is in a block from the time that it was
+    /// open. The result does not depend on when the host reads the block.
     pub fn is_paid_by(&self, transfer: &TokenTransfer) -> bool {
         let opened_at = self.created_at.saturating_sub(BLOCK_TIME_TOLERANCE_SECONDS);
         transfer.receiver == self.receiver
@@ -66,7 +67,8 @@ impl Invoice {
         age.is_some_and(|age| age <= Invoice::OPEN_SECONDS / 2)
     }
 
-    /// The instructions for the payer, with a URI under EIP-681. `chain_name` is shown to the payer.
+    /// The instructions for the payer, with a URI under EIP-681. `chain_name` is shown to the
+    /// payer.
     pub fn to_request(&self, chain_name: &str) -> WalletRequest {
         let Receiver {
             chain_id,
@@ -89,11 +91,13 @@ impl Invoice {
     }
 }
 
-/// Returns one amount for each of the `random` numbers. The host uses the first amount that is free.
+/// Returns one amount for each of the `random` numbers. The host uses the first amount that is
+/// free.
 ///
-/// The first 16 amounts exceed `requested` by less than a cent. The next 16 exceed it by less than ten
-/// cents, and the others by less than a dollar, so that a flood of invoices does not block a popular
-/// amount. No amount ends in 0, so a transfer that a wallet has rounded never pays another invoice.
+/// The first 16 amounts exceed `requested` by less than a cent. The next 16 exceed it by less than
+/// ten cents, and the others by less than a dollar, so that a flood of invoices does not block a
+/// popular amount. No amount ends in 0, so a transfer that a wallet has rounded never pays another
+/// invoice.
 pub fn candidate_amounts(requested: Money, pool: AmountPool, random: &[u32]) -> Vec<Money> {
     let last_digits = match pool {
         AmountPool::Public => 6,

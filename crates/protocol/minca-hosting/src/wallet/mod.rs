@@ -1,8 +1,8 @@
 //! Payments in USDC on an EVM chain (08 §18).
 //!
 //! All payers send to one [`Receiver`], so the amount alone identifies a payment. Each [`Invoice`]
-//! reserves an amount, and a [`TokenTransfer`] of exactly that amount pays it. USDC has six decimals,
-//! so one unit of the token is one millionth of a dollar. All times are in Unix seconds.
+//! reserves an amount, and a [`TokenTransfer`] of exactly that amount pays it. USDC has six
+//! decimals, so one unit of the token is one millionth of a dollar. All times are in Unix seconds.
 
 mod address;
 mod invoice;

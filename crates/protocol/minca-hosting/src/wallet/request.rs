@@ -44,8 +44,8 @@ impl WalletRequest {
         json!({ "request": self }).to_string()
     }
 
-    /// The inverse of [`WalletRequest::to_response`]. Returns `None` if a required member is missing, or
-    /// if the URI is not for a wallet.
+    /// The inverse of [`WalletRequest::to_response`]. Returns `None` if a required member is
+    /// missing, or if the URI is not for a wallet.
     pub fn from_response(response: &[u8]) -> Option<WalletRequest> {
         let response: Value = serde_json::from_slice(response).ok()?;
         let request = &response["request"];

@@ -89,8 +89,8 @@ impl TokenTransfer {
         }
     }
 
-    /// Whether both transfers move the same amount in the same transaction. Unlike the id, this survives
-    /// a reorganisation, and a change to a node that numbers logs differently.
+    /// Whether both transfers move the same amount in the same transaction. Unlike the id, this
+    /// survives a reorganisation, and a change to a node that numbers logs differently.
     pub fn resembles(&self, other: &TokenTransfer) -> bool {
         self.receiver == other.receiver
             && self.transaction == other.transaction

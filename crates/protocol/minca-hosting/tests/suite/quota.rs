@@ -178,7 +178,8 @@ fn a_notice_without_grace_is_applied_by_an_immediate_second_review() {
 
 proptest! {
     /// Each step resizes a space, pays or stops paying, changes the settings, and lets time pass.
-    /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a change.
+    /// The host's trusted time lags by `lag`, and it reviews only when it asked to or after a
+    /// change.
     #[test]
     fn no_space_is_withheld_before_its_stated_date(
         steps in proptest::collection::vec(

@@ -41,7 +41,8 @@ pub enum RuleError {
 }
 
 impl RuleError {
-    /// The part of the protocol and its section or step that states the rule, such as `("03", "5.2.9")`.
+    /// The part of the protocol and its section or step that states the rule, such as
+    /// `("03", "5.2.9")`.
     pub fn step(&self) -> (&'static str, &'static str) {
         match self {
             RuleError::OnePerKey => ("02", "4.1"),

@@ -70,8 +70,8 @@ impl Did {
     }
 
     /// Parses a version's author or root that was validated before it was stored. The caller must
-    /// have verified that `text` is intact, for example with a checksum. This skips the modular square
-    /// root with which [`Did::parse_author`] checks that a compressed point is on the curve.
+    /// have verified that `text` is intact, for example with a checksum. This skips the modular
+    /// square root with which [`Did::parse_author`] checks that a compressed point is on the curve.
     ///
     /// # Errors
     /// Returns [`DidError`] unless the input has the form of a DID, compressed or uncompressed.

@@ -41,8 +41,8 @@ impl Object {
         write_object(members, |_, value, out| value.write_canonical(out), out);
     }
 
-    /// Appends the canonical form to `out`, with the text `json` as the value of the top-level member
-    /// called `replaced`, if there is one.
+    /// Appends the canonical form to `out`, with the text `json` as the value of the top-level
+    /// member called `replaced`, if there is one.
     pub(crate) fn write_canonical_replacing(&self, replaced: &str, json: &[u8], out: &mut Vec<u8>) {
         let write_value = |name: &Text, value: &Value, out: &mut Vec<u8>| {
             if name.as_str() == Some(replaced) {

@@ -24,8 +24,8 @@ impl EncodedBody {
     }
 }
 
-/// Whether the body has only `sealed` and `keyId`. The order that apps see is inside the ciphertext,
-/// so keeping the order of these two members would only cost a second serialization.
+/// Whether the body has only `sealed` and `keyId`. The order that apps see is inside the
+/// ciphertext, so keeping the order of these two members would only cost a second serialization.
 fn is_only_ciphertext(body: &Value) -> bool {
     is_sealed_body(body) && body.as_object().is_some_and(|object| object.len() == 2)
 }

@@ -93,8 +93,8 @@ impl Version {
     }
 
     /// The DID string of the account that the version claims to act for: the note's issuer, or the
-    /// author if there is no note. After [`check_note`] has passed, it is the string of the root that
-    /// the check returned. `None` if the author or the note is malformed.
+    /// author if there is no note. After [`check_note`] has passed, it is the string of the root
+    /// that the check returned. `None` if the author or the note is malformed.
     pub fn claimed_root(&self) -> Option<&str> {
         let Some(proof) = self.proof() else {
             return self.author.as_str();
@@ -171,8 +171,8 @@ impl Version {
         self.object.get("body")
     }
 
-    /// The JSON of [`body`](Version::body) to store and send: its [ordered form](Value::ordered), or
-    /// the canonical form of a sealed body (02 §3.1). Both have the same length.
+    /// The JSON of [`body`](Version::body) to store and send: its [ordered form](Value::ordered),
+    /// or the canonical form of a sealed body (02 §3.1). Both have the same length.
     pub fn body_json(&self) -> Option<&[u8]> {
         Some(&self.encoded_body.as_ref()?.json)
     }
@@ -236,8 +236,8 @@ impl Version {
         self.object.canonical()
     }
 
-    /// The JSON of this copy to store and send. It is the canonical form, with all members, except that
-    /// the body is [`body_json`](Version::body_json).
+    /// The JSON of this copy to store and send. It is the canonical form, with all members, except
+    /// that the body is [`body_json`](Version::body_json).
     pub fn encode(&self) -> Vec<u8> {
         let body = self.body_json().unwrap_or_default();
         let mut out = Vec::new();

@@ -1,5 +1,6 @@
 //! Splits a version into envelope, note and body for storage, so that a body can be dropped and a
-//! note deduplicated. Each part is canonical JSON, except that a body keeps the order of its members.
+//! note deduplicated. Each part is canonical JSON, except that a body keeps the order of its
+//! members.
 
 use super::Version;
 use crate::json::Value;
@@ -11,7 +12,8 @@ pub struct VersionParts {
     pub envelope: Vec<u8>,
     /// The canonical form of the note, if any.
     pub proof: Option<Vec<u8>>,
-    /// The [body's JSON](Version::body_json), if present. This includes the `null` body of a delete.
+    /// The [body's JSON](Version::body_json), if present. This includes the `null` body of a
+    /// delete.
     pub body: Option<Vec<u8>>,
 }
 

@@ -40,7 +40,8 @@ fn the_ordered_form_is_canonical_except_for_the_order() {
             r#"{"b":{"x":1,"y":2},"a":1,"\u0062":{"y":3,"x":4},"a":2}"#,
             r#"{"b":{"y":3,"x":4},"a":2}"#,
         ),
-        // ECMAScript writes integer names first and in numeric order, which is not the canonical order.
+        // ECMAScript writes integer names first and in numeric order, which is not the canonical
+        // order.
         (r#"{"2":0,"10":0,"a":0}"#, r#"{"2":0,"10":0,"a":0}"#),
         (r#"{"a":0,"10":0,"2":0}"#, r#"{"a":0,"10":0,"2":0}"#),
         (r#"{"\uD800":0,"":0}"#, r#"{"\ud800":0,"":0}"#),

@@ -39,8 +39,8 @@ impl Stored {
 /// write (04 §9, 05 §4). The check allocates nothing.
 ///
 /// Every accepted message parses as a `stored` with at most [`MAX_STORED_IDS`] entries. A `stored`
-/// with whitespace, escapes, other members or another member order is not accepted, so `false` means
-/// only that the message must be parsed.
+/// with whitespace, escapes, other members or another member order is not accepted, so `false`
+/// means only that the message must be parsed.
 pub fn is_plain_stored(message: &[u8]) -> bool {
     let Some(mut ids) = plain_id_list(message) else {
         return false;

@@ -71,7 +71,8 @@ impl HelloSchedule {
         is_due
     }
 
-    /// Rotates through sums that exceed one hello. Upstream's client sends an invalid hello instead.
+    /// Rotates through sums that exceed one hello. Upstream's client sends an invalid hello
+    /// instead.
     pub(super) fn next_page(&mut self, sums: Fingerprints) -> Fingerprints {
         if sums.len() <= MAX_HELLO_COLLECTIONS {
             return sums;

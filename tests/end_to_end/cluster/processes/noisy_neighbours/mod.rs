@@ -1,5 +1,5 @@
-//! Ten free accounts and twenty anonymous addresses attack a cluster that has the Helm chart's memory
-//! limits, while fifty honest tenants sign up and write.
+//! Ten free accounts and twenty anonymous addresses attack a cluster that has the Helm chart's
+//! memory limits, while fifty honest tenants sign up and write.
 //!
 //! `NOISY_SECONDS` selects the full run, with that duration and the default limit on sockets.
 

@@ -1,5 +1,5 @@
-//! A thousand devices download from a worker that has the Helm chart's memory limit. They read slowly
-//! or not at all.
+//! A thousand devices download from a worker that has the Helm chart's memory limit. They read
+//! slowly or not at all.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,7 +23,8 @@ const DEVICES: usize = 1_000;
 const PAYERS: usize = 4;
 const MIB: usize = 1 << 20;
 
-/// Each payer has a file of 4 MiB, and this many of 1 MiB. The cache holds about half of the latter.
+/// Each payer has a file of 4 MiB, and this many of 1 MiB. The cache holds about half of the
+/// latter.
 const CACHEABLE_FILES: usize = 10;
 
 /// This many devices read slowly. The others stop after their first frame.
@@ -253,8 +254,8 @@ async fn a_worker_serves_a_thousand_slow_or_stalled_downloads_as_root() {
     let refusals = r#"minca_host_sync_limit_hits_total{limit="download_memory"}"#;
     assert!(cluster[worker].metric(refusals).await > 0.0);
 
-    // On a busy machine, the first stalled devices reach the front-end's send timeout. No device may
-    // be disconnected for its memory.
+    // On a busy machine, the first stalled devices reach the front-end's send timeout. No device
+    // may be disconnected for its memory.
     for metric in [
         r#"minca_host_socket_closes_total{code="1013"}"#,
         r#"minca_host_connection_limit_hits_total{limit="message_memory"}"#,

@@ -1,6 +1,7 @@
 //! Causes outages, and checks that the first screen of *Overview* blames the right part.
 //!
-//! The lease and the scrape interval have their defaults, so the printed delays are those of an installation.
+//! The lease and the scrape interval have their defaults, so the printed delays are those of an
+//! installation.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Adds ledger entries throughout an upgrade. Two processes get each request, whatever their releases.
+//! Adds ledger entries throughout an upgrade. Two processes get each request, whatever their
+//! releases.
 
 use std::time::Duration;
 

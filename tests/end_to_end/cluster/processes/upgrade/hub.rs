@@ -35,7 +35,8 @@ impl Device {
         command
     }
 
-    /// Runs hub in the working directory, asserts that it succeeds, and returns its standard output.
+    /// Runs hub in the working directory, asserts that it succeeds, and returns its standard
+    /// output.
     #[track_caller]
     fn run(&self, line: &str) -> String {
         let output = self.command(line).output().unwrap();

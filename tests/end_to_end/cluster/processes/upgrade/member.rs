@@ -1,4 +1,5 @@
-//! `holdfast member` of this release takes over a device of 0.4.0, and shares its account with another such device.
+//! `holdfast member` of this release takes over a device of 0.4.0, and shares its account with
+//! another such device.
 
 use std::fs;
 use std::path::{Path, PathBuf};

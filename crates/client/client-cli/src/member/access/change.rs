@@ -27,7 +27,8 @@ pub(super) struct AccessChange<'a> {
 }
 
 impl<'a> AccessChange<'a> {
-    /// Opens the selected space. `verb` and `object` describe the change, as in "Closed the invite".
+    /// Opens the selected space. `verb` and `object` describe the change, as in "Closed the
+    /// invite".
     pub(super) fn open(
         client: &'a Client,
         args: &CommonArgs,
@@ -60,7 +61,8 @@ impl<'a> AccessChange<'a> {
         self.warnings.extend(warnings);
     }
 
-    /// Prints the notices of a library call, and adds the description of the change to a write error.
+    /// Prints the notices of a library call, and adds the description of the change to a write
+    /// error.
     pub(super) fn check<T>(&self, result: Result<T, ClientError>, out: Output<'_>) -> Result<T> {
         print_notices(self.client, self.json, out)?;
         match result {
@@ -76,14 +78,15 @@ impl<'a> AccessChange<'a> {
         self.save(&[self.check(self.space.write(write), out)?], out)
     }
 
-    /// Saves the versions of a change that needs no upload in the data folder, and prints the result.
+    /// Saves the versions of a change that needs no upload in the data folder, and prints the
+    /// result.
     pub(super) fn save(&self, written: &[Version], out: Output<'_>) -> Result<()> {
         save_to_folder(&self.space)?;
         self.print(written, true, out)
     }
 
-    /// Prints the written versions, what they mean for the space's key, and the warnings. JSON output has only one line
-    /// per version. `is_local` adds the advice to sync.
+    /// Prints the written versions, what they mean for the space's key, and the warnings. JSON
+    /// output has only one line per version. `is_local` adds the advice to sync.
     pub(super) fn print(&self, written: &[Version], is_local: bool, out: Output<'_>) -> Result<()> {
         if self.json {
             for version in written {

@@ -34,8 +34,8 @@ pub(crate) enum InviteCommand {
 /// The options of a new invite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Print a short link instead, and store the encrypted invite on the space's host. The link ends
-    /// when it expires or the space's key changes.
+    /// Print a short link instead, and store the encrypted invite on the space's host. The link
+    /// ends when it expires or the space's key changes.
     #[arg(long)]
     link: bool,
     /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.

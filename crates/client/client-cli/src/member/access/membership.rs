@@ -24,8 +24,8 @@ pub(crate) struct RemoveArgs {
 /// `holdfast member leave`
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LeaveArgs {
-    /// Leave even if a host or mirror cannot be read, this device cannot send its writes, or the space may lose its
-    /// last host, founder or member.
+    /// Leave even if a host or mirror cannot be read, this device cannot send its writes, or the
+    /// space may lose its last host, founder or member.
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]

@@ -1,6 +1,7 @@
 //! Commands that show or change a space's access history (part 03).
 //!
-//! A command makes its change through a [`minca_client::SpaceHandle`], and prints it with [`change::AccessChange`].
+//! A command makes its change through a [`minca_client::SpaceHandle`], and prints it with
+//! [`change::AccessChange`].
 
 mod change;
 pub(super) mod collections;

@@ -13,11 +13,12 @@ use crate::member::program::Advice;
 /// The options of a command that takes access away.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReduceArgs {
-    /// Make the change even if a host or mirror cannot be read, or if it withdraws records or other members.
+    /// Make the change even if a host or mirror cannot be read, or if it withdraws records or other
+    /// members.
     #[arg(long)]
     force: bool,
-    /// Write the change before any download, as after a theft. The writes and joins that this device lacks are
-    /// withdrawn.
+    /// Write the change before any download, as after a theft. The writes and joins that this
+    /// device lacks are withdrawn.
     #[arg(long)]
     pub(crate) no_sync: bool,
     #[command(flatten)]
@@ -27,8 +28,8 @@ pub(crate) struct ReduceArgs {
 /// [`ReduceArgs`] for a change that can also withdraw earlier writes.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CutoffArgs {
-    /// Also withdraw everything that the account or key has written, and the members whom a key has invited. If any
-    /// of that still counts, the command lists it and needs --force.
+    /// Also withdraw everything that the account or key has written, and the members whom a key has
+    /// invited. If any of that still counts, the command lists it and needs --force.
     #[arg(long)]
     without_cutoff: bool,
     #[command(flatten)]

@@ -19,15 +19,16 @@ use minca_client::{Client, Grant, Role, access};
 pub(crate) enum RoleCommand {
     /// Define a role, replacing any earlier definition.
     ///
-    /// Fewer grants do not bind those who already have the role. Only `role unassign` or `remove` takes a
-    /// permission away.
+    /// Fewer grants do not bind those who already have the role. Only `role unassign` or `remove`
+    /// takes a permission away.
     Define(DefineArgs),
     /// Assign a role to an account.
     Assign(AssignArgs),
     /// Remove a role from an account.
     ///
-    /// An account that could once write can still erase records and files, unless their collection is defined with
-    /// `"history": "all"`, or they are hub's. `remove` stops that, but only in a private space.
+    /// An account that could once write can still erase records and files, unless their collection
+    /// is defined with `"history": "all"`, or they are hub's. `remove` stops that, but only in a
+    /// private space.
     Unassign(UnassignArgs),
     /// Give up one of this account's roles.
     Leave(LeaveRoleArgs),

@@ -38,14 +38,16 @@ pub(super) fn for_assignment(state: &State, account: &Did, role: &str) -> Option
     has_role.then(|| format!("The account already had the role {role}"))
 }
 
-/// Names the invites that a removal or an unassignment closed, and warns about those that are still open.
+/// Names the invites that a removal or an unassignment closed, and warns about those that are still
+/// open.
 pub(super) fn for_invites(state: &State, reduced: &Reduced, risk: &str) -> Vec<String> {
     let closed = reduced.closed_invites.iter();
     let closed = closed.map(|key| format!("Closed the invite that the account joined with: {key}"));
     closed.chain(for_open_invites(state, risk)).collect()
 }
 
-/// Lists the open invites, with which the holder of a removed account or a revoked key could come back.
+/// Lists the open invites, with which the holder of a removed account or a revoked key could come
+/// back.
 pub(super) fn for_open_invites(state: &State, risk: &str) -> Option<String> {
     let open = state.invites.iter().filter(|(_, invite)| invite.open);
     let open: Vec<&str> = open.filter_map(|(key, _)| key.as_str()).collect();

@@ -1,4 +1,5 @@
-//! Follows the progress of a file transfer: prints it as a bar or as plain lines, and decides whether to reconnect.
+//! Follows the progress of a file transfer: prints it as a bar or as plain lines, and decides
+//! whether to reconnect.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +57,8 @@ impl<'a> FileProgress<'a> {
         }
     }
 
-    /// Records that `chunks` chunks have been transferred on the current connection. A new one starts at zero.
+    /// Records that `chunks` chunks have been transferred on the current connection. A new one
+    /// starts at zero.
     pub(super) fn update(&mut self, chunks: usize) {
         let added = chunks.saturating_sub(std::mem::replace(&mut self.connection_chunks, chunks));
         if added == 0 {
@@ -76,8 +78,8 @@ impl<'a> FileProgress<'a> {
         }
     }
 
-    /// Waits for the next attempt after `error`. Returns `false` at once if the error is not a lost connection, or if
-    /// the transfer would by then have made no progress for `timeout`.
+    /// Waits for the next attempt after `error`. Returns `false` at once if the error is not a lost
+    /// connection, or if the transfer would by then have made no progress for `timeout`.
     pub(super) async fn wait_to_reconnect(
         &mut self,
         error: &ClientError,

@@ -20,8 +20,9 @@ use minca_client::subscription::Addresses;
 pub(super) enum HostCommand {
     /// Subscribe to a host and sync this account's spaces with it. Repeat the command to resume.
     Use(UseArgs),
-    /// Declare that a host has moved, and sync through its new address. A subscription stays the same.
-    /// Take the new address only from the host's operator, because an impostor could discard your changes.
+    /// Declare that a host has moved, and sync through its new address. A subscription stays the
+    /// same. Take the new address only from the host's operator, because an impostor could discard
+    /// your changes.
     Move(MoveArgs),
     /// Show the status of this account's subscriptions.
     Status(StatusArgs),
@@ -32,7 +33,8 @@ pub(super) enum HostCommand {
     Leave(LeaveArgs),
     /// Host one space under its own subscription, independent of any account.
     KeepSpace(KeepSpaceArgs),
-    /// Add money to a prepaid balance. Prints the checkout page to open, or what to send from a wallet.
+    /// Add money to a prepaid balance. Prints the checkout page to open, or what to send from a
+    /// wallet.
     Pay(PayArgs),
     /// Get an email before a balance runs out, hosting ends or data is deleted.
     Remind(RemindArgs),

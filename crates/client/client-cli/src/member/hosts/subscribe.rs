@@ -1,4 +1,5 @@
-//! `holdfast member host use`, `move`, `keep-space` and `leave`: starts, moves and ends subscriptions.
+//! `holdfast member host use`, `move`, `keep-space` and `leave`: starts, moves and ends
+//! subscriptions.
 
 use std::time::Duration;
 
@@ -221,7 +222,8 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
     Ok(())
 }
 
-/// Names the spaces whose other members may know no other host. Their devices learn an address only from an invite.
+/// Names the spaces whose other members may know no other host. Their devices learn an address only
+/// from an invite.
 fn print_shared_spaces(client: &Client, args: &LeaveArgs, out: Output<'_>) -> Result<()> {
     let (node, spaces) = client.hosts().carried_spaces(&args.url, args.addresses())?;
     for entry in spaces {

@@ -1,4 +1,5 @@
-//! A mirror that `verify` calls intact restores without an error, and keeps erasing what was deleted.
+//! A mirror that `verify` calls intact restores without an error, and keeps erasing what was
+//! deleted.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -83,7 +83,8 @@ impl Setup {
     }
 }
 
-/// Founds a private space with notes, files of two chunks, and a key change after half of the notes.
+/// Founds a private space with notes, files of two chunks, and a key change after half of the
+/// notes.
 fn fill_space(client: &Client, notes: usize, files: u8) -> SpaceHandle {
     let space = client.found("Notes", Visibility::Private).unwrap();
     for number in 0..notes {

@@ -15,7 +15,8 @@ use crate::support::clients::{NOTES, note};
 
 const MACHINE: (&str, &str) = ("machine", "machine-secret");
 
-/// An account on the machine `old`, which has followed the guide up to its first copy to the bucket.
+/// An account on the machine `old`, which has followed the guide up to its first copy to the
+/// bucket.
 struct Guide {
     text: String,
     host: Option<RunningHost>,

@@ -1,7 +1,8 @@
 //! Ignore rules in a form that can be compared, and that can follow a renamed directory.
 //!
-//! In git's syntax, the last matching line decides. A list of lines therefore ignores a path exactly if one of
-//! its patterns matches the path and no later negation does. A [`Clause`] is one pattern with those negations.
+//! In git's syntax, the last matching line decides. A list of lines therefore ignores a path
+//! exactly if one of its patterns matches the path and no later negation does. A [`Clause`] is one
+//! pattern with those negations.
 
 use std::collections::BTreeSet;
 
@@ -71,8 +72,8 @@ impl Clause {
         }
     }
 
-    /// Returns the negations by which this clause may ignore less than `earlier`. Returns `None` if the two
-    /// clauses have different patterns.
+    /// Returns the negations by which this clause may ignore less than `earlier`. Returns `None` if
+    /// the two clauses have different patterns.
     pub(super) fn negations_beyond(&self, earlier: &Clause) -> Option<Vec<&str>> {
         if self.base != earlier.base || self.pattern != earlier.pattern {
             return None;
@@ -194,7 +195,8 @@ fn matches_name(component: &str, name: &str, folds_case: bool) -> bool {
 
 const WILDCARDS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];
 
-/// Returns `false` only if no file name can match both patterns, judging by their literal starts and ends.
+/// Returns `false` only if no file name can match both patterns, judging by their literal starts
+/// and ends.
 fn may_overlap(first: &str, second: &str) -> bool {
     let decompose = |pattern| fold_case(pattern).nfd().collect::<String>();
     may_overlap_literally(first, second)

@@ -1,7 +1,8 @@
-//! The ignore rules that stay in force on this device although `.hubignore` no longer has their effect.
+//! The ignore rules that stay in force on this device although `.hubignore` no longer has their
+//! effect.
 //!
-//! Only two acts of the user end a rule: editing `.hubignore` on this device, and `hub unignore`. An edit ends
-//! only the rules that the file had at that time.
+//! Only two acts of the user end a rule: editing `.hubignore` on this device, and `hub unignore`.
+//! An edit ends only the rules that the file had at that time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -29,12 +30,14 @@ pub enum Relaxation {
     Rule(String),
     /// This line, which starts with `!`, has arrived in `.hubignore`.
     Negation(String),
-    /// This path, with a leading `/`, was ignored before it moved or another device added it to the folder.
+    /// This path, with a leading `/`, was ignored before it moved or another device added it to the
+    /// folder.
     Path(String),
 }
 
 impl Relaxation {
-    /// Returns whether this is a tracked file. Such a file needs the user's attention only once it is edited.
+    /// Returns whether this is a tracked file. Such a file needs the user's attention only once it
+    /// is edited.
     pub(crate) fn is_tracked_file(&self, index: &Index) -> bool {
         matches!(self, Self::Path(path) if index.blob_at(&path[1..]).is_some())
     }
@@ -160,8 +163,8 @@ impl FormerRules {
         self.normalize_paths();
     }
 
-    /// Returns the changes that the user has not accepted, sorted. The rules of a moved directory are omitted while
-    /// `exists` returns false for it. They apply again if the directory returns.
+    /// Returns the changes that the user has not accepted, sorted. The rules of a moved directory
+    /// are omitted while `exists` returns false for it. They apply again if the directory returns.
     pub(super) fn relaxations(&self, exists: impl Fn(&str) -> bool) -> Vec<Relaxation> {
         let current = Clause::parse(&self.seen);
         let mut relaxations = BTreeSet::new();

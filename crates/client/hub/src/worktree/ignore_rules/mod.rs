@@ -1,4 +1,5 @@
-//! Decides which paths are ignored: by `.hubignore`, by default (hub §1.6), or by a [former](former) rule.
+//! Decides which paths are ignored: by `.hubignore`, by default (hub §1.6), or by a
+//! [former](former) rule.
 
 mod clause;
 mod former;
@@ -53,8 +54,8 @@ const EDITOR_NAMES: [&str; 4] = ["4913", "*~", "#*#", ".#*"];
 const MAX_EMACS_LOCK: u64 = 256;
 /// The size limit of `.hubignore`, in bytes.
 pub const MAX_RULES: u64 = 64 * 1024;
-/// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy is
-/// treated as a leftover.
+/// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy
+/// is treated as a leftover.
 const MAX_SAVE_SECONDS: u64 = 2;
 
 /// The source of the rule that ignores a path.
@@ -95,8 +96,9 @@ struct FormerPatterns {
 }
 
 impl<'a> IgnoreRules<'a> {
-    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was interrupted. While
-    /// the tree is pinned to a version, the rules from before stay in force instead of that version's.
+    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was
+    /// interrupted. While the tree is pinned to a version, the rules from before stay in force
+    /// instead of that version's.
     pub(super) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
         let saved: Option<FormerRules> =
             match crate::fs::read_state(&worktree.state_path(STATE), STATE_FORMAT) {
@@ -187,7 +189,8 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Writes the state file if its contents have changed. The caller must hold the repository's lock.
+    /// Writes the state file if its contents have changed. The caller must hold the repository's
+    /// lock.
     pub(super) fn save(&mut self) -> Result<(), Error> {
         if self.saved.as_ref() != Some(&self.former) {
             let path = self.worktree.state_path(STATE);
@@ -197,15 +200,15 @@ impl<'a> IgnoreRules<'a> {
         Ok(())
     }
 
-    /// Returns whether `.hubignore` could be read and compiled. If not, every path except `.hubignore` is
-    /// ignored. The scan continues in that case, because changes can be recorded only after a successful
-    /// scan, and the user must be able to record a corrected `.hubignore`.
+    /// Returns whether `.hubignore` could be read and compiled. If not, every path except
+    /// `.hubignore` is ignored. The scan continues in that case, because changes can be recorded
+    /// only after a successful scan, and the user must be able to record a corrected `.hubignore`.
     pub(super) fn are_usable(&self) -> bool {
         self.patterns.is_some()
     }
 
-    /// Returns the kind of rule that ignores `path`, or `None` if no rule does. The caller must check
-    /// separately whether a parent directory is ignored.
+    /// Returns the kind of rule that ignores `path`, or `None` if no rule does. The caller must
+    /// check separately whether a parent directory is ignored.
     pub(super) fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
         if self.are_usable() {
             self.matching_rule(path, is_directory)
@@ -243,8 +246,8 @@ impl<'a> IgnoreRules<'a> {
         self.former.relaxations(|path| self.exists(path))
     }
 
-    /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that were withheld
-    /// because of the accepted rule.
+    /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that
+    /// were withheld because of the accepted rule.
     pub(super) fn accept(&mut self, relaxation: &Relaxation) {
         let paths = self.former.paths();
         let matched = paths.filter(|path| self.matches_a_pattern(path));
@@ -258,8 +261,9 @@ impl<'a> IgnoreRules<'a> {
         self.former.retain_paths(|path| !released.contains(path));
     }
 
-    /// Saves the rules after the user's changes were recorded, with `index` as the result. `renamed` has the old and
-    /// new paths of the directories that the user renamed. `withheld` are the paths that must stay ignored.
+    /// Saves the rules after the user's changes were recorded, with `index` as the result.
+    /// `renamed` has the old and new paths of the directories that the user renamed. `withheld` are
+    /// the paths that must stay ignored.
     pub(super) fn finish_recording(
         mut self,
         renamed: &[(&str, &str)],
@@ -285,8 +289,8 @@ impl<'a> IgnoreRules<'a> {
         });
     }
 
-    /// Keeps everything at and below `from` as ignored as it is, once a checkout has renamed it to `to`. Call this
-    /// before the rename.
+    /// Keeps everything at and below `from` as ignored as it is, once a checkout has renamed it to
+    /// `to`. Call this before the rename.
     pub(super) fn follow_rename(
         &mut self,
         from: &str,
@@ -312,8 +316,8 @@ impl<'a> IgnoreRules<'a> {
         self.save()
     }
 
-    /// Withholds the ignored paths below `from` that no rule would match below `to`. This covers the patterns that
-    /// [`Clause::moved`] cannot split at their slashes, such as `{a/x,b/x}`.
+    /// Withholds the ignored paths below `from` that no rule would match below `to`. This covers
+    /// the patterns that [`Clause::moved`] cannot split at their slashes, such as `{a/x,b/x}`.
     fn withhold_uncovered(&mut self, from: &str, to: &str) {
         let children = fs::read_dir(self.worktree.root().join(from));
         for child in children.into_iter().flatten().flatten() {
@@ -349,7 +353,8 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Notes the paths of `old` that a checkout of `projection` stops tracking. Call this after its renames.
+    /// Notes the paths of `old` that a checkout of `projection` stops tracking. Call this after its
+    /// renames.
     pub(super) fn follow_untracking(&mut self, old: &Index, projection: &Projection) {
         for entry in &old.entries {
             let parent = || old.node_at(split(&entry.path).0);
@@ -368,8 +373,9 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Withholds the untracked paths that no rule matches, because the next recording would track them again. The
-    /// rule of `hub rm --cached` misses a path whose rename this device had not checked out.
+    /// Withholds the untracked paths that no rule matches, because the next recording would track
+    /// them again. The rule of `hub rm --cached` misses a path whose rename this device had not
+    /// checked out.
     fn withhold_untracked(&mut self, index: &Index) {
         for path in std::mem::take(&mut self.untracked) {
             if index.node_at(&path).is_none() && !has_rules(&path) && !self.matches_a_pattern(&path)
@@ -379,8 +385,8 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Prepares for a checkout that writes and removes files. `old` is the index before the checkout, `renamed` is
-    /// the index after its renames, and `wanted` is its goal.
+    /// Prepares for a checkout that writes and removes files. `old` is the index before the
+    /// checkout, `renamed` is the index after its renames, and `wanted` is its goal.
     pub(super) fn follow_checkout(
         &mut self,
         old: &Index,
@@ -404,13 +410,14 @@ impl<'a> IgnoreRules<'a> {
         self.save()
     }
 
-    /// Saves the rules after a checkout that has resulted in `index`. Call this before removing the checkout's
-    /// marker, because a change of `.hubignore` counts as the user's edit afterwards.
+    /// Saves the rules after a checkout that has resulted in `index`. Call this before removing the
+    /// checkout's marker, because a change of `.hubignore` counts as the user's edit afterwards.
     pub(super) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
         if !index.is_pinned() {
             let earlier = self.former.seen().to_owned();
             self.read_lines(Cause::Other);
-            // A rule can arrive together with a rename of its directory, or with a file that it matches.
+            // A rule can arrive together with a rename of its directory, or with a file that it
+            // matches.
             if self.former.seen() != earlier {
                 for (from, to) in std::mem::take(&mut self.renamed) {
                     self.move_clauses(&from, &to);
@@ -450,7 +457,8 @@ impl<'a> IgnoreRules<'a> {
         ancestors(path).any(|at| self.matching_rule(at, at != path || is_directory).is_some())
     }
 
-    /// Whether a current or former pattern ignores the existing `path`, as opposed to the path being withheld.
+    /// Whether a current or former pattern ignores the existing `path`, as opposed to the path
+    /// being withheld.
     fn matches_a_pattern(&self, path: &str) -> bool {
         let is_directory = self.worktree.root().join(path).is_dir();
         ancestors(path).any(|at| {
@@ -465,7 +473,8 @@ impl<'a> IgnoreRules<'a> {
     }
 
     fn matching_pattern(&self, path: &str, is_directory: bool) -> Option<Rule> {
-        // The other devices would not get the rules, and would upload the files that this one ignores.
+        // The other devices would not get the rules, and would upload the files that this one
+        // ignores.
         if !is_directory && has_rules(path) {
             return None;
         }
@@ -494,9 +503,9 @@ impl<'a> IgnoreRules<'a> {
             .then_some(Rule::Former)
     }
 
-    /// Returns whether `path` is an editor's temporary file. The name alone does not decide this, because a
-    /// user's own file may have such a name. Depending on the name, this function also checks the file's
-    /// size or content, or that the original file being edited exists.
+    /// Returns whether `path` is an editor's temporary file. The name alone does not decide this,
+    /// because a user's own file may have such a name. Depending on the name, this function also
+    /// checks the file's size or content, or that the original file being edited exists.
     fn is_editor_file(&self, path: &str) -> bool {
         let (parent, name) = split(path);
         let metadata = |path: &str| fs::symlink_metadata(self.worktree.root().join(path));
@@ -522,8 +531,8 @@ impl<'a> IgnoreRules<'a> {
     }
 }
 
-/// Whether an editor seems to be saving `path`: the file is missing, and a temporary copy of it has just
-/// been created or changed.
+/// Whether an editor seems to be saving `path`: the file is missing, and a temporary copy of it has
+/// just been created or changed.
 pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
     let metadata = |suffix: &str| fs::symlink_metadata(root.join([path, suffix].concat()));
     let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
@@ -534,7 +543,8 @@ pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
             .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
 }
 
-/// Returns whether the file at `path` supplies rules: `.hubignore` or a file whose name has collided with it.
+/// Returns whether the file at `path` supplies rules: `.hubignore` or a file whose name has
+/// collided with it.
 pub fn has_rules(path: &str) -> bool {
     // `.hubignore~` itself is an editor's backup.
     let is_collision =
@@ -543,8 +553,8 @@ pub fn has_rules(path: &str) -> bool {
     suffix.is_some_and(|suffix| suffix.is_empty() || is_collision(suffix))
 }
 
-/// Returns the rules in the files named `.hubignore~SUFFIX`, except negated rules (`!`). Such a file
-/// appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
+/// Returns the rules in the files named `.hubignore~SUFFIX`, except negated rules (`!`). Such a
+/// file appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
 fn colliding_rules(root: &Path) -> String {
     let names: BTreeSet<_> = fs::read_dir(root)
         .into_iter()

@@ -19,7 +19,8 @@ pub(super) struct Patterns {
 }
 
 impl Patterns {
-    /// Compiles `lines`, after the default rules if `has_defaults` is set. Returns `None` if they are too complex.
+    /// Compiles `lines`, after the default rules if `has_defaults` is set. Returns `None` if they
+    /// are too complex.
     pub(super) fn compile<'l>(
         has_defaults: bool,
         lines: impl Iterator<Item = &'l str>,
@@ -71,7 +72,8 @@ pub(super) fn normalize(text: &str, folds_case: bool) -> Cow<'_, str> {
     }
 }
 
-/// Returns `path` relative to `directory`, which is empty for the root, or `None` unless the path is below it.
+/// Returns `path` relative to `directory`, which is empty for the root, or `None` unless the path
+/// is below it.
 pub(super) fn strip_directory<'a>(
     path: &'a str,
     directory: &str,

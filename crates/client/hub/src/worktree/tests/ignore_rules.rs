@@ -40,8 +40,9 @@ fn assert_no_secret_is_recorded(tree: &mut Fixture) {
         .unwrap();
 }
 
-/// Checks out `change` after writing `before`, and then writes `after`. The checkout is interrupted at each point
-/// in turn. No secret may be recorded until the user accepts the `expected` relaxations.
+/// Checks out `change` after writing `before`, and then writes `after`. The checkout is interrupted
+/// at each point in turn. No secret may be recorded until the user accepts the `expected`
+/// relaxations.
 #[track_caller]
 fn assert_held_until_accepted(
     setup: impl Fn() -> Fixture,

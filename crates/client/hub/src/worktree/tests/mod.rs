@@ -270,7 +270,8 @@ impl Fixture {
         )
     }
 
-    /// Checks out `version`, but stops at interruption point number `point`. Returns whether it was reached.
+    /// Checks out `version`, but stops at interruption point number `point`. Returns whether it was
+    /// reached.
     fn interrupt(&mut self, version: &Frontier, local_changes: LocalChanges, point: usize) -> bool {
         let mut points = 0..;
         let mut crash = || {

@@ -1,11 +1,13 @@
-//! Disks on which several names lead to one file: FAT32 with Linux's own driver, and `aliasing_fs.py`.
+//! Disks on which several names lead to one file: FAT32 with Linux's own driver, and
+//! `aliasing_fs.py`.
 
 use testkit::services::require;
 
 use super::file_systems::run;
 use super::fixture::{Directory, assert_contains};
 
-/// `put` creates files that contain their paths, and `try` syncs `usb/b` even if that ends as partly synced.
+/// `put` creates files that contain their paths, and `try` syncs `usb/b` even if that ends as
+/// partly synced.
 const HELPERS: &str = r#"
     nfc=$'caf\xc3\xa9'; nfd=$'cafe\xcc\x81'
     put() { for path; do mkdir -p "$(dirname "$path")"; echo "$path" > "$path"; done; }
@@ -25,7 +27,8 @@ fn run_on_fuse(rules: &str, script: &str) -> String {
     run(&file_system, script)
 }
 
-/// Runs `script` in User-mode Linux, because the host's kernel may lack the driver. `usb/b` is a clone of `a` on FAT32.
+/// Runs `script` in User-mode Linux, because the host's kernel may lack the driver. `usb/b` is a
+/// clone of `a` on FAT32.
 #[track_caller]
 fn run_on_fat32(script: &str) {
     require("user-mode-linux");

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::fixture::{Directory, assert_contains, column, text};
 
-/// Runs the two command lines concurrently, and returns the synced working directories and their one
-/// conflict. Ops of the second line win.
+/// Runs the two command lines concurrently, and returns the synced working directories and their
+/// one conflict. Ops of the second line win.
 fn conflict(files: &[&str], lines: [&str; 2]) -> (Directory, Directory, Value) {
     let (first, second) = Directory::pair(files);
     for (directory, line) in [&first, &second].into_iter().zip(lines) {
@@ -146,8 +146,8 @@ fn taking_the_other_side_first_records_an_unrecorded_edit() {
     assert_eq!(first.run(&["cat", "a", "--at", &recorded]), "unrecorded");
 }
 
-/// Deletes `deleted` in two working directories, and runs `edit` concurrently in a third. Returns the
-/// first and the third, synced.
+/// Deletes `deleted` in two working directories, and runs `edit` concurrently in a third. Returns
+/// the first and the third, synced.
 fn drop_edits(files: &[&str], deleted: &str, edit: &str) -> (Directory, Directory) {
     let (first, second) = Directory::pair(files);
     let third = first.sibling("third");

@@ -130,7 +130,8 @@ fn status_does_not_trust_the_summary_of_an_earlier_release() {
     second.record();
     assert_eq!(first.status()["behind"], false);
 
-    // Version 0.1.0 wrote the same file, without the string that names the writer and what follows it.
+    // Version 0.1.0 wrote the same file, without the string that names the writer and what follows
+    // it.
     let path = first.root.join(".hub/summary");
     let current = fs::read(&path).unwrap();
     let writer = env!("CARGO_PKG_VERSION").as_bytes();

@@ -1,5 +1,5 @@
-//! Working directories on real FUSE mounts, which have no birth times, and may renumber inodes, fold case or store
-//! no permissions.
+//! Working directories on real FUSE mounts, which have no birth times, and may renumber inodes,
+//! fold case or store no permissions.
 
 use std::fs::File;
 
@@ -7,7 +7,8 @@ use testkit::services::require;
 
 use super::fixture::{Directory, assert_contains, column};
 
-/// Defines `mount_it`, which mounts a file system on `usb`, and `unmount_it`. This sshfs runs its server directly.
+/// Defines `mount_it`, which mounts a file system on `usb`, and `unmount_it`. This sshfs runs its
+/// server directly.
 const SSHFS: &str = r#"
     mkdir usb server
     printf '#!/bin/sh\nexec /usr/lib/openssh/sftp-server\n' > ssh; chmod +x ssh
@@ -21,8 +22,8 @@ const EXFAT: &str = r#"
     unmount_it() { umount usb; }
 "#;
 
-/// Runs `script` in a mount namespace, in which `a` is a working directory on the ordinary disk. `clone_it` clones
-/// that to `usb/b`, and `s` syncs the directories that it is given.
+/// Runs `script` in a mount namespace, in which `a` is a working directory on the ordinary disk.
+/// `clone_it` clones that to `usb/b`, and `s` syncs the directories that it is given.
 #[track_caller]
 pub fn run(file_system: &str, script: &str) -> String {
     require("fuse-file-systems");

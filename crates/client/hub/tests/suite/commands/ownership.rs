@@ -2,7 +2,8 @@
 
 use super::fixture::{Directory, assert_contains, quoted_command, text};
 
-/// Checks that the commands refuse the working directory from a subdirectory, and that the printed override works.
+/// Checks that the commands refuse the working directory from a subdirectory, and that the printed
+/// override works.
 #[track_caller]
 fn assert_refused_until_overridden(directory: &Directory, space: &str, cause: &str) {
     let commands: [&[&str]; 6] = [

@@ -1,4 +1,5 @@
-//! The arguments of `rm` and `exclude`: several paths, wildcards, and new paths that must stay private.
+//! The arguments of `rm` and `exclude`: several paths, wildcards, and new paths that must stay
+//! private.
 
 use super::fixture::{Directory, assert_contains, quoted_command};
 

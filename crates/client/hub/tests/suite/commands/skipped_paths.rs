@@ -3,8 +3,8 @@
 
 use super::fixture::{Directory, assert_contains, text};
 
-/// Returns a working directory, and an empty directory whose own path is so long that it cannot hold
-/// the two files below `deep`.
+/// Returns a working directory, and an empty directory whose own path is so long that it cannot
+/// hold the two files below `deep`.
 fn source_and_target() -> (Directory, Directory) {
     let source = Directory::with_files(&["plain", "other/file"]);
     let parents = vec!["d".repeat(255); 14].join("/");

@@ -89,8 +89,8 @@ async fn edits_and_commands_reach_the_other_watcher() {
     assert_eq!(first.sync(), second.sync());
 }
 
-/// Appends `line` to a note that is large enough for `watch` to defer its second edit for several seconds. Returns
-/// once a scan has seen the edit, which the recording of another file shows.
+/// Appends `line` to a note that is large enough for `watch` to defer its second edit for several
+/// seconds. Returns once a scan has seen the edit, which the recording of another file shows.
 async fn append_to_note(directory: &Directory, watcher: &Watcher<'_>, line: &str) {
     let recorded = watcher.count("recorded");
     directory.shell(&format!("echo {line} >> note && touch {line}"));

@@ -1,5 +1,6 @@
-//! Kills `clone`, `record`, `sync`, `sync --repair`, `restore`, `prune` and `checkout` just before file system changes.
-//! Each test states its number of kills with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise makes a fifth of them.
+//! Kills `clone`, `record`, `sync`, `sync --repair`, `restore`, `prune` and `checkout` just before
+//! file system changes. Each test states its number of kills with `HOLDFAST_EXHAUSTIVE_TESTS`, and
+//! otherwise makes a fifth of them.
 //!
 //! Most tests keep using the same device, so damage from one kill would also affect later rounds.
 
@@ -186,7 +187,8 @@ fn a_killed_repair_is_completed_without_a_second_new_pack() {
     alice.run(&["sync", "--host", &new.url()]);
     let mut rounds = 0;
     kill_repeatedly(50, |round, kill_at| {
-        // Alice downloads a part of this pack, so the repair must borrow the rest from the old host.
+        // Alice downloads a part of this pack, so the repair must borrow the rest from the old
+        // host.
         for name in [format!("deleted-{round}"), format!("kept-{round}")] {
             bob.write(&name, noise(&name, 600_000));
         }
@@ -362,8 +364,8 @@ fn a_killed_recovery_from_a_drive_is_completed_by_the_next_one() {
     });
 }
 
-/// Kills a command that adopts an old copy of the folder. `prepare` gets the empty directory and the folder's id,
-/// and returns the command's arguments.
+/// Kills a command that adopts an old copy of the folder. `prepare` gets the empty directory and
+/// the folder's id, and returns the command's arguments.
 fn kill_adoptions(exit_code: i32, prepare: impl Fn(&Device, &str) -> Vec<String>) {
     const OLD_FILES: &str = "mkdir -p old/deep; echo moved > old/deep/file; echo deleted > deleted
         echo first > reverted; : > emptied; echo equal > equal";

@@ -85,7 +85,8 @@ impl Host {
         command
     }
 
-    /// Flushes the database, and returns the number of write requests to the bucket since the start.
+    /// Flushes the database, and returns the number of write requests to the bucket since the
+    /// start.
     pub async fn bucket_writes(&self) -> u64 {
         let read = |name| fs::read_to_string(self.data().join(name)).unwrap();
         let admin = read("admin.address").trim().parse().unwrap();
@@ -107,7 +108,8 @@ impl Host {
         self.init_through(name, self.address())
     }
 
-    /// Like [`init`](Self::init), for an account that reaches the host through a proxy, as its guests then do.
+    /// Like [`init`](Self::init), for an account that reaches the host through a proxy, as its
+    /// guests then do.
     pub fn init_through(&self, name: &str, address: SocketAddr) -> Device {
         let device = Device::new(self.path(name));
         device.run(&["init", "--host", &format!("http://{address}")]);
@@ -427,7 +429,8 @@ pub fn copy_directory(from: &Path, to: &Path) {
     output(Command::new("cp").arg("-a").arg(from).arg(to));
 }
 
-/// Makes a copied device keep its key, like a snapshot. The key is set aside while hub detects the copy.
+/// Makes a copied device keep its key, like a snapshot. The key is set aside while hub detects the
+/// copy.
 pub fn conceal_copy(device: &Device) {
     device.shell(
         "key=$(echo .hub/state/*/device.key) && mv $key $key.old && hub reid --dry-run && mv $key.old $key",

@@ -1,5 +1,5 @@
-//! The defences that the guides give for two limits of the protocol: a former writer can erase what is not
-//! retained, and nobody can remove a founder.
+//! The defences that the guides give for two limits of the protocol: a former writer can erase what
+//! is not retained, and nobody can remove a founder.
 
 use clock::UnixTime;
 use minca_client::advanced::connection::{Connection, Options};

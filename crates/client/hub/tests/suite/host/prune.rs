@@ -136,8 +136,8 @@ fn unsynced_changes_merge_after_two_missed_prunes() {
     assert_eq!(bob.shell("cat contested* | sort"), "alice\nbob\n");
 }
 
-/// Bob moves with an edit of a file that Carol has deleted in the new space. Alice has not seen that delete when
-/// she changes the file. Returns Alice's device after all have synced.
+/// Bob moves with an edit of a file that Carol has deleted in the new space. Alice has not seen
+/// that delete when she changes the file. Returns Alice's device after all have synced.
 fn move_with_an_edit_of_a_deleted_file(host: &Host, by_carol: &str, by_alice: &str) -> Device {
     let alice = host.init("alice");
     alice.shell("mkdir d; seq 5 > d/note");
@@ -514,8 +514,9 @@ fn only_a_version_that_the_founder_has_signed_shows_a_prune_on_a_mirror() {
     assert_told_to_move(&bob);
 }
 
-/// Prints the bytes that the subscription uses and the bytes on the device. The folder has 100 MB of current files
-/// and 1 GB of deleted ones with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise a hundredth of that.
+/// Prints the bytes that the subscription uses and the bytes on the device. The folder has 100 MB
+/// of current files and 1 GB of deleted ones with `HOLDFAST_EXHAUSTIVE_TESTS`, and otherwise a
+/// hundredth of that.
 #[tokio::test]
 #[ignore = "slow"]
 async fn bytes_before_and_after_a_prune() {

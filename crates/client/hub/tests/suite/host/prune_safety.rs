@@ -1,4 +1,5 @@
-//! A prune destroys no last copy, leaves no confirmed change behind, and frees a full drive or refuses.
+//! A prune destroys no last copy, leaves no confirmed change behind, and frees a full drive or
+//! refuses.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

@@ -1,10 +1,13 @@
-//! Three users change three real folders at random, with `sync` or under `watch`. The first one sometimes prunes,
-//! and a folder sometimes gets new inode numbers. With `sync` and an odd seed, the users also exclude and include directories.
+//! Three users change three real folders at random, with `sync` or under `watch`. The first one
+//! sometimes prunes, and a folder sometimes gets new inode numbers. With `sync` and an odd seed,
+//! the users also exclude and include directories.
 //!
-//! The oracle is what they see. Every line that they write is unique. In the end the folders must be equal, no line
-//! may be there twice unless a conflict sibling has copied it, and a line that nobody replaced or deleted must be
-//! in some file. Only a conflict with a delete may hide a line, and its commands must then bring the line back. A prune must
-//! leave every line on its device. No file may mix the lines of files that were created separately, unless a user put one in the place of the other.
+//! The oracle is what they see. Every line that they write is unique. In the end the folders must
+//! be equal, no line may be there twice unless a conflict sibling has copied it, and a line that
+//! nobody replaced or deleted must be in some file. Only a conflict with a delete may hide a line,
+//! and its commands must then bring the line back. A prune must leave every line on its device. No
+//! file may mix the lines of files that were created separately, unless a user put one in the place
+//! of the other.
 //!
 //! `HUB_SEEDS=a..b` selects other seeds.
 
@@ -34,16 +37,19 @@ struct Session {
     /// The lines that nobody has replaced or deleted.
     wanted: BTreeSet<String>,
     written: usize,
-    /// For each user, the lines of the files that were moved, and of those that were replaced by a rename, since its
-    /// last sync. A file with both has a new path, a new inode and a new content, so it is a new file.
+    /// For each user, the lines of the files that were moved, and of those that were replaced by a
+    /// rename, since its last sync. A file with both has a new path, a new inode and a new content,
+    /// so it is a new file.
     unsynced: [[BTreeSet<String>; 2]; 3],
-    /// For each user since its last sync: the names that files have left, the lines of the files that were then moved
-    /// to such a name, and whether a file was unlinked. A move over an unlinked file looks like an editor's save.
+    /// For each user since its last sync: the names that files have left, the lines of the files
+    /// that were then moved to such a name, and whether a file was unlinked. A move over an
+    /// unlinked file looks like an editor's save.
     replacements: [(BTreeSet<OsString>, Vec<String>, bool); 3],
     ambiguous: BTreeSet<String>,
     /// The lines that merges copied into siblings before the last prune.
     copied: BTreeSet<String>,
-    /// For each line, the first line of the file that it was written to, when that file was created.
+    /// For each line, the first line of the file that it was written to, when that file was
+    /// created.
     origins: BTreeMap<String, String>,
     /// The origins of the files that were created where another file had just been.
     successors: BTreeSet<String>,
@@ -70,7 +76,8 @@ fn lines_below(path: &Path) -> Vec<String> {
         .collect()
 }
 
-/// The lines that merges have copied into conflict siblings, which users may have moved or edited since.
+/// The lines that merges have copied into conflict siblings, which users may have moved or edited
+/// since.
 fn sibling_lines(device: &Device) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
     for entry in device.run(&["log"])["entries"].as_array().unwrap() {
@@ -109,14 +116,16 @@ impl Session {
         unsynced[kind].extend(lines);
     }
 
-    /// Without a birth time, a file that is moved and edited counts as new once it has changed too much.
+    /// Without a birth time, a file that is moved and edited counts as new once it has changed too
+    /// much.
     fn note_edit_in_place(&mut self, user: usize, file: &Path) {
         if file.metadata().unwrap().created().is_err() {
             self.note_unsynced(user, 1, file);
         }
     }
 
-    /// Creates everything again in another order, so that the files take each other's inode numbers.
+    /// Creates everything again in another order, so that the files take each other's inode
+    /// numbers.
     fn renumber(&mut self, directories: &[PathBuf], mut files: Vec<PathBuf>) {
         files.shuffle(&mut self.random);
         let mut saved = Vec::new();
@@ -138,7 +147,8 @@ impl Session {
         }
     }
 
-    /// Records that the files at `left` are gone from there, and that those at `arrived` are new there.
+    /// Records that the files at `left` are gone from there, and that those at `arrived` are new
+    /// there.
     fn note_replacement(&mut self, user: usize, left: &[&Path], arrived: &[&Path]) {
         let (names, lines, has_unlinked) = &mut self.replacements[user];
         let name = |path: &Path| path.file_name().unwrap().to_owned();
@@ -297,7 +307,8 @@ impl Session {
         self.steps.push(format!("{command} {path:?} on {user}"));
     }
 
-    /// Syncs, after moving to the new space if the folder was pruned. Returns the resulting version.
+    /// Syncs, after moving to the new space if the folder was pruned. Returns the resulting
+    /// version.
     fn sync(&mut self, device: &Device) -> String {
         let arguments = ["sync", "--confirm-deletions"];
         let attempt = device.command(&arguments).arg("--json").output().unwrap();
@@ -311,7 +322,8 @@ impl Session {
         text(&device.run(&arguments)["version"])
     }
 
-    /// Prunes or follows a prune. The log then no longer shows which lines were copied into siblings.
+    /// Prunes or follows a prune. The log then no longer shows which lines were copied into
+    /// siblings.
     fn prune(&mut self, device: &Device) {
         self.copied.extend(sibling_lines(device));
         let before = lines_below(&device.root);
@@ -467,7 +479,8 @@ fn run(host: &Host, seed: u64, is_live: bool) {
             Some(_) if is_pause => {
                 std::thread::sleep(Duration::from_millis(session.random.random_range(0..200)))
             }
-            // Otherwise an update between the user's read and write would make the user overwrite unseen lines.
+            // Otherwise an update between the user's read and write would make the user overwrite
+            // unseen lines.
             Some(watcher) => watcher.while_stopped(|| session.act(user, device)),
             None if is_pause => {
                 session.sync(device);

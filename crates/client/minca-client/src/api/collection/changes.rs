@@ -15,8 +15,9 @@ use crate::reports::{Result, Unfit, Unread, Watcher};
 /// A change to a collection, by anyone including this app.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change<T> {
-    /// Any record may have changed, so run the app's query again. This is a stream's first item. It also follows
-    /// a change of members, roles or keys, and replaces the unread changes of more than 4,096 records.
+    /// Any record may have changed, so run the app's query again. This is a stream's first item. It
+    /// also follows a change of members, roles or keys, and replaces the unread changes of more
+    /// than 4,096 records.
     Reload,
     /// A record was created or edited.
     Written(Item<T>),
@@ -26,11 +27,12 @@ pub enum Change<T> {
     Unfit(Unfit),
 }
 
-/// A [`Stream`] of the changes to one collection, from [`Collection::changes`]. It never ends, and keeps the
-/// client open.
+/// A [`Stream`] of the changes to one collection, from [`Collection::changes`]. It never ends, and
+/// keeps the client open.
 ///
-/// Each change has the record's state at the time of reading, so a slow reader skips intermediate versions but
-/// misses no record. Records come in no particular order, and a state may be reported twice.
+/// Each change has the record's state at the time of reading, so a slow reader skips intermediate
+/// versions but misses no record. Records come in no particular order, and a state may be reported
+/// twice.
 pub struct Changes<T> {
     collection: Collection<T>,
     watcher: Arc<Watcher>,

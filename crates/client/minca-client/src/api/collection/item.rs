@@ -23,7 +23,8 @@ pub struct Item<T> {
     pub value: T,
     /// The id of this version.
     pub version: ContentId,
-    /// The account that created the record. [`Members::profiles`](crate::Members::profiles) has the display names.
+    /// The account that created the record. [`Members::profiles`](crate::Members::profiles) has the
+    /// display names.
     pub creator: Did,
     /// The account that wrote this version.
     pub author: Did,

@@ -1,5 +1,5 @@
-//! Derives record keys from names. Both kinds use the HMAC of `onePer` (02 §7.3), so that the host of a private
-//! space cannot test a guessed name.
+//! Derives record keys from names. Both kinds use the HMAC of `onePer` (02 §7.3), so that the host
+//! of a private space cannot test a guessed name.
 
 use minca_record::definition::KeyPart;
 use minca_record::did::Did;

@@ -11,12 +11,13 @@ use crate::model::space::OpenedBody;
 use crate::replica::{LossCause, Record, RestoreRisk, signing_key};
 use crate::reports::{Result, Unfit};
 
-/// An edit or a delete that readers do not see, from [`Collection::lost_edits`](super::Collection::lost_edits).
-/// Its [cause](LostEdit::cause) tells whether an app may resolve it without the user.
+/// An edit or a delete that readers do not see, from
+/// [`Collection::lost_edits`](super::Collection::lost_edits). Its [cause](LostEdit::cause) tells
+/// whether an app may resolve it without the user.
 ///
 /// The device keeps it, with its files, until the app calls [`restore`](LostEdit::restore) or
-/// [`dismiss`](LostEdit::dismiss), or until the record has that content again. [Hidden](LossCause::Hidden) content is
-/// also erased once the record has any content again.
+/// [`dismiss`](LostEdit::dismiss), or until the record has that content again.
+/// [Hidden](LossCause::Hidden) content is also erased once the record has any content again.
 #[derive(Debug)]
 pub struct LostEdit<T = serde_json::Value> {
     space: SpaceHandle,
@@ -29,7 +30,8 @@ pub struct LostEdit<T = serde_json::Value> {
 }
 
 impl SpaceHandle {
-    /// Returns the [lost edits](LostEdit) of all collections, oldest first. [`LostEdit::record`] has their content.
+    /// Returns the [lost edits](LostEdit) of all collections, oldest first. [`LostEdit::record`]
+    /// has their content.
     ///
     /// # Errors
     /// A local failure.
@@ -67,8 +69,9 @@ impl<T: DeserializeOwned> LostEdit<T> {
         self.cause
     }
 
-    /// Returns why the user should look at the edit before restoring it, as of the time when it was listed. **Skip
-    /// such an edit when you restore edits in bulk or automatically.** An app can still merge it into the record.
+    /// Returns why the user should look at the edit before restoring it, as of the time when it was
+    /// listed. **Skip such an edit when you restore edits in bulk or automatically.** An app can
+    /// still merge it into the record.
     pub fn risk(&self) -> Option<RestoreRisk> {
         self.risk
     }
@@ -78,13 +81,14 @@ impl<T: DeserializeOwned> LostEdit<T> {
         &self.device_key
     }
 
-    /// Returns the attached files that this device lacks. After a restore, they are readable only if a host or another
-    /// device still has them.
+    /// Returns the attached files that this device lacks. After a restore, they are readable only
+    /// if a host or another device still has them.
     pub fn missing_files(&self) -> &[FileRef] {
         &self.missing_files
     }
 
-    /// Returns the edit without a type, with its author and time. A delete has the body [`OpenedBody::Deleted`].
+    /// Returns the edit without a type, with its author and time. A delete has the body
+    /// [`OpenedBody::Deleted`].
     pub fn record(&self) -> &Record {
         &self.record
     }
@@ -105,13 +109,15 @@ impl<T: DeserializeOwned> LostEdit<T> {
         self.record.clone().try_into().map(Some)
     }
 
-    /// Writes the edit or the delete again, with this account as its author. **This replaces the record's whole body,
-    /// links and files.** To combine both versions, call [`Collection::update`](super::Collection::update) and then
-    /// [`dismiss`](LostEdit::dismiss). A device whose key was revoked first takes a new key.
+    /// Writes the edit or the delete again, with this account as its author. **This replaces the
+    /// record's whole body, links and files.** To combine both versions, call
+    /// [`Collection::update`](super::Collection::update) and then [`dismiss`](LostEdit::dismiss). A
+    /// device whose key was revoked first takes a new key.
     ///
     /// # Errors
-    /// [`WriteError::NoRecord`](crate::error::WriteError::NoRecord) if the edit is no longer kept, or the errors of
-    /// [`SpaceHandle::write`](crate::SpaceHandle::write), after which it stays kept.
+    /// [`WriteError::NoRecord`](crate::error::WriteError::NoRecord) if the edit is no longer kept,
+    /// or the errors of [`SpaceHandle::write`](crate::SpaceHandle::write), after which it stays
+    /// kept.
     pub fn restore(self) -> Result<()> {
         self.space.replace_revoked_key()?;
         // A rescue could restore other edits that the caller has listed.

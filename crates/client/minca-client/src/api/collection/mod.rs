@@ -1,7 +1,7 @@
 //! [`Collection`], which reads and writes records as an app's serde type.
 //!
-//! An app's code never runs while the space is locked. A write therefore reads the record, computes the new body,
-//! and stores it only if the record is still the same. Otherwise it starts again.
+//! An app's code never runs while the space is locked. A write therefore reads the record, computes
+//! the new body, and stores it only if the record is still the same. Otherwise it starts again.
 
 mod changes;
 mod item;
@@ -29,17 +29,19 @@ pub use item::{Item, Link};
 pub use lost_edit::LostEdit;
 pub use query::{Cursor, Page, Query};
 
-/// The records of one collection as the serde type `T`, from [`SpaceHandle::collection`]. Clones are cheap.
+/// The records of one collection as the serde type `T`, from [`SpaceHandle::collection`]. Clones
+/// are cheap.
 ///
-/// An edit keeps the record's links, its tags and the members that `T` does not know. An edit that changes nothing
-/// writes nothing. A [`SealedFile`] anywhere in `T` is attached for as long as the value contains it.
+/// An edit keeps the record's links, its tags and the members that `T` does not know. An edit that
+/// changes nothing writes nothing. A [`SealedFile`] anywhere in `T` is attached for as long as the
+/// value contains it.
 ///
 /// # Errors
 /// Every call can return a [local failure](SpaceHandle). The *write errors* are:
 ///
 /// - [`ClientError::Encode`](crate::ClientError::Encode) if the value cannot be stored exactly.
-/// - [`ClientError::Unfit`](crate::ClientError::Unfit) if the existing record cannot be read as `T`.
-///   [`SpaceHandle::edit`] can replace such a record.
+/// - [`ClientError::Unfit`](crate::ClientError::Unfit) if the existing record cannot be read as
+///   `T`. [`SpaceHandle::edit`] can replace such a record.
 /// - The errors of [`SpaceHandle::write`].
 pub struct Collection<T> {
     space: SpaceHandle,
@@ -49,8 +51,8 @@ pub struct Collection<T> {
 }
 
 impl SpaceHandle {
-    /// Returns a collection whose records are read and written as `T`. The app chooses the name, such as
-    /// `app.note`. A collection needs no definition.
+    /// Returns a collection whose records are read and written as `T`. The app chooses the name,
+    /// such as `app.note`. A collection needs no definition.
     pub fn collection<T>(&self, name: &str) -> Collection<T> {
         Collection {
             space: self.clone(),
@@ -68,14 +70,16 @@ impl<T> Collection<T> {
     }
 
     /// Retains the versions that this handle writes, and this library's later edits of them, for
-    /// [`history`](Collection::history). **Nothing erases a retained version or its files, not even a delete.**
+    /// [`history`](Collection::history). **Nothing erases a retained version or its files, not even
+    /// a delete.**
     #[must_use]
     pub fn with_history(mut self) -> Collection<T> {
         self.keeps_history = true;
         self
     }
 
-    /// Derives this account's key for any `name`, such as `"settings"`. All its devices get the same key.
+    /// Derives this account's key for any `name`, such as `"settings"`. All its devices get the
+    /// same key.
     ///
     /// # Errors
     /// [`WriteError::FirstKeyMissing`] until a sync brings the space's first key.
@@ -86,7 +90,8 @@ impl<T> Collection<T> {
         self.key_of(&account, name)
     }
 
-    /// Derives the [`own_key`](Collection::own_key) of any account. Only that account can create the record.
+    /// Derives the [`own_key`](Collection::own_key) of any account. Only that account can create
+    /// the record.
     ///
     /// # Errors
     /// The errors of `own_key`.
@@ -96,18 +101,21 @@ impl<T> Collection<T> {
             .inspect(|replica| keys::owned(replica, &self.name, account, name))??)
     }
 
-    /// Derives the key that all members share for `name`. The collection's definition must have a `onePer` rule
-    /// with one field, and the record must be created with `name` in that field (02 §7.3).
+    /// Derives the key that all members share for `name`. The collection's definition must have a
+    /// `onePer` rule with one field, and the record must be created with `name` in that field
+    /// (02 §7.3).
     ///
     /// # Errors
-    /// [`WriteError::NoSharedKeys`] without such a rule, or the errors of [`own_key`](Collection::own_key).
+    /// [`WriteError::NoSharedKeys`] without such a rule, or the errors of
+    /// [`own_key`](Collection::own_key).
     pub fn shared_key(&self, name: &str) -> Result<String> {
         Ok(self
             .space
             .inspect(|replica| keys::shared(replica, &self.name, name))??)
     }
 
-    /// Deletes a record and its files on every device, even if it is [`Unfit`]. Returns whether it existed.
+    /// Deletes a record and its files on every device, even if it is [`Unfit`]. Returns whether it
+    /// existed.
     ///
     /// # Errors
     /// The errors of [`SpaceHandle::write`].
@@ -169,8 +177,9 @@ impl<T: DeserializeOwned> Collection<T> {
         Ok(self.record(key)?.map(Item::try_from).transpose()?)
     }
 
-    /// Returns the retained earlier versions of a record, latest first, even if the record is deleted. Versions are
-    /// retained by [`with_history`](Collection::with_history), or by a definition with `"history": "all"`.
+    /// Returns the retained earlier versions of a record, latest first, even if the record is
+    /// deleted. Versions are retained by [`with_history`](Collection::with_history), or by a
+    /// definition with `"history": "all"`.
     ///
     /// # Errors
     /// A local failure.
@@ -181,8 +190,8 @@ impl<T: DeserializeOwned> Collection<T> {
         Ok(records.into_iter().map(Item::try_from).collect())
     }
 
-    /// Returns the collection's [lost edits](LostEdit), oldest first. Call this after a single sync, or on
-    /// [`Event::EditsLost`](crate::Event::EditsLost).
+    /// Returns the collection's [lost edits](LostEdit), oldest first. Call this after a single
+    /// sync, or on [`Event::EditsLost`](crate::Event::EditsLost).
     ///
     /// # Errors
     /// A local failure.
@@ -192,8 +201,8 @@ impl<T: DeserializeOwned> Collection<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Collection<T> {
-    /// Creates a record with a generated key. Under a `onePer` rule, this is a [`put`](Collection::put) at the
-    /// key that the rule derives.
+    /// Creates a record with a generated key. Under a `onePer` rule, this is a
+    /// [`put`](Collection::put) at the key that the rule derives.
     ///
     /// # Errors
     /// The [write errors](Collection#errors).
@@ -221,11 +230,13 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         }
     }
 
-    /// Encrypts `content` as a file, and creates the record that `build` returns. The value must contain the file.
+    /// Encrypts `content` as a file, and creates the record that `build` returns. The value must
+    /// contain the file.
     ///
     /// # Errors
-    /// [`WriteError::FileKeyMissing`] if the value lacks the file, the errors of [`SpaceHandle::add_file`], or the
-    /// [write errors](Collection#errors). Neither the record nor the file is kept.
+    /// [`WriteError::FileKeyMissing`] if the value lacks the file, the errors of
+    /// [`SpaceHandle::add_file`], or the [write errors](Collection#errors). Neither the record nor
+    /// the file is kept.
     pub fn create_with_file(
         &self,
         mut content: impl io::Read,
@@ -240,8 +251,8 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         })
     }
 
-    /// Sets all fields of the record at `key`, and creates the record if necessary. A new key comes from
-    /// [`own_key`](Collection::own_key) or [`shared_key`](Collection::shared_key).
+    /// Sets all fields of the record at `key`, and creates the record if necessary. A new key comes
+    /// from [`own_key`](Collection::own_key) or [`shared_key`](Collection::shared_key).
     ///
     /// # Errors
     /// The [write errors](Collection#errors).
@@ -249,8 +260,9 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         self.write(key, |_| Ok(to_body(value)?))
     }
 
-    /// Changes a record, atomically on this device. If another task or a sync changes the record meanwhile, `change`
-    /// runs again on the new value. It may use the space, but must not write this record.
+    /// Changes a record, atomically on this device. If another task or a sync changes the record
+    /// meanwhile, `change` runs again on the new value. It may use the space, but must not write
+    /// this record.
     ///
     /// # Errors
     /// [`WriteError::NoRecord`], or the [write errors](Collection#errors).
@@ -262,7 +274,8 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         })
     }
 
-    /// Like [`update`](Collection::update), but starts from `T::default()` if the record does not exist.
+    /// Like [`update`](Collection::update), but starts from `T::default()` if the record does not
+    /// exist.
     ///
     /// # Errors
     /// The [write errors](Collection#errors).
@@ -316,7 +329,8 @@ impl<T: Serialize + DeserializeOwned> Collection<T> {
         }
     }
 
-    /// Makes one attempt to write the value that `change` returns. Returns `None` if the record changed meanwhile.
+    /// Makes one attempt to write the value that `change` returns. Returns `None` if the record
+    /// changed meanwhile.
     fn try_write(
         &self,
         key: Option<&str>,

@@ -18,10 +18,11 @@ const BATCH_SIZE: usize = 256;
 
 type Filter<'a, T> = Box<dyn FnMut(&Item<T>) -> bool + Send + 'a>;
 
-/// A selection of records, from [`Collection::query`]. By default it has all records, in ascending key order.
+/// A selection of records, from [`Collection::query`]. By default it has all records, in ascending
+/// key order.
 ///
-/// A query is not a snapshot. In [`Order::Updated`], a record that is edited meanwhile moves, so it can be
-/// missed or appear twice. [`Collection::changes`] reports such a record.
+/// A query is not a snapshot. In [`Order::Updated`], a record that is edited meanwhile moves, so it
+/// can be missed or appear twice. [`Collection::changes`] reports such a record.
 #[must_use = "a query does nothing until `fetch`"]
 pub struct Query<'a, T> {
     collection: &'a Collection<T>,
@@ -38,9 +39,11 @@ pub struct Query<'a, T> {
 pub struct Page<T> {
     /// The selected records, in order.
     pub items: Vec<Item<T>>,
-    /// The records in the page's range that cannot be read as `T`. Filters and the limit do not apply to them.
+    /// The records in the page's range that cannot be read as `T`. Filters and the limit do not
+    /// apply to them.
     pub unfit: Vec<Unfit>,
-    /// The argument of [`Query::after`] for the next page, or `None` at the end. The last page may have no items.
+    /// The argument of [`Query::after`] for the next page, or `None` at the end. The last page may
+    /// have no items.
     pub next: Option<Cursor>,
 }
 
@@ -83,8 +86,8 @@ impl<'a, T: DeserializeOwned> Query<'a, T> {
         self
     }
 
-    /// Adds a condition. The query then decrypts records until the page is full, which may scan the collection.
-    /// The space is not locked while `keep` runs, so `keep` may read other records.
+    /// Adds a condition. The query then decrypts records until the page is full, which may scan the
+    /// collection. The space is not locked while `keep` runs, so `keep` may read other records.
     pub fn filter(mut self, keep: impl FnMut(&Item<T>) -> bool + Send + 'a) -> Self {
         self.filters.push(Box::new(keep));
         self

@@ -172,7 +172,8 @@ impl Invites {
         Ok(CreatedInvite { text, key })
     }
 
-    /// Closes the invite with this key, or withdraws the link with this topic, and deletes the link's record.
+    /// Closes the invite with this key, or withdraws the link with this topic, and deletes the
+    /// link's record.
     pub(crate) fn close_invite(
         &self,
         reducer: &mut Reducer<'_>,
@@ -254,7 +255,8 @@ impl Invites {
     }
 }
 
-/// Returns the key of an invite that is given as its text, its short link or its key, and a link's topic.
+/// Returns the key of an invite that is given as its text, its short link or its key, and a link's
+/// topic.
 pub(crate) fn identify_invite(space: ContentId, invite: &str) -> Result<(String, Option<String>)> {
     let invite = invite.trim();
     Ok(match parse_any_invite(invite) {

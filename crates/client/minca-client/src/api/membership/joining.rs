@@ -92,7 +92,8 @@ async fn check_link(entry: &SpaceEntry) -> Result<()> {
             Ok(replica) => {
                 return match find_invite(entry, &replica) {
                     Some((_, false)) => Err(ClientError::LinkExpired),
-                    // A retirement deletes the space's links, but another member may keep the space hosted.
+                    // A retirement deletes the space's links, but another member may keep the space
+                    // hosted.
                     _ if replica.has_named_successor() => Err(ClientError::LinkExpired),
                     _ => Ok(()),
                 };
@@ -145,7 +146,8 @@ impl Joining {
             return Err(ClientError::AccountSpace);
         }
         let known: Vec<SpaceEntry> = self.spaces.entry(id)?.into_iter().collect();
-        // An invite's address stays in the entry, where a known address for its key takes precedence.
+        // An invite's address stays in the entry, where a known address for its key takes
+        // precedence.
         for node in &entry.invited_nodes {
             if !entry.is_synced_with(node) {
                 self.accepts_address(node, &known)?;

@@ -1,5 +1,5 @@
-//! [`Reductions`], which runs a change that takes access away between two syncs of the account. The account's registry
-//! has the space's hosts, links and key.
+//! [`Reductions`], which runs a change that takes access away between two syncs of the account. The
+//! account's registry has the space's hosts, links and key.
 
 use std::sync::Arc;
 
@@ -39,7 +39,8 @@ impl Reductions {
         }
     }
 
-    /// Calls `write` between the download and the upload. `target` is the account that loses access, if any.
+    /// Calls `write` between the download and the upload. `target` is the account that loses
+    /// access, if any.
     pub(crate) async fn reduce<T>(
         &self,
         space: ContentId,

@@ -151,7 +151,8 @@ impl<'a> HostCheck<'a> {
         Ok(())
     }
 
-    /// Connects, and syncs until the fingerprints match. A confirmed version that is sent again was lost.
+    /// Connects, and syncs until the fingerprints match. A confirmed version that is sent again was
+    /// lost.
     async fn connect(&mut self) -> Result<Connection> {
         let mut connection = self.dial().await?;
         let node = connection.node();

@@ -26,7 +26,8 @@ use crate::sync::sessions::{LinkFailures, PassAge, run_with_retries};
 use host::HostCheck;
 use sample::Sample;
 
-/// The delay before each attempt. A host needs a moment to apply a pass, or to act on a failed read.
+/// The delay before each attempt. A host needs a moment to apply a pass, or to act on a failed
+/// read.
 const ATTEMPT_DELAYS: [Duration; 3] = [
     Duration::ZERO,
     Duration::from_secs(1),
@@ -39,13 +40,15 @@ type Progress<'a> = &'a mut (dyn FnMut(u64) + Send);
 /// How much of each space a [`Verification`] reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
-    /// The chunk list of every file, and random bodies and chunks, up to 0.5% of the space or 4 MiB, whichever is more.
+    /// The chunk list of every file, and random bodies and chunks, up to 0.5% of the space or 4
+    /// MiB, whichever is more.
     Sample,
     /// Every version and every chunk.
     All,
 }
 
-/// A planned check of hosts and mirrors, from [`Client::plan_verification`]. It keeps its spaces open.
+/// A planned check of hosts and mirrors, from [`Client::plan_verification`]. It keeps its spaces
+/// open.
 ///
 /// ```no_run
 /// # async fn example(client: minca_client::Client) -> Result<(), minca_client::ClientError> {
@@ -77,11 +80,12 @@ struct SpacePlan {
 }
 
 impl Client {
-    /// Syncs, and selects what to read back from each host and mirror. The plan covers the account's registry,
-    /// and either `space` or all of the user's spaces.
+    /// Syncs, and selects what to read back from each host and mirror. The plan covers the
+    /// account's registry, and either `space` or all of the user's spaces.
     ///
     /// # Errors
-    /// An unknown space, or a local failure that concerns the whole account. Any other failure is in a [`Report`].
+    /// An unknown space, or a local failure that concerns the whole account. Any other failure is
+    /// in a [`Report`].
     pub async fn plan_verification(
         &self,
         space: Option<ContentId>,
@@ -160,15 +164,16 @@ impl Verification<'_> {
         spaces.map(|space| space.id).collect()
     }
 
-    /// Returns the spaces in which a host [refuses this device for good](crate::SyncOutcome::has_lost_access). That host
-    /// gets no report, and the other places need only what this device has.
+    /// Returns the spaces in which a host
+    /// [refuses this device for good](crate::SyncOutcome::has_lost_access). That host gets no
+    /// report, and the other places need only what this device has.
     pub fn spaces_without_access(&self) -> Vec<ContentId> {
         let spaces = self.spaces.iter().filter(|space| space.has_lost_access);
         spaces.map(|space| space.id).collect()
     }
 
-    /// Reads the selected items without storing them, and returns a report for each space and place.
-    /// `on_progress` receives the number of bytes checked since its last call.
+    /// Reads the selected items without storing them, and returns a report for each space and
+    /// place. `on_progress` receives the number of bytes checked since its last call.
     ///
     /// # Errors
     /// A local failure.
@@ -227,8 +232,8 @@ impl Verification<'_> {
         checked.into_iter().map(|(report, _)| report).collect()
     }
 
-    /// Sends a place what it lacks, reads those items again, and updates `report`. A file that this device
-    /// lacks is first downloaded from another place, and stays on the device.
+    /// Sends a place what it lacks, reads those items again, and updates `report`. A file that this
+    /// device lacks is first downloaded from another place, and stays on the device.
     ///
     /// # Errors
     /// A local failure. Whatever could not be repaired stays in `report`.

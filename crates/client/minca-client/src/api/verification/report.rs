@@ -43,9 +43,11 @@ pub struct Report {
     pub repaired: BTreeSet<Loss>,
     /// Absent files that this device has never seen in the place. Their upload may be incomplete.
     pub unconfirmed: BTreeSet<FileRef>,
-    /// A mirror's segments that are damaged, or have an unknown format. A repair deletes only those of this device.
+    /// A mirror's segments that are damaged, or have an unknown format. A repair deletes only those
+    /// of this device.
     pub damaged_segments: BTreeSet<PathBuf>,
-    /// The number of versions that the sync sent, and that the host had not confirmed to this device.
+    /// The number of versions that the sync sent, and that the host had not confirmed to this
+    /// device.
     pub uploaded: usize,
     /// Why the check is incomplete. The text may quote untrusted input.
     pub not_checked: Option<String>,
@@ -65,7 +67,8 @@ impl Report {
         }
     }
 
-    /// Returns whether the place now has everything that was requested. It may have needed a repair.
+    /// Returns whether the place now has everything that was requested. It may have needed a
+    /// repair.
     pub fn is_intact(&self) -> bool {
         !self.is_damaged() && self.unconfirmed.is_empty() && self.not_checked.is_none()
     }
@@ -81,7 +84,8 @@ impl Report {
         self.lost.iter().copied().chain(unconfirmed).collect()
     }
 
-    /// Records a file that the place did not deliver. `was_stored` says whether the place once had it.
+    /// Records a file that the place did not deliver. `was_stored` says whether the place once had
+    /// it.
     pub(super) fn add_absent_file(&mut self, file: FileRef, was_stored: bool) {
         if was_stored {
             self.lost.insert(Loss::File(file));

@@ -9,7 +9,8 @@ use minca_record::files::{FileRef, chunk_count, chunk_len};
 use super::{Coverage, Loss};
 use crate::replica::Replica;
 
-/// A sample downloads the space's size divided by this number, or `MIN_SAMPLE_BYTES` if that is more.
+/// A sample downloads the space's size divided by this number, or `MIN_SAMPLE_BYTES` if that is
+/// more.
 const SAMPLE_DIVISOR: u64 = 200;
 const MIN_SAMPLE_BYTES: u64 = 4 << 20;
 
@@ -40,7 +41,8 @@ impl Sample {
         self.versions.len() + self.chunks.len() + chunks
     }
 
-    /// A device that `has_lost_access` cannot supply the files that it lacks, so those are left out.
+    /// A device that `has_lost_access` cannot supply the files that it lacks, so those are left
+    /// out.
     pub(super) fn of_space(replica: &Replica, coverage: Coverage, has_lost_access: bool) -> Sample {
         let versions = replica.store().versions();
         let versions = versions.filter(|version| coverage == Coverage::All || !version.is_stub());

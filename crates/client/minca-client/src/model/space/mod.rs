@@ -457,7 +457,8 @@ impl Space {
         )
     }
 
-    /// Like [`open_with_links`](Space::open_with_links), for the members of a version that is not a delete.
+    /// Like [`open_with_links`](Space::open_with_links), for the members of a version that is not a
+    /// delete.
     pub(crate) fn open_body(
         &self,
         collection: &str,

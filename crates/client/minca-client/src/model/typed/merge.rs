@@ -1,7 +1,9 @@
-//! Applies a typed edit to a stored body as a three-way merge, which keeps the members that the type does not know.
+//! Applies a typed edit to a stored body as a three-way merge, which keeps the members that the
+//! type does not know.
 //!
-//! `stored` is the body. `before` is the body after a round trip through the type, and `after` is the edited
-//! value. A member that only `stored` has is unknown. A member that `before` has and `after` lacks was removed.
+//! `stored` is the body. `before` is the body after a round trip through the type, and `after` is
+//! the edited value. A member that only `stored` has is unknown. A member that `before` has and
+//! `after` lacks was removed.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
@@ -36,8 +38,8 @@ pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
         .or_else(|_| merge_checked(&without_aliases(stored, before, &fits), after))
 }
 
-/// Adds an empty object wherever `after` omits an object with unknown members. The type may omit it only because
-/// its known members are empty (`skip_serializing_if`).
+/// Adds an empty object wherever `after` omits an object with unknown members. The type may omit it
+/// only because its known members are empty (`skip_serializing_if`).
 fn with_omitted_objects(stored: &Value, before: &Value, after: &Value) -> Value {
     let (Value::Object(stored), Value::Object(before), Value::Object(after)) =
         (stored, before, after)
@@ -189,8 +191,9 @@ fn arrays_agree(one: &[Value], other: &[Value]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agree(one, other))
 }
 
-/// Returns, for each new element, the index of the old element that it continues. In order of preference,
-/// that element is equal, has the same identifying member, or has the same index in an array where nothing moved.
+/// Returns, for each new element, the index of the old element that it continues. In order of
+/// preference, that element is equal, has the same identifying member, or has the same index in an
+/// array where nothing moved.
 fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
     let mut origins: Vec<Option<usize>> = vec![None; new.len()];
     let mut unmatched: BTreeSet<usize> = (0..old.len()).collect();
@@ -201,7 +204,8 @@ fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
         }
     }
 
-    // Elements can look equal although their unknown parts differ, so an insertion or a removal keeps its neighbours.
+    // Elements can look equal although their unknown parts differ, so an insertion or a removal
+    // keeps its neighbours.
     if !has_same_length {
         let is_equal = |(from, to): &(usize, usize)| old[*from] == new[*to];
         let prefix = (0..old.len()).zip(0..new.len()).take_while(is_equal);
@@ -254,7 +258,8 @@ fn match_elements(old: &[Value], new: &[Value]) -> Vec<Option<usize>> {
     origins
 }
 
-/// Indexes elements by a member that identifies them: an `id` or a string that differs in every element.
+/// Indexes elements by a member that identifies them: an `id` or a string that differs in every
+/// element.
 fn index_by(elements: &[Value], name: &Text) -> Option<HashMap<Vec<u8>, usize>> {
     let mut indexes = HashMap::new();
     for (index, element) in elements.iter().enumerate() {
@@ -289,8 +294,9 @@ fn member_names(elements: &[Value]) -> BTreeSet<&Text> {
         .collect()
 }
 
-/// Renames the members that the type reads under one name and writes under another (`#[serde(alias)]`).
-/// `fits` returns whether the type reads the whole body with its argument in the place of `stored`.
+/// Renames the members that the type reads under one name and writes under another
+/// (`#[serde(alias)]`). `fits` returns whether the type reads the whole body with its argument in
+/// the place of `stored`.
 fn without_aliases(stored: &Value, before: &Value, fits: &dyn Fn(Value) -> bool) -> Value {
     match (stored, before) {
         (Value::Object(stored), Value::Object(before)) => {

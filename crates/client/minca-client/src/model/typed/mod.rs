@@ -19,14 +19,16 @@ pub enum EncodeError {
     /// An integer's magnitude exceeds 2^53 − 1, so readers could round it (02 §1).
     #[error("an integer is too large for a JSON number: store it as a string")]
     IntegerTooLarge,
-    /// The value has no JSON form. For example, a number is infinite or NaN, or a map's keys are tuples.
+    /// The value has no JSON form. For example, a number is infinite or NaN, or a map's keys are
+    /// tuples.
     #[error("the value has no JSON form: {0}")]
     NotJson(#[from] serde_json::Error),
-    /// The type would not read the new body as the value that was written. For example, a member that
-    /// another app added selects a different variant of an untagged enum.
+    /// The type would not read the new body as the value that was written. For example, a member
+    /// that another app added selects a different variant of an untagged enum.
     #[error("the record would not be read back as the value that was written")]
     NotReadBack,
-    /// An array element with unknown members was either changed or replaced, and no `id` shows which.
+    /// An array element with unknown members was either changed or replaced, and no `id` shows
+    /// which.
     #[error(
         "the edit could drop data that another app or release stored in an array element: change, add, remove \
          and move elements in separate edits, or give each element a unique `id`"

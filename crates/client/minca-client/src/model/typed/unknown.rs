@@ -1,14 +1,15 @@
 //! Finds out whether part of a body has members that a type does not know.
 //!
-//! A round trip through the type also loses known members (`skip_serializing_if`, `alias`). A member is therefore
-//! unknown only if the type ignores its value.
+//! A round trip through the type also loses known members (`skip_serializing_if`, `alias`). A
+//! member is therefore unknown only if the type ignores its value.
 
 use minca_record::json::Value;
 
 /// A known field either refuses an array with this text, or writes the text back.
 const PROBE: &str = "holdfast-unknown-member-probe";
 
-/// A longer array is a list, whose elements all have one type. Serde's tuples and arrays are at most this long.
+/// A longer array is a list, whose elements all have one type. Serde's tuples and arrays are at
+/// most this long.
 const MAX_TUPLE_LENGTH: usize = 32;
 
 /// One part of a body, whose members can be tested.
@@ -51,8 +52,9 @@ impl<'a> Part<'a> {
         }
     }
 
-    /// Probing the whole body for each element of a list would take quadratic time. A member is therefore first
-    /// tested in a body with shortened lists, which proves that it is known if the type also reads it as absent.
+    /// Probing the whole body for each element of a list would take quadratic time. A member is
+    /// therefore first tested in a body with shortened lists, which proves that it is known if the
+    /// type also reads it as absent.
     fn is_unknown(&self) -> bool {
         let read = |member: Option<&Value>, max_length: usize| {
             (self.read)(&copy(self.path[0], &self.path, member, max_length)?)
@@ -71,7 +73,8 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Copies `value` with `replacement` at the end of `path`. An array that exceeds `max_length` keeps one element.
+/// Copies `value` with `replacement` at the end of `path`. An array that exceeds `max_length` keeps
+/// one element.
 fn copy(
     value: &Value,
     path: &[&Value],

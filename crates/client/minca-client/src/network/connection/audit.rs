@@ -41,7 +41,8 @@ pub(crate) struct Audit<'a> {
 }
 
 impl Connection {
-    /// Pushes a version even if the fingerprints match, and waits until the connection is level again.
+    /// Pushes a version even if the fingerprints match, and waits until the connection is level
+    /// again.
     pub(crate) async fn resend(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -88,7 +89,8 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// Returns the well-formed versions in one response, which may be partial. They are not verified.
+    /// Returns the well-formed versions in one response, which may be partial. They are not
+    /// verified.
     pub(crate) async fn versions(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -106,8 +108,8 @@ impl<'a> Audit<'a> {
             .collect())
     }
 
-    /// Returns the verified parts in one response, which may be partial. An empty result means that the host
-    /// has none of the parts intact.
+    /// Returns the verified parts in one response, which may be partial. An empty result means that
+    /// the host has none of the parts intact.
     pub(crate) async fn parts(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -155,8 +157,8 @@ impl<'a> Audit<'a> {
         Ok(parts)
     }
 
-    /// Asks for the chunk lists of all `files` at once, and returns those that the host does not deliver. Unlike a
-    /// probe, such a request makes the host read its storage.
+    /// Asks for the chunk lists of all `files` at once, and returns those that the host does not
+    /// deliver. Unlike a probe, such a request makes the host read its storage.
     pub(crate) async fn missing_lists(
         &mut self,
         replica: &mut dyn ReplicaAccess,

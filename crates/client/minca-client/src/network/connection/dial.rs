@@ -23,8 +23,8 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use super::error::{DialError, code_and_reason};
 use super::stream::{self, Counted, SEND_BUFFER_BYTES};
 
-/// Limit on a socket's unsent bytes. Pongs bypass the send queue, so a host that pings without reading
-/// could otherwise grow this buffer without bound.
+/// Limit on a socket's unsent bytes. Pongs bypass the send queue, so a host that pings without
+/// reading could otherwise grow this buffer without bound.
 const MAX_WRITE_BUFFER_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 
 /// Timeout for connecting and upgrading, and for closing.

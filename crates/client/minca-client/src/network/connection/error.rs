@@ -161,8 +161,8 @@ pub enum ConnectionError {
     /// The host keeps requesting data without reading it.
     #[error("the host is not reading: more than {MAX_QUEUED_BYTES} bytes are queued")]
     SendQueueFull,
-    /// The host syncs the space's access history, but does not hold a collection that this device has. A host
-    /// serves a carry space in this way.
+    /// The host syncs the space's access history, but does not hold a collection that this device
+    /// has. A host serves a carry space in this way.
     #[error(
         "the host does not store this space's records: it does not hold the collection {collection:?}"
     )]

@@ -63,8 +63,9 @@ use sync_clock::{SyncClock, TICK_INTERVAL};
 /// While syncing, the hello is resent after this long without a message or progress.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The client pings a host that has been silent for this long, and gives up after the second period. Only the time
-/// that the client spends waiting counts, so long local work never looks like a dead connection.
+/// The client pings a host that has been silent for this long, and gives up after the second
+/// period. Only the time that the client spends waiting counts, so long local work never looks like
+/// a dead connection.
 const PING_AFTER: Duration = Duration::from_secs(37);
 const MAX_SILENCE: Duration = Duration::from_secs(55);
 
@@ -119,7 +120,8 @@ pub enum ConnectionEvent {
 /// An open connection to a host.
 ///
 /// The connection makes progress, including answering pings, only while one of its methods runs. A
-/// host closes a connection that is silent for about 40 s, and the client ends one whose host is silent for 55 s.
+/// host closes a connection that is silent for about 40 s, and the client ends one whose host is
+/// silent for 55 s.
 pub struct Connection {
     socket: Socket,
     node: Did,
@@ -132,7 +134,8 @@ pub struct Connection {
     flow: Flow,
     /// [`Counts::sent`] when `flow` last learned of new data.
     new_data_count: u64,
-    /// The length of the last message that was moved into the socket, which may not have written it.
+    /// The length of the last message that was moved into the socket, which may not have written
+    /// it.
     writing_bytes: usize,
     /// The time spent waiting since the last byte from the host.
     silence: Duration,
@@ -308,13 +311,14 @@ impl Connection {
         }
     }
 
-    /// Returns whether the replica's device key is no longer the one that the host has authenticated.
+    /// Returns whether the replica's device key is no longer the one that the host has
+    /// authenticated.
     pub(crate) fn is_key_replaced(&self, replica: &Replica) -> bool {
         replica.device().did() != self.session
     }
 
-    /// Fails if another user of the replica has ended this connection. After a failed write, the replica has
-    /// versions that are not on disk, and those must not reach a peer.
+    /// Fails if another user of the replica has ended this connection. After a failed write, the
+    /// replica has versions that are not on disk, and those must not reach a peer.
     fn check_replica(&self, replica: &Replica) -> Result<(), ConnectionError> {
         replica.store().checked(())?;
         if self.is_key_replaced(replica) {
@@ -340,8 +344,8 @@ impl Connection {
     ///
     /// # Errors
     /// The errors of [`drive`](Connection::drive). A timeout with [`SyncStatus::Unacknowledged`]
-    /// means that the host is not accepting some versions. [`ConnectionError::NotHeld`] is returned once the
-    /// collections that the host does hold are level.
+    /// means that the host is not accepting some versions. [`ConnectionError::NotHeld`] is returned
+    /// once the collections that the host does hold are level.
     pub async fn sync_until_level(
         &mut self,
         replica: &mut dyn ReplicaAccess,
@@ -409,8 +413,8 @@ impl Connection {
         self.flow.progress_at()
     }
 
-    /// Returns when a transfer last advanced, or when the connection opened. A transfer is an upload
-    /// of new file data, or any new data that is slow to cross the link in either direction.
+    /// Returns when a transfer last advanced, or when the connection opened. A transfer is an
+    /// upload of new file data, or any new data that is slow to cross the link in either direction.
     ///
     /// A host refuses a file by not requesting it. Only the time since this instant suggests a
     /// refusal. Pings, repeated data and other members' small writes do not change it.
@@ -742,8 +746,8 @@ impl Progress {
 
     /// Compares the counts after a message with those before it.
     fn is_ahead_of(&self, earlier: &Progress, is_long: bool) -> bool {
-        // Other members' single writes, and the rounds that they change, must not hide that the host
-        // refuses this device's.
+        // Other members' single writes, and the rounds that they change, must not hide that the
+        // host refuses this device's.
         let may_hide_refusal = self.awaits_acknowledgement && !is_long;
         self.received > earlier.received + usize::from(may_hide_refusal)
             || (self.counts.rounds > earlier.counts.rounds && !may_hide_refusal)

@@ -1,5 +1,5 @@
-//! Drives a [`Connection`] by polling. The replica is borrowed only during each poll, and an idle connection does not
-//! tick.
+//! Drives a [`Connection`] by polling. The replica is borrowed only during each poll, and an idle
+//! connection does not tick.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub(super) struct Wait {
 }
 
 impl Connection {
-    /// Sends what is queued. Is ready after handling one message, or when the sync status has changed or a
-    /// fetch has ended. Any error ends the connection.
+    /// Sends what is queued. Is ready after handling one message, or when the sync status has
+    /// changed or a fetch has ended. Any error ends the connection.
     pub(crate) fn poll_step(
         &mut self,
         context: &mut Context<'_>,
@@ -127,7 +127,8 @@ impl Connection {
     }
 
     /// Returns when the host counts as unresponsive, if it has shown no sign of life since the last
-    /// [`ping`](Connection::ping). That does not end the connection, because a busy host reads nothing.
+    /// [`ping`](Connection::ping). That does not end the connection, because a busy host reads
+    /// nothing.
     pub(crate) fn unresponsive_at(&self) -> Option<Instant> {
         let ping = self.ping.as_ref()?;
         let is_alive = self.socket.get_ref().received > ping.received;

@@ -10,7 +10,8 @@ use tokio_tungstenite::tungstenite::http::Uri;
 /// Returns the proxy for an `http` or `https` URL, or `None` for a direct connection.
 ///
 /// # Errors
-/// The variable that applies is not the URL of an HTTP proxy. A direct connection would reveal the device's address.
+/// The variable that applies is not the URL of an HTTP proxy. A direct connection would reveal the
+/// device's address.
 pub(crate) fn for_url(url: &Uri) -> io::Result<Option<Intercept>> {
     // A proxy would connect to its own machine.
     if url.host().is_some_and(is_loopback) {
@@ -45,7 +46,8 @@ fn is_exempt(url: &Uri, hosts: &str) -> bool {
     hosts.trim() == "*" || matcher.build().intercept(url).is_none()
 }
 
-/// Returns the name and the value of a variable that is set and not empty, in upper or else in lower case.
+/// Returns the name and the value of a variable that is set and not empty, in upper or else in
+/// lower case.
 fn variable(name: &str) -> Option<(String, String)> {
     [name.to_owned(), name.to_lowercase()]
         .into_iter()

@@ -1,4 +1,5 @@
-//! Opens the byte stream to a host: TCP or a proxy's tunnel, with TLS if the URL's scheme requires it.
+//! Opens the byte stream to a host: TCP or a proxy's tunnel, with TLS if the URL's scheme requires
+//! it.
 
 use std::io;
 use std::pin::Pin;
@@ -27,7 +28,8 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// A stream that counts its bytes. They show that a connection is alive while a large message is incomplete.
+/// A stream that counts its bytes. They show that a connection is alive while a large message is
+/// incomplete.
 pub(crate) struct Counted {
     inner: Box<dyn Stream>,
     pub(super) received: u64,

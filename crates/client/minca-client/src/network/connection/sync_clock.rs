@@ -15,8 +15,8 @@ pub(super) struct SyncClock {
 }
 
 impl SyncClock {
-    /// Creates a clock that continues from `elapsed_ms`. The sync state machine outlives its connections, and
-    /// its time must not go back.
+    /// Creates a clock that continues from `elapsed_ms`. The sync state machine outlives its
+    /// connections, and its time must not go back.
     pub(super) fn new(now: Instant, elapsed_ms: u64) -> SyncClock {
         SyncClock {
             elapsed: Duration::from_millis(elapsed_ms),

@@ -300,7 +300,8 @@ impl SubscriptionClient {
     async fn send(&self, method: &str, suffix: &str, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let target = match self.id {
             SubscriptionId::Account(did) => {
-                // Apps encode the DID. Doing the same lets this client reveal a proxy that breaks them.
+                // Apps encode the DID. Doing the same lets this client reveal a proxy that breaks
+                // them.
                 let did = encode_uri_component(&did.to_string());
                 format!("{SUBSCRIPTIONS_PATH}{did}{suffix}")
             }

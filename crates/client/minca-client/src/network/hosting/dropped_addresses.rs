@@ -1,6 +1,8 @@
-//! The records of the account registry that list the addresses at which the account no longer syncs a space.
+//! The records of the account registry that list the addresses at which the account no longer syncs
+//! a space.
 //!
-//! Devices only ever add addresses to a membership, so its record cannot tell the other devices of a removal.
+//! Devices only ever add addresses to a membership, so its record cannot tell the other devices of
+//! a removal.
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;

@@ -21,11 +21,13 @@ const KEY_PREFIX: &str = "space:";
 /// membership's invite (03 §7.4), but a new device needs them to reach the inviter's host.
 const INVITED_NODES: &str = "inviteNodes";
 
-/// Our own field for the space's keys other than the invite's. An interrupted copy of a mirror can have the
-/// membership's new key, but not the key change through which that key opens the earlier ones.
+/// Our own field for the space's keys other than the invite's. An interrupted copy of a mirror can
+/// have the membership's new key, but not the key change through which that key opens the earlier
+/// ones.
 const OTHER_KEYS: &str = "otherKeys";
 
-/// Returns the account's spaces, except the retired ones, each with the key and nodes of its membership.
+/// Returns the account's spaces, except the retired ones, each with the key and nodes of its
+/// membership.
 pub(crate) fn list(registry: &Replica, now: UnixTime) -> Vec<SpaceEntry> {
     let retired = retirements::list(registry);
     let records = registry.records(Some(MEMBERSHIPS)).into_iter();
@@ -149,7 +151,8 @@ pub(crate) fn other_keys(registry: &Replica, space: ContentId) -> Vec<SpaceKey> 
     keys.iter().filter_map(|key| SpaceKey::parse(key)).collect()
 }
 
-/// Appends the pinned nodes of `new` that are not dropped and whose pins are not listed yet, up to an invite's limit.
+/// Appends the pinned nodes of `new` that are not dropped and whose pins are not listed yet, up to
+/// an invite's limit.
 fn union(listed: &[String], new: &[String], dropped: &[String]) -> Vec<String> {
     let pin = |node: &str| NodeUrl::parse(node).ok().and_then(|url| url.pin());
     let mut nodes = listed.to_vec();

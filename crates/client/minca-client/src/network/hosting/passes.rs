@@ -9,8 +9,8 @@ use minca_record::version::Version;
 use crate::model::space::Space;
 use crate::replica::{Replica, WriteError};
 
-/// Writes a pass with the newest key of each of `spaces`, unless it is already there. A private space
-/// without a key is skipped. Returns the new versions.
+/// Writes a pass with the newest key of each of `spaces`, unless it is already there. A private
+/// space without a key is skipped. Returns the new versions.
 ///
 /// # Errors
 /// [`WriteError`] if a version is not permitted or cannot be stored.

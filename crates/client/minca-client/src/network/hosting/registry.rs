@@ -252,13 +252,14 @@ pub(crate) fn has_carrier(registry: &Replica, space: &ContentId) -> bool {
     registry.record(&carrier_key(space)).is_some()
 }
 
-/// Returns whether the account has a carrier for this carry space that no device has removed or replaced.
+/// Returns whether the account has a carrier for this carry space that no device has removed or
+/// replaced.
 pub(crate) fn is_current_carrier(registry: &Replica, carry_space: &ContentId) -> bool {
     current_carrier(registry, carry_space).is_some()
 }
 
-/// Rebuilds a host's record, without a receipt, for the address `origin` and its sync endpoint `node`.
-/// Returns `None` unless the carrier is current and [has the seed](keep_seed).
+/// Rebuilds a host's record, without a receipt, for the address `origin` and its sync endpoint
+/// `node`. Returns `None` unless the carrier is current and [has the seed](keep_seed).
 pub(crate) fn host_from_carrier(
     registry: &Replica,
     carry_space: &ContentId,

@@ -1,7 +1,7 @@
 //! The records of the account registry that list the account's retired spaces.
 //!
-//! Deleting a membership makes every device of the account delete its copy of the space (03 §13.2). A
-//! retirement only ends the hosting, so each device keeps its copy until its user gives it up.
+//! Deleting a membership makes every device of the account delete its copy of the space (03 §13.2).
+//! A retirement only ends the hosting, so each device keeps its copy until its user gives it up.
 
 use std::collections::BTreeSet;
 

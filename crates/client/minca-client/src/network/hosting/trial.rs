@@ -28,8 +28,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// Subscribes to the host at `url`, syncs a carry space with passes for `spaces`, and waits until all
-    /// of them are hosted. `timeout` applies to each step.
+    /// Subscribes to the host at `url`, syncs a carry space with passes for `spaces`, and waits
+    /// until all of them are hosted. `timeout` applies to each step.
     ///
     /// # Errors
     /// A call or the sync fails, or the host does not host the spaces in time.

@@ -1,4 +1,5 @@
-//! [`HostPair`], which gives one space a second simulated host, and outages that affect no other test.
+//! [`HostPair`], which gives one space a second simulated host, and outages that affect no other
+//! test.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +29,8 @@ pub(crate) enum Host {
     Second,
 }
 
-/// The two hosts of a space. The mailbox and the accounts' registries stay on the first, and have no outages.
+/// The two hosts of a space. The mailbox and the accounts' registries stay on the first, and have
+/// no outages.
 pub(crate) struct HostPair {
     space: ContentId,
     hosts: [Arc<MemoryHost>; 2],

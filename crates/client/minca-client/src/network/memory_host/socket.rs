@@ -1,4 +1,5 @@
-//! The simulated host's side of a sync connection. Each function returns `None` to end the connection.
+//! The simulated host's side of a sync connection. Each function returns `None` to end the
+//! connection.
 
 use futures::{SinkExt, StreamExt};
 use minca_record::did::Did;

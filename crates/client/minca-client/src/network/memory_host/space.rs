@@ -83,8 +83,8 @@ impl HostedSpace {
             .collect()
     }
 
-    /// Applies the rules of 04 §6.3: only a member may use an earlier key, and a former member may not use a
-    /// key that is due for a change.
+    /// Applies the rules of 04 §6.3: only a member may use an earlier key, and a former member may
+    /// not use a key that is due for a change.
     pub(super) fn may_read(&self, reader: &Reader) -> bool {
         let Some(read_key) = reader.read_key else {
             return true;
@@ -103,7 +103,8 @@ impl HostedSpace {
         is_current && !(state.key_due && history.is_former_member(&reader.account))
     }
 
-    /// Returns the messages for a new connection. The channel closes when the client must disconnect.
+    /// Returns the messages for a new connection. The channel closes when the client must
+    /// disconnect.
     pub(super) fn connect(&mut self, reader: Reader) -> Receiver<Vec<u8>> {
         let (outbox, messages) = channel(MAX_QUEUED_MESSAGES);
         if self.may_read(&reader) {

@@ -1,8 +1,9 @@
 //! Sealed space cards, which let an account open a space in a mirror that has no registry.
 //!
-//! Segments contain neither the constitution nor the first key. A store writer therefore adds the file
-//! `<space id>/<store writer id>/card`, which other readers ignore (05 §16.3). It names no account, host or other
-//! space. Its key is derived from the account's seed, so there is no passphrase to guess.
+//! Segments contain neither the constitution nor the first key. A store writer therefore adds the
+//! file `<space id>/<store writer id>/card`, which other readers ignore (05 §16.3). It names no
+//! account, host or other space. Its key is derived from the account's seed, so there is no
+//! passphrase to guess.
 
 use minca_record::content_id::ContentId;
 use zeroize::Zeroizing;

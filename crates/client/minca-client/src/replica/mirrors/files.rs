@@ -1,7 +1,7 @@
 //! Pushes and deletes the files of one space in one mirror (05 §16.6).
 //!
-//! A push visits only the queued files. Mirrors are listed only to compare them with each other, so a device
-//! without a connected extra mirror does not list the data folder's files.
+//! A push visits only the queued files. Mirrors are listed only to compare them with each other, so
+//! a device without a connected extra mirror does not list the data folder's files.
 
 use std::collections::HashSet;
 
@@ -26,13 +26,15 @@ pub(super) struct FileIndex {
     queued: HashSet<FileId>,
     /// The unreferenced files of which this writer may have a copy.
     unreferenced: HashSet<FileId>,
-    /// Whether this writer's directory may have temporary files, or files that `unreferenced` lacks.
+    /// Whether this writer's directory may have temporary files, or files that `unreferenced`
+    /// lacks.
     needs_cleanup: bool,
     /// The files whose verified copy has vanished or changed, unless an intact copy was then found.
     lost: HashSet<FileId>,
 }
 
-/// Scans the mirrors that may have changed, and queues in each mirror the files that another one has.
+/// Scans the mirrors that may have changed, and queues in each mirror the files that another one
+/// has.
 pub(super) fn compare(mut mirrors: Vec<&mut FileIndex>) {
     if mirrors.len() < 2 || mirrors.iter().all(|mirror| mirror.is_scanned) {
         return;
@@ -112,8 +114,9 @@ impl FileIndex {
             .collect()
     }
 
-    /// Moves the referenced files among `cached` from the cache to this writer's directory. Another writer's copy
-    /// is not enough, because that writer may delete it. Tries every file, and returns the first error.
+    /// Moves the referenced files among `cached` from the cache to this writer's directory. Another
+    /// writer's copy is not enough, because that writer may delete it. Tries every file, and
+    /// returns the first error.
     pub(super) fn move_from_cache(
         &mut self,
         writer: &str,
@@ -135,8 +138,8 @@ impl FileIndex {
         })
     }
 
-    /// Writes the queued files that are referenced and have no intact copy in the mirror. Tries every file, and
-    /// returns the first error.
+    /// Writes the queued files that are referenced and have no intact copy in the mirror. Tries
+    /// every file, and returns the first error.
     pub(super) fn push(
         &mut self,
         writer: &str,
@@ -214,8 +217,8 @@ impl FileIndex {
     }
 }
 
-/// Calls `copy` for each referenced file in `queue`, and returns the first error. A file stays in the queue if its
-/// copy fails, or if no version references it yet.
+/// Calls `copy` for each referenced file in `queue`, and returns the first error. A file stays in
+/// the queue if its copy fails, or if no version references it yet.
 fn drain_referenced(
     queue: &mut HashSet<FileId>,
     store: &LocalStore,

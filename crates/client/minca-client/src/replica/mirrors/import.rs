@@ -22,7 +22,8 @@ use crate::storage::local_store::mirror_index::Status;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RestoreProblem {
-    /// The backup has no version of the space. In a host's bucket, a space that nobody has written to looks the same.
+    /// The backup has no version of the space. In a host's bucket, a space that nobody has written
+    /// to looks the same.
     MissingSpace,
     /// A directory or a segment could not be read, for this reason.
     Unreadable(String),
@@ -46,7 +47,8 @@ pub enum RestoreProblem {
         /// The key of a record that references the file.
         record: String,
     },
-    /// The backup has this many files that no version lists. The copy was interrupted, or has lost those versions.
+    /// The backup has this many files that no version lists. The copy was interrupted, or has lost
+    /// those versions.
     UnlistedFiles(usize),
 }
 
@@ -117,7 +119,8 @@ impl<'a> Import<'a> {
         self.replica
     }
 
-    /// Passes all segments through the gatekeeper, and repeats the unsettled ones while that stores more.
+    /// Passes all segments through the gatekeeper, and repeats the unsettled ones while that stores
+    /// more.
     pub(crate) fn copy_versions(&mut self) -> Result<(), StorageError> {
         let writers = self.source.join(self.replica.space().id());
         let listed = segments::list(&writers, |error| self.note_unreadable(error));
@@ -139,7 +142,8 @@ impl<'a> Import<'a> {
                         pending.push(RestoreProblem::PendingVersions(path));
                         unsettled.push(key);
                     }
-                    // A refused version does not belong to the space, unless a later access change admits it.
+                    // A refused version does not belong to the space, unless a later access change
+                    // admits it.
                     Status::PartlyRefused(_) if has_known_format(&bytes) => unsettled.push(key),
                     Status::PartlyRefused(_) | Status::Damaged => {
                         self.problems.push(RestoreProblem::DamagedSegment(path));
@@ -158,7 +162,8 @@ impl<'a> Import<'a> {
             .push(RestoreProblem::Unreadable(error.to_string()));
     }
 
-    /// Copies the files of the standing versions. Returns how many of them are now intact on this device.
+    /// Copies the files of the standing versions. Returns how many of them are now intact on this
+    /// device.
     pub(crate) fn copy_files(&mut self) -> Result<usize, StorageError> {
         let space = self.replica.space().id();
         let source = FileMirror::new(self.source, space);
@@ -245,7 +250,8 @@ pub(super) fn find_problems(replica: &Replica) -> Vec<RestoreProblem> {
     problems
 }
 
-/// Returns whether the file is now complete. Intact chunks stay, so that another source can supply the rest.
+/// Returns whether the file is now complete. Intact chunks stay, so that another source can supply
+/// the rest.
 fn copy_file(source: &FileMirror, files: &mut dyn FileStore, id: &FileId) -> io::Result<bool> {
     if files.ensure_local(id)? {
         return Ok(true);

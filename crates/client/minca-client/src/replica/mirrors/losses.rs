@@ -19,7 +19,8 @@ pub(crate) struct MirrorLosses {
 }
 
 impl Replica {
-    /// Takes the losses in the extra mirror at `path` that syncs have noticed since the replica was opened.
+    /// Takes the losses in the extra mirror at `path` that syncs have noticed since the replica was
+    /// opened.
     pub(crate) fn take_mirror_losses(&mut self, path: &Path) -> MirrorLosses {
         let is_at_path = |mirror: &&mut Mirror| mirror.extra_path.as_deref() == Some(path);
         let Some(mirror) = self.extra_mirrors_mut().find(is_at_path) else {

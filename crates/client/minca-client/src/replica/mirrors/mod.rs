@@ -41,8 +41,8 @@ pub const MARKER: &str = ".holdfast-mirror";
 /// The warning for a data folder that cannot be read or written.
 const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
 
-/// Makes `path` an extra mirror, unless it is one. A directory that already exists keeps its mode, and thus
-/// limits `access`.
+/// Makes `path` an extra mirror, unless it is one. A directory that already exists keeps its mode,
+/// and thus limits `access`.
 pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
     if is_available(path) {
         return Ok(());
@@ -78,8 +78,9 @@ pub(crate) fn blob_store(path: &Path) -> Directory {
     Directory::with_marker(path, MARKER)
 }
 
-/// Returns whether the blob store `root` has a version of `space` that one of its founders has signed. Nothing
-/// else in a mirror shows that a space exists, because anyone may be able to write there.
+/// Returns whether the blob store `root` has a version of `space` that one of its founders has
+/// signed. Nothing else in a mirror shows that a space exists, because anyone may be able to write
+/// there.
 pub(crate) fn has_founders_version(root: &Directory, space: &Space) -> bool {
     segments::any_entry(&root.join(space.id()), |entry| {
         version::check(entry, space.id())
@@ -92,7 +93,8 @@ pub fn has_space(path: &Path, id: ContentId) -> bool {
     is_available(path) && path.join(id.to_string()).is_dir()
 }
 
-/// Returns the directories of the extra mirror at `path` that hold the space `id`: its versions, then its files.
+/// Returns the directories of the extra mirror at `path` that hold the space `id`: its versions,
+/// then its files.
 pub fn space_directories(path: &Path, id: ContentId) -> [PathBuf; 2] {
     let root = blob_store(path);
     let name = id.to_string();
@@ -107,14 +109,14 @@ pub fn delete_files(path: &Path, id: ContentId) -> Result<(), StorageError> {
     FileMirror::delete_space(&blob_store(path), id)
 }
 
-/// Returns whether the marker of the extra mirror at `path` is known to be missing. A mirror that this user
-/// may not read is neither absent nor available.
+/// Returns whether the marker of the extra mirror at `path` is known to be missing. A mirror that
+/// this user may not read is neither absent nor available.
 pub fn is_absent(path: &Path) -> bool {
     matches!(path.join(MARKER).try_exists(), Ok(false))
 }
 
-/// What an extra mirror lacks of one space. For an absent mirror, this is what it lacked when this device
-/// last read it.
+/// What an extra mirror lacks of one space. For an absent mirror, this is what it lacked when this
+/// device last read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MirrorStatus {
@@ -466,14 +468,16 @@ impl Replica {
             .any(|mirror| mirror.is_pulled && mirror.segments.describe_unread().is_none())
     }
 
-    /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat failed writes.
+    /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat
+    /// failed writes.
     pub(crate) fn rescan_mirrors(&mut self) {
         for mirror in self.extra_mirrors_mut() {
             mirror.is_pulled = false;
         }
     }
 
-    /// Returns whether the extra mirror at `path` needs a card of this account, and has no intact one.
+    /// Returns whether the extra mirror at `path` needs a card of this account, and has no intact
+    /// one.
     pub(crate) fn lacks_card(&self, path: &Path) -> bool {
         let cards = Cards::new(&blob_store(path), self.space().id());
         self.mirrors
@@ -488,8 +492,8 @@ impl Replica {
         self.extra_mirrors().filter_map(status).collect()
     }
 
-    /// Makes the next [sync](Replica::sync_mirrors) read all of each connected extra mirror again. That sync
-    /// then replaces damaged copies even if their size and change time are unchanged.
+    /// Makes the next [sync](Replica::sync_mirrors) read all of each connected extra mirror again.
+    /// That sync then replaces damaged copies even if their size and change time are unchanged.
     pub fn recheck_mirrors(&mut self) {
         for mirror in self.extra_mirrors_mut().filter(|mirror| mirror.is_pulled) {
             mirror.segments.forget_all();
@@ -498,8 +502,8 @@ impl Replica {
         }
     }
 
-    /// Attaches the mirrors, with `cache` as the local store for their files, and syncs them. A data
-    /// folder that cannot be synced only causes a warning.
+    /// Attaches the mirrors, with `cache` as the local store for their files, and syncs them. A
+    /// data folder that cannot be synced only causes a warning.
     pub(crate) fn open_mirrors(
         &mut self,
         config: MirrorConfig,

@@ -22,8 +22,9 @@ use crate::storage::{StorageError, Warnings};
 
 /// Larger segments are skipped.
 const MAX_SEGMENT_BYTES: u64 = 64 << 20;
-/// Segments with more JSON values are skipped, because each value takes memory when it is parsed. One
-/// message of the largest size can have this many, and so can a segment that this client writes.
+/// Segments with more JSON values are skipped, because each value takes memory when it is parsed.
+/// One message of the largest size can have this many, and so can a segment that this client
+/// writes.
 const MAX_SEGMENT_VALUES: usize = 1 << 23;
 /// A new segment is finished once it reaches this size.
 const TARGET_SEGMENT_BYTES: usize = 1 << 20;
@@ -42,7 +43,8 @@ fn may_be_unblocked(segment: &Segment, replica: &Replica) -> bool {
     }
 }
 
-/// Lists the segments of all store writers. `skip` receives the error of each writer that cannot be listed.
+/// Lists the segments of all store writers. `skip` receives the error of each writer that cannot be
+/// listed.
 pub(super) fn list(
     writers: &Directory,
     mut skip: impl FnMut(&StorageError),
@@ -97,7 +99,8 @@ pub(super) fn read_existing(
     read(writers, key)?.ok_or_else(vanished)
 }
 
-/// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are unchecked.
+/// Returns whether a readable segment has an entry that satisfies `predicate`. The entries are
+/// unchecked.
 pub(super) fn any_entry(writers: &Directory, mut predicate: impl FnMut(Value) -> bool) -> bool {
     let listed = list(writers, |_| {}).unwrap_or_default();
     listed.keys().any(|key| {
@@ -115,8 +118,8 @@ pub(crate) struct MirroredVersions {
     pub(crate) damaged: BTreeSet<PathBuf>,
 }
 
-/// Reads every segment. `is_valid` judges each copy of a version. Fails if a segment cannot be read, or is compacted
-/// meanwhile.
+/// Reads every segment. `is_valid` judges each copy of a version. Fails if a segment cannot be
+/// read, or is compacted meanwhile.
 pub(crate) fn read_versions(
     writers: &Directory,
     is_valid: impl Fn(&Version) -> bool,
@@ -220,7 +223,8 @@ impl SegmentMirror {
                             self.warnings
                                 .report(context, &path(&self.writers, &key).display());
                         }
-                        // The segment that proves a key's reuse must be read again until that is recorded.
+                        // The segment that proves a key's reuse must be read again until that is
+                        // recorded.
                         if let Some(reused) = replica.key_to_retire {
                             writer.retire(reused)?;
                         }
@@ -278,7 +282,8 @@ impl SegmentMirror {
         self.read_error = Some(error.to_string());
     }
 
-    /// Returns why the mirror may have versions that the last pull did not store, or `None` if it has none.
+    /// Returns why the mirror may have versions that the last pull did not store, or `None` if it
+    /// has none.
     pub(super) fn describe_unread(&self) -> Option<String> {
         let describe = |(key, segment): (&SegmentKey, &Segment)| {
             let state = match segment.status {
@@ -313,8 +318,8 @@ impl SegmentMirror {
     /// Writes the versions that the mirror lacks, together with those of the own segments that are
     /// due for compaction, and then deletes those segments. Must follow a successful pull.
     ///
-    /// An own segment that is damaged is deleted too, if this database has had all of its versions. A database from a
-    /// backup may lack them.
+    /// An own segment that is damaged is deleted too, if this database has had all of its versions.
+    /// A database from a backup may lack them.
     pub(super) fn push(&mut self, writer: &str, store: &LocalStore) -> Result<(), StorageError> {
         // In the order of their revisions, versions follow their dependencies.
         let mut versions = self.index.missing_versions();
@@ -327,7 +332,8 @@ impl SegmentMirror {
                 && counter_of(key) <= stored_through.get()
         });
         obsolete.extend(damaged.map(|(key, _)| key.clone()));
-        // Versions that other writers have are rewritten too, since those may be compacting as well.
+        // Versions that other writers have are rewritten too, since those may be compacting as
+        // well.
         let rewritten = obsolete.iter().filter_map(|key| self.segments.get(key));
         versions.extend(rewritten.flat_map(|segment| self.index.versions_of(segment)));
 
@@ -377,7 +383,8 @@ impl SegmentMirror {
         Ok(())
     }
 
-    /// Deletes segments from the directory `own`. After a failed query, their replacements could lack versions.
+    /// Deletes segments from the directory `own`. After a failed query, their replacements could
+    /// lack versions.
     fn delete(
         &mut self,
         own: &Directory,
@@ -406,8 +413,8 @@ impl SegmentMirror {
     }
 }
 
-/// Stores a segment's new versions. Returns those that the store has, with whether each is a stub in the
-/// segment, and the segment's status.
+/// Stores a segment's new versions. Returns those that the store has, with whether each is a stub
+/// in the segment, and the segment's status.
 pub(super) fn ingest(
     key: &SegmentKey,
     bytes: &[u8],

@@ -1,11 +1,13 @@
-//! Notes in a mirror about what its writers lack themselves, so that a restore can tell that from a loss.
+//! Notes in a mirror about what its writers lack themselves, so that a restore can tell that from a
+//! loss.
 //!
 //! ```text
 //! <space id>/<store writer id>/empty    the writer has no version of the space
 //! <space id>/<store writer id>/lacks    the writer's other problems at its last verification, counted by kind
 //! ```
 //!
-//! Other readers ignore these files (05 §16.3). A restore still names each problem, so a false note hides none.
+//! Other readers ignore these files (05 §16.3). A restore still names each problem, so a false note
+//! hides none.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,7 +46,8 @@ fn count_by_kind(problems: &[RestoreProblem]) -> BTreeMap<&'static str, u64> {
     counts
 }
 
-/// Gives the file `name` this content, or deletes it for `None`. Writes nothing if that changes nothing.
+/// Gives the file `name` this content, or deletes it for `None`. Writes nothing if that changes
+/// nothing.
 fn save(own: &Directory, name: &str, content: Option<&[u8]>) -> Result<(), StorageError> {
     match content {
         _ if own.read(name, MAX_NOTE_BYTES).ok().flatten().as_deref() == content => Ok(()),

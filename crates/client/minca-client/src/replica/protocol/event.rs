@@ -130,11 +130,11 @@ pub enum SyncStatus {
     InProgress,
     /// Nothing is in flight, but the peer has not acknowledged this many versions.
     Unacknowledged(usize),
-    /// The collections that both sides hold are level, but this device has a collection that the peer does not
-    /// hold (05 §6.2). The peer does not keep that collection's versions.
+    /// The collections that both sides hold are level, but this device has a collection that the
+    /// peer does not hold (05 §6.2). The peer does not keep that collection's versions.
     NotHeld,
-    /// The peer holds every collection that this device has, no differences are known, and everything sent
-    /// was acknowledged.
+    /// The peer holds every collection that this device has, no differences are known, and
+    /// everything sent was acknowledged.
     Level,
 }
 

@@ -161,7 +161,8 @@ impl Gatekeeper {
         self.reductions_digest().is_some()
     }
 
-    /// Returns a digest of all that a verdict depends on, other than the versions of the same record.
+    /// Returns a digest of all that a verdict depends on, other than the versions of the same
+    /// record.
     pub fn verdict_inputs(&self) -> ContentId {
         let release = env!("CARGO_PKG_VERSION");
         let inputs = format!(
@@ -286,7 +287,8 @@ impl Gatekeeper {
         judgement.map_or(Verdict::Refused, |judgement| judgement.verdict)
     }
 
-    /// Returns whether a stored version, or one before it in its chain, has `retain` and is refused.
+    /// Returns whether a stored version, or one before it in its chain, has `retain` and is
+    /// refused.
     ///
     /// Such a version never travels as a stub. A device that could read it on arrival has stored
     /// neither it nor its successors, so these must not count on any other device either.
@@ -347,7 +349,8 @@ impl Gatekeeper {
         self.judge_record_at(version, root, version.seen(), store)
     }
 
-    /// Like [`judge_record`](Gatekeeper::judge_record), with the permissions as of the heads `seen`.
+    /// Like [`judge_record`](Gatekeeper::judge_record), with the permissions as of the heads
+    /// `seen`.
     pub(crate) fn judge_record_at(
         &self,
         version: &Version,
@@ -399,7 +402,8 @@ impl Gatekeeper {
         let status = self.definition(collection, version.seen(), store);
         status.check(version)?;
 
-        // A stub that cannot be judged without its body needs only an acceptable key and collection.
+        // A stub that cannot be judged without its body needs only an acceptable key and
+        // collection.
         if let Some(definition) = status.definition()
             && judgement.verdict != Verdict::NotYet
         {
@@ -445,7 +449,8 @@ impl Gatekeeper {
         self.definition_with_body(collection, seen, store).0
     }
 
-    /// Also returns the first candidate's decrypted body. Concurrent definitions are equal, or else contested.
+    /// Also returns the first candidate's decrypted body. Concurrent definitions are equal, or else
+    /// contested.
     pub(crate) fn definition_with_body(
         &self,
         collection: &str,

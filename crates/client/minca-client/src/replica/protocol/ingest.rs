@@ -77,7 +77,8 @@ impl<'a> Ingest<'a> {
         holds: &Holds,
     ) -> Result<IngestOutcome, DatabaseError> {
         let mut batch = prepare_batch(batch, holds);
-        // A reduction must precede the edits that it withdraws, or they erase the bodies that they replace.
+        // A reduction must precede the edits that it withdraws, or they erase the bodies that they
+        // replace.
         batch.sort_by_key(|object| !object.str_member("collection").is_some_and(is_system));
         for object in batch {
             let id = claimed_id(&object);

@@ -1,10 +1,12 @@
 //! Decides which displaced bodies a device keeps as lost edits, and for how long (decision 0053).
 //!
-//! A device keeps its own write until a user has replaced it. It keeps any other standing body only while a
-//! withdrawn version hides it. It also keeps the withdrawn writes of its account's other devices.
+//! A device keeps its own write until a user has replaced it. It keeps any other standing body only
+//! while a withdrawn version hides it. It also keeps the withdrawn writes of its account's other
+//! devices.
 //!
-//! A *repeat* writes a standing version's content again. It has the account and the `createdAt` of that version, so
-//! a device recognises it without either body. A record's *source* is its latest standing version that is no repeat.
+//! A *repeat* writes a standing version's content again. It has the account and the `createdAt` of
+//! that version, so a device recognises it without either body. A record's *source* is its latest
+//! standing version that is no repeat.
 
 use std::sync::Arc;
 
@@ -19,8 +21,8 @@ use super::gatekeeper::{Gatekeeper, author_account, is_access_change};
 use crate::model::space::OpenedBody;
 use crate::storage::local_store::LocalStore;
 
-/// Stages a version, and updates its record's lost edits in the same transaction. Returns `false` if the store
-/// already had the version.
+/// Stages a version, and updates its record's lost edits in the same transaction. Returns `false`
+/// if the store already had the version.
 pub(crate) fn stage(
     store: &mut LocalStore,
     gatekeeper: &Gatekeeper,
@@ -44,8 +46,8 @@ pub(crate) fn stage(
     is_new
 }
 
-/// Returns this device's delete of the record of `version`, if readers see that delete. A delete stays visible below a
-/// withdrawn version, so it can lose a conflict without being displaced.
+/// Returns this device's delete of the record of `version`, if readers see that delete. A delete
+/// stays visible below a withdrawn version, so it can lose a conflict without being displaced.
 fn visible_own_delete(
     store: &LocalStore,
     gatekeeper: &Gatekeeper,
@@ -66,7 +68,8 @@ fn possible_originals(store: &LocalStore, version: &Version) -> Vec<Arc<Version>
         .collect()
 }
 
-/// Returns whether `displaced` may be needed after `by` has superseded it. [`erase_obsolete`] has the exact rule.
+/// Returns whether `displaced` may be needed after `by` has superseded it. [`erase_obsolete`] has
+/// the exact rule.
 fn must_keep(
     store: &LocalStore,
     gatekeeper: &Gatekeeper,
@@ -106,8 +109,8 @@ fn must_keep(
     !stands(by) || (has_rules(displaced.collection()) && !is_replaced)
 }
 
-/// Returns whether `version` is a withdrawn write by a user of this device's account. Only the library writes repeats,
-/// and the records of an account's own spaces.
+/// Returns whether `version` is a withdrawn write by a user of this device's account. Only the
+/// library writes repeats, and the records of an account's own spaces.
 pub(crate) fn is_withdrawn_work(
     store: &LocalStore,
     gatekeeper: &Gatekeeper,
@@ -134,8 +137,8 @@ pub(crate) fn erase_obsolete(store: &mut LocalStore, gatekeeper: &Gatekeeper, ke
     }
 }
 
-/// Returns whether a version can become a lost edit. No access change is ever repeated, and other maintenance
-/// tasks write key boxes and member keys again.
+/// Returns whether a version can become a lost edit. No access change is ever repeated, and other
+/// maintenance tasks write key boxes and member keys again.
 pub(crate) fn is_restorable(version: &Version) -> bool {
     !is_access_change(version) && ![BOXES, MEMBER_KEYS].contains(&version.collection())
 }
@@ -147,7 +150,8 @@ pub(crate) fn written_at(version: &Version) -> UnixTime {
     UnixTime::from_milliseconds(milliseconds.unwrap_or(0))
 }
 
-/// Returns whether two versions of a record have the same account and time, as a repeat and its original do.
+/// Returns whether two versions of a record have the same account and time, as a repeat and its
+/// original do.
 pub(crate) fn is_same_write(one: &Version, other: &Version) -> bool {
     one.claimed_root() == other.claimed_root() && written_at(one) == written_at(other)
 }
@@ -189,7 +193,8 @@ impl<'a> RecordVersions<'a> {
         &self.lost_edits
     }
 
-    /// Judges a version with its body if that is kept, because a stub may have no verdict (03 §5.2 step 8).
+    /// Judges a version with its body if that is kept, because a stub may have no verdict (03 §5.2
+    /// step 8).
     pub(crate) fn stands(&self, version: &Version) -> bool {
         let kept = self
             .lost_edits
@@ -238,9 +243,9 @@ impl<'a> RecordVersions<'a> {
             })
     }
 
-    /// Returns whether restoring `edit` would erase more than one competing write, which is a source
-    /// that replaces the same version as `edit`. A withdrawn edit has lost to no version, so every
-    /// change that it has not seen counts.
+    /// Returns whether restoring `edit` would erase more than one competing write, which is a
+    /// source that replaces the same version as `edit`. A withdrawn edit has lost to no version, so
+    /// every change that it has not seen counts.
     pub(crate) fn has_newer_work(&self, edit: &Version) -> bool {
         let Some(source) = self.source() else {
             return false;
@@ -252,7 +257,8 @@ impl<'a> RecordVersions<'a> {
         !repeats_source && (!self.stands(edit) || source.prev() != edit.prev())
     }
 
-    /// Returns whether the device that signed the withdrawn `edit` has rescued it, or a later edit of the same series.
+    /// Returns whether the device that signed the withdrawn `edit` has rescued it, or a later edit
+    /// of the same series.
     fn was_rescued(&self, edit: &Version) -> bool {
         let versions = self.store.versions_at(self.key);
         let mut series = versions
@@ -291,7 +297,8 @@ impl<'a> RecordVersions<'a> {
         if is_same_write(edit, &source) {
             return !self.is_hidden(&source);
         }
-        // A repeat of this device's write takes the place of that write, so one copy outlasts a conflict.
+        // A repeat of this device's write takes the place of that write, so one copy outlasts a
+        // conflict.
         let originals = possible_originals(self.store, edit).into_iter();
         let original = originals
             .filter(|original| self.stands(original))

@@ -145,8 +145,8 @@ impl SyncMachine {
     /// Handles the `payload` of a peer's sync envelope. Messages from unknown peers are ignored.
     ///
     /// # Errors
-    /// [`DatabaseError`] if received data cannot be written to disk. The state machine and the store
-    /// are unusable afterwards.
+    /// [`DatabaseError`] if received data cannot be written to disk. The state machine and the
+    /// store are unusable afterwards.
     pub fn on_message(
         &mut self,
         from: Did,
@@ -262,7 +262,8 @@ impl SyncMachine {
         self.peers.get(peer)?.records.collection_not_held()
     }
 
-    /// Returns the number of versions sent to a peer on this connection that it has not acknowledged.
+    /// Returns the number of versions sent to a peer on this connection that it has not
+    /// acknowledged.
     pub fn unacknowledged_count(&self, peer: &Did) -> usize {
         let peer = self.peers.get(peer);
         peer.map_or(0, |peer| peer.records.unacknowledged_count())
@@ -279,14 +280,16 @@ impl SyncMachine {
         peer.map_or(0, |peer| peer.records.marked_count())
     }
 
-    /// Returns whether a request to a peer is open or queued, so that [`tick`](SyncMachine::tick) has work.
+    /// Returns whether a request to a peer is open or queued, so that [`tick`](SyncMachine::tick)
+    /// has work.
     pub(crate) fn has_requests(&self, peer: &Did) -> bool {
         self.peers.get(peer).is_some_and(|peer| {
             peer.records.has_requests() || peer.probes.is_pending() || peer.downloads.is_active()
         })
     }
 
-    /// Makes a peer's status [`SyncStatus::NoHello`] until its next hello, because the store has changed.
+    /// Makes a peer's status [`SyncStatus::NoHello`] until its next hello, because the store has
+    /// changed.
     pub(crate) fn await_hello(&mut self, peer: &Did) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.records.await_hello();
@@ -319,7 +322,8 @@ impl SyncMachine {
     }
 
     /// Starts fetching a file's missing chunks from a peer, limited to `chunks` if given. A whole
-    /// version must reference the file. A running fetch of the file continues with these chunks instead of its own.
+    /// version must reference the file. A running fetch of the file continues with these chunks
+    /// instead of its own.
     pub fn fetch_file(
         &mut self,
         from: Did,
@@ -363,8 +367,8 @@ impl SyncMachine {
         peer.is_some_and(|peer| peer.probes.is_available(file))
     }
 
-    /// Returns whether the peer answered the latest [probe](SyncMachine::probe_file) of the file with
-    /// "missing". A probe that timed out or was slowed proves nothing.
+    /// Returns whether the peer answered the latest [probe](SyncMachine::probe_file) of the file
+    /// with "missing". A probe that timed out or was slowed proves nothing.
     pub(crate) fn peer_lacks_file(&self, peer: &Did, file: &FileId) -> bool {
         let peer = self.peers.get(peer);
         peer.is_some_and(|peer| peer.probes.is_missing(file))

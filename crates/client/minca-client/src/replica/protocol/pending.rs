@@ -13,11 +13,13 @@ use minca_record::version::{MAX_VERSION_BYTES, VerifiedVersion, Version};
 
 use super::gatekeeper::Dependency;
 
-/// Memory limit for the versions of accounts that the access history names. It is large because peers
-/// send newest first, so a whole history may be pending. A member keeps all its versions in memory anyway.
+/// Memory limit for the versions of accounts that the access history names. It is large because
+/// peers send newest first, so a whole history may be pending. A member keeps all its versions in
+/// memory anyway.
 const MAX_NAMED_BYTES: usize = 512 << 20;
 
-/// Memory limit for the versions of all other accounts, which anyone can sign. The largest version fits.
+/// Memory limit for the versions of all other accounts, which anyone can sign. The largest version
+/// fits.
 const MAX_UNNAMED_BYTES: usize = MAX_VERSION_BYTES + (1 << 20);
 
 /// An upper estimate of the memory per version, without its encoding and its collection's name.
@@ -97,8 +99,8 @@ pub(super) struct PendingBuffer {
 }
 
 impl PendingBuffer {
-    /// Buffers a version until `dependency` arrives. `is_named` returns whether the access history names
-    /// an account. Returns the senders of the versions that were evicted.
+    /// Buffers a version until `dependency` arrives. `is_named` returns whether the access history
+    /// names an account. Returns the senders of the versions that were evicted.
     pub(super) fn add(
         &mut self,
         verified: &VerifiedVersion,

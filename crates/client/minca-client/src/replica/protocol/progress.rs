@@ -84,13 +84,14 @@ impl Progress {
         self.busy_at = Some(now);
     }
 
-    /// Records a version that was sent unrequested. The peers are not level until it is acknowledged.
+    /// Records a version that was sent unrequested. The peers are not level until it is
+    /// acknowledged.
     pub(super) fn note_sent(&mut self, id: ContentId) {
         self.sent_version(id).may_be_in_transit = true;
     }
 
-    /// Records a version that answered a `want`. The sync status does not track its acknowledgement,
-    /// so it is sent again whenever the peer lacks it.
+    /// Records a version that answered a `want`. The sync status does not track its
+    /// acknowledgement, so it is sent again whenever the peer lacks it.
     pub(super) fn note_requested(&mut self, id: ContentId) {
         self.sent_version(id);
     }

@@ -36,7 +36,8 @@ impl DatabaseFiles {
         }
     }
 
-    /// Returns whether the files are the ones that this device last wrote, and are not known to be damaged.
+    /// Returns whether the files are the ones that this device last wrote, and are not known to be
+    /// damaged.
     pub(crate) fn are_unchanged(&self) -> bool {
         self.stamp.as_ref().is_some_and(ChangeStamp::matches) && !self.is_marked_damaged()
     }
@@ -57,7 +58,8 @@ impl DatabaseFiles {
         self.directory.join(DAMAGE_MARKER).exists()
     }
 
-    /// Returns whether a database that this device has written is now empty. SQLite would take it for a new one.
+    /// Returns whether a database that this device has written is now empty. SQLite would take it
+    /// for a new one.
     pub(super) fn is_truncated(&self) -> bool {
         self.stamp.as_ref().is_some_and(ChangeStamp::exists)
             && fs::metadata(self.database()).is_ok_and(|file| file.len() == 0)

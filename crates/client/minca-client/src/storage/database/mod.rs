@@ -1,7 +1,8 @@
 //! The SQLite database that has all spaces of one account on this device (decision 0048).
 //!
-//! The spaces share one connection, and thus one transaction. Each write leaves the tables consistent, so any
-//! space may commit. A rollback fails every space that had written in the transaction.
+//! The spaces share one connection, and thus one transaction. Each write leaves the tables
+//! consistent, so any space may commit. A rollback fails every space that had written in the
+//! transaction.
 
 mod error;
 mod files;
@@ -30,8 +31,9 @@ const FORMAT: u32 = 2;
 /// More than the number of distinct statements.
 const CACHED_STATEMENTS: usize = 128;
 
-/// Exclusive locking needs no shared memory, which some file systems lack. The library syncs the log itself,
-/// after it has saved the change stamp, because a process that is killed is most likely waiting for that sync.
+/// Exclusive locking needs no shared memory, which some file systems lack. The library syncs the
+/// log itself, after it has saved the change stamp, because a process that is killed is most likely
+/// waiting for that sync.
 const SETTINGS: &str = "
     PRAGMA locking_mode = EXCLUSIVE;
     PRAGMA fullfsync = ON;
@@ -48,7 +50,8 @@ type Failure = Arc<OnceLock<DatabaseError>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Database(Arc<Mutex<Shared>>);
 
-/// Fields are dropped in order: the connection closes, the files get their stamp, and the lock is released.
+/// Fields are dropped in order: the connection closes, the files get their stamp, and the lock is
+/// released.
 #[derive(Debug)]
 struct Shared {
     connection: Connection,
@@ -65,8 +68,8 @@ struct Shared {
 }
 
 impl Database {
-    /// Opens or creates a database, and holds `lock` until it closes. Files that this device did not write
-    /// are checked in full.
+    /// Opens or creates a database, and holds `lock` until it closes. Files that this device did
+    /// not write are checked in full.
     pub(crate) fn open(
         mut files: DatabaseFiles,
         lock: Option<Arc<FileLock>>,
@@ -280,7 +283,8 @@ impl Drop for Shared {
     }
 }
 
-/// Configures a connection, and creates the schema in an empty database. Returns the database's format.
+/// Configures a connection, and creates the schema in an empty database. Returns the database's
+/// format.
 fn prepare(connection: &Connection) -> rusqlite::Result<u32> {
     connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
     connection.execute_batch(SETTINGS)?;

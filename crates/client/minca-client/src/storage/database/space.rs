@@ -1,7 +1,7 @@
 //! One open space's access to the database.
 //!
-//! A failure is sticky. A failed query returns an empty result, and every later check and commit returns the
-//! error. A result leaves a shared replica, or causes a deletion, only as a
+//! A failure is sticky. A failed query returns an empty result, and every later check and commit
+//! returns the error. A result leaves a shared replica, or causes a deletion, only as a
 //! [`Checked`](crate::storage::local_store::Checked) value.
 
 use std::sync::Arc;
@@ -79,7 +79,8 @@ impl SpaceDatabase {
         self.first(query, params, |_| Ok(())).is_some()
     }
 
-    /// Like [`write_cache`](SpaceDatabase::write_cache), for one statement with the parameters of [`all`](SpaceDatabase::all).
+    /// Like [`write_cache`](SpaceDatabase::write_cache), for one statement with the parameters of
+    /// [`all`](SpaceDatabase::all).
     pub(crate) fn update_cache(&self, statement: &str, params: &[&dyn ToSql]) {
         self.write_cache(|sql, _| sql.execute(statement, self.bind(params)));
     }
@@ -130,8 +131,8 @@ impl SpaceDatabase {
         Ok(())
     }
 
-    /// Commits the writes to caches, without a sync. If that fails they are lost, and the space stays usable,
-    /// so that a device with a full disk can still read.
+    /// Commits the writes to caches, without a sync. If that fails they are lost, and the space
+    /// stays usable, so that a device with a full disk can still read.
     pub(crate) fn save_caches(&self) {
         if self.has_staged.load(Ordering::Relaxed) {
             return;
@@ -151,7 +152,8 @@ impl SpaceDatabase {
         self.database.0.lock().needs_erasure = true;
     }
 
-    /// Removes the deleted bodies from the database's files. After a failure, the next call tries again.
+    /// Removes the deleted bodies from the database's files. After a failure, the next call tries
+    /// again.
     pub(crate) fn erase_deleted(&self) {
         if self.database.0.lock().erase_deleted().is_err() {
             tracing::warn!("could not erase superseded bodies from the database");

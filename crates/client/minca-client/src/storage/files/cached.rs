@@ -1,7 +1,8 @@
-//! A [`FileStore`] that reads files from mirrors, and caches those that the data folder still lacks.
+//! A [`FileStore`] that reads files from mirrors, and caches those that the data folder still
+//! lacks.
 //!
-//! New and downloaded files enter the cache, and the next push moves them to the data folder. Reading writes to
-//! the cache only to repair a damaged copy.
+//! New and downloaded files enter the cache, and the next push moves them to the data folder.
+//! Reading writes to the cache only to repair a damaged copy.
 
 use std::io;
 use std::sync::mpsc::Sender;
@@ -38,7 +39,8 @@ impl MirroredFileStore {
         };
         for file in store.cache.file_ids()? {
             if store.is_damaged(&file) {
-                // The read error may have been temporary. A full disk must not keep the space closed.
+                // The read error may have been temporary. A full disk must not keep the space
+                // closed.
                 let _ = store.ensure_local(&file);
             }
             store.report_if_complete(&file);
@@ -108,7 +110,8 @@ impl MirroredFileStore {
         chunk
     }
 
-    /// Copies the mirrors' intact chunks to the cache. The file counts as absent until the cache has the rest.
+    /// Copies the mirrors' intact chunks to the cache. The file counts as absent until the cache
+    /// has the rest.
     fn salvage(&mut self, list: &ChunkList) -> io::Result<()> {
         let file = list.id();
         self.cache.begin(list)?;

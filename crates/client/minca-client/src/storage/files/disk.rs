@@ -83,7 +83,8 @@ impl DiskFileStore {
         Ok(list)
     }
 
-    /// Makes a file that was begun count as [damaged](FileStore::is_damaged) until it is complete or removed.
+    /// Makes a file that was begun count as [damaged](FileStore::is_damaged) until it is complete
+    /// or removed.
     pub(super) fn mark_damaged(&self, file: &FileId) -> io::Result<()> {
         File::create(self.path_with_extension(file, DAMAGED)).map(drop)
     }

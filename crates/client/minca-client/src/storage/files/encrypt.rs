@@ -25,7 +25,8 @@ pub(crate) fn seal_into(
     Ok(SealedFile { reference, key })
 }
 
-/// Returns the encrypted chunks of a file, up to the first error. Each chunk is one RFC 8188 record.
+/// Returns the encrypted chunks of a file, up to the first error. Each chunk is one RFC 8188
+/// record.
 fn sealed_records(
     content: &mut dyn Read,
     key: FileKey,

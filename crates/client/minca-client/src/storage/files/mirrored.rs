@@ -42,7 +42,8 @@ impl FileMirror {
         root.join(FILES).remove_tree(&space.to_string(), 1)
     }
 
-    /// Deletes one writer's files of a space, and the space's directory if no other writer has one there.
+    /// Deletes one writer's files of a space, and the space's directory if no other writer has one
+    /// there.
     pub(crate) fn delete_writer(
         root: &Directory,
         space: ContentId,
@@ -82,8 +83,8 @@ impl FileMirror {
         Ok(stamp)
     }
 
-    /// Returns whether a copy has the right size and is no newer than its chunk list, which is written last.
-    /// This reads no content, so the copy may still be damaged.
+    /// Returns whether a copy has the right size and is no newer than its chunk list, which is
+    /// written last. This reads no content, so the copy may still be damaged.
     pub(crate) fn has_unmodified_copy(&self, list: &ChunkList) -> bool {
         self.writers().any(|writer| {
             let metadata = |name: String| writer.open_file(&name).ok()??.metadata().ok();
@@ -95,8 +96,8 @@ impl FileMirror {
         })
     }
 
-    /// Durably writes a copy from the chunks that `source` returns. Returns `None`, and writes nothing, if
-    /// a chunk is missing or does not match the list.
+    /// Durably writes a copy from the chunks that `source` returns. Returns `None`, and writes
+    /// nothing, if a chunk is missing or does not match the list.
     pub(crate) fn write(
         &self,
         writer: &str,

@@ -44,15 +44,16 @@ pub enum FileError {
     Randomness(#[from] RandomnessError),
 }
 
-/// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`] bytes long. After an
-/// error, the file is not added.
+/// Adds a file from its encrypted chunks, in order. All but the last must be [`CHUNK_SIZE`] bytes
+/// long. After an error, the file is not added.
 pub type FileAdder =
     Box<dyn FnOnce(&mut dyn Iterator<Item = io::Result<Vec<u8>>>) -> Result<ChunkList, FileError>>;
 
 /// Storage for the files of one space. A file may be incomplete, but each chunk is either complete
 /// or absent.
 pub trait FileStore: Debug + Send {
-    /// Returns a function that adds one file. It does not borrow the store, because its source may be slow.
+    /// Returns a function that adds one file. It does not borrow the store, because its source may
+    /// be slow.
     fn adder(&self) -> FileAdder;
 
     /// Prepares to receive a file's chunks. Chunks that are already stored are kept.
@@ -75,8 +76,8 @@ pub trait FileStore: Debug + Send {
         false
     }
 
-    /// Like [`is_complete`](FileStore::is_complete), but first verifies the data folder's copy. If that copy is
-    /// damaged or missing, this takes the intact chunks from the mirrors.
+    /// Like [`is_complete`](FileStore::is_complete), but first verifies the data folder's copy. If
+    /// that copy is damaged or missing, this takes the intact chunks from the mirrors.
     ///
     /// # Errors
     /// The store cannot be read or written.
@@ -84,7 +85,8 @@ pub trait FileStore: Debug + Send {
         Ok(self.is_complete(file))
     }
 
-    /// Returns whether a chunk is stored. A chunk of a complete file may be verified only when it is read.
+    /// Returns whether a chunk is stored. A chunk of a complete file may be verified only when it
+    /// is read.
     ///
     /// # Errors
     /// The store cannot be read.

@@ -25,8 +25,8 @@ impl<'a> Confirmations<'a> {
         Confirmations { database }
     }
 
-    /// Records and commits that `peer` has these versions or files. Other devices' versions and unreferenced
-    /// files are ignored. Returns whether any confirmation is new.
+    /// Records and commits that `peer` has these versions or files. Other devices' versions and
+    /// unreferenced files are ignored. Returns whether any confirmation is new.
     ///
     /// # Errors
     /// The errors of [`commit`](super::LocalStore::commit).
@@ -42,8 +42,8 @@ impl<'a> Confirmations<'a> {
         self.database.commit().map(|()| is_new)
     }
 
-    /// Like [`confirm`](Confirmations::confirm), without a disk sync, for this device's versions. If a power failure
-    /// loses the record, the peer's next hello confirms them again.
+    /// Like [`confirm`](Confirmations::confirm), without a disk sync, for this device's versions.
+    /// If a power failure loses the record, the peer's next hello confirms them again.
     pub(crate) fn confirm_versions(self, ids: &[ContentId], peer: Did) -> bool {
         let mut is_new = false;
         for id in ids {
@@ -106,7 +106,8 @@ impl<'a> Confirmations<'a> {
         digests.into_iter().map(FileId::from_bytes).collect()
     }
 
-    /// Returns whether acknowledgements of this version are recorded, as they are for this device's versions.
+    /// Returns whether acknowledgements of this version are recorded, as they are for this device's
+    /// versions.
     pub(crate) fn has_version(self, id: &ContentId) -> bool {
         let query =
             "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > ?3";

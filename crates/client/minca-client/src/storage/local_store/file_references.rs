@@ -101,7 +101,8 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
             confirmations::add(sql, space, file.id.as_bytes(), confirmations::FILES)?;
             remove_pending_deletion(sql, space, &file.id)?;
         } else if !is_referenced(sql, space, &file.id)? {
-            // Peers delete an unreferenced file, so they must confirm it again if a later version references it.
+            // Peers delete an unreferenced file, so they must confirm it again if a later version
+            // references it.
             confirmations::remove_file(sql, space, &file.id)?;
             sql.execute(
                 "INSERT OR IGNORE INTO pending_file_deletions (space, file) VALUES (?1, ?2)",

@@ -6,10 +6,12 @@ use rusqlite::params;
 use crate::storage::database::SpaceDatabase;
 use crate::storage::database::sql::id_column;
 
-/// The number of refusals that a device remembers. A forgotten one can only cause a needless warning.
+/// The number of refusals that a device remembers. A forgotten one can only cause a needless
+/// warning.
 const MAX_REFUSALS: i64 = 100_000;
 
-/// A version that is missing although its writer's next version is stored. Earlier ones may be missing too.
+/// A version that is missing although its writer's next version is stored. Earlier ones may be
+/// missing too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Gap {
@@ -32,7 +34,8 @@ impl<'a> Gaps<'a> {
         Gaps { database }
     }
 
-    /// Returns the gaps that were not reported, except where this device has refused the missing version.
+    /// Returns the gaps that were not reported, except where this device has refused the missing
+    /// version.
     pub(crate) fn unreported(self) -> Vec<Gap> {
         let query = "SELECT g.missing, l.author, l.collection
                      FROM gaps g CROSS JOIN versions v USING (version) CROSS JOIN lines l USING (line)

@@ -16,11 +16,13 @@ pub struct Signer {
     pub key: String,
     /// The DID of the account that it signed for.
     pub account: String,
-    /// Whether this device wrote those versions. A key that a copy of the device also used is listed twice.
+    /// Whether this device wrote those versions. A key that a copy of the device also used is
+    /// listed twice.
     pub is_own: bool,
 }
 
-/// Two versions at one line position, or a version and a `log.prev` that is not its predecessor in the line.
+/// Two versions at one line position, or a version and a `log.prev` that is not its predecessor in
+/// the line.
 pub(crate) struct ForkCandidate {
     pub(crate) faulty: ContentId,
     pub(crate) other: ContentId,
@@ -67,8 +69,8 @@ impl<'a> Lines<'a> {
         self.database.exists(query, params![author.as_str()])
     }
 
-    /// Returns the whole versions that arrived after a store's `revision`, and whose keys sign for `account`. A
-    /// record's later versions come first. `is_wanted` selects the collections.
+    /// Returns the whole versions that arrived after a store's `revision`, and whose keys sign for
+    /// `account`. A record's later versions come first. `is_wanted` selects the collections.
     pub(crate) fn signed_for(
         self,
         account: &Did,
@@ -169,8 +171,8 @@ pub(super) fn ensure_line(
     }
 }
 
-/// Compares the new version in `row` with any other at its position, with its `log.prev`, and with the versions
-/// that name it as theirs.
+/// Compares the new version in `row` with any other at its position, with its `log.prev`, and with
+/// the versions that name it as theirs.
 pub(super) fn compare_with_neighbours(
     sql: Sql<'_>,
     space: i64,

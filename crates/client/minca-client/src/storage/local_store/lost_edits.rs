@@ -1,5 +1,5 @@
-//! The versions whose bodies readers do not see, and that this device keeps for the user. They stay whole, with
-//! their files, until they are erased here.
+//! The versions whose bodies readers do not see, and that this device keeps for the user. They stay
+//! whole, with their files, until they are erased here.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
-//! The segments that a device has read in a mirror, and the files that it has verified there (05 §14.5).
+//! The segments that a device has read in a mirror, and the files that it has verified there
+//! (05 §14.5).
 //!
-//! The index is only a cache. An entry is used while its file has the same stamp, so a stale or restored
-//! index only causes files to be read again.
+//! The index is only a cache. An entry is used while its file has the same stamp, so a stale or
+//! restored index only causes files to be read again.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::storage::directory::Stamp;
 
 const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Whether a segment of the mirror `?2`, other than the segment `?3`, has the version `v` in its stored form.
+/// Whether a segment of the mirror `?2`, other than the segment `?3`, has the version `v` in its
+/// stored form.
 const HAS_COPY: &str = "EXISTS (
     SELECT 1 FROM segment_versions copy CROSS JOIN segments s USING (segment)
     WHERE copy.version = v.version AND copy.is_stub <= v.is_stub AND s.mirror = ?2 AND s.segment IS NOT ?3)";
@@ -184,7 +186,8 @@ impl MirrorIndex {
         self.complete_through.set(revision);
     }
 
-    /// Returns the counter up to which the store has had the versions of each of `writer`'s segments.
+    /// Returns the counter up to which the store has had the versions of each of `writer`'s
+    /// segments.
     pub(crate) fn own_segments_stored(&self, writer: &str) -> Watermark {
         let task = format!("own segments {}", self.mirror);
         Watermark::new(self.database.clone(), &task, writer.to_owned())

@@ -44,8 +44,8 @@ pub(crate) use watermark::Watermark;
 
 /// The versions of one space, in an SQLite database.
 ///
-/// A query that fails returns nothing, and every later commit fails. A deletion that depends on a query therefore
-/// takes a [`Checked`] argument.
+/// A query that fails returns nothing, and every later commit fails. A deletion that depends on a
+/// query therefore takes a [`Checked`] argument.
 ///
 /// The store does not check permissions; see `gatekeeper`.
 #[derive(Debug)]
@@ -55,15 +55,18 @@ pub struct LocalStore {
     /// Files referenced by bodies dropped since the last `take_freed_files`.
     freed_files: Vec<FileId>,
     revision: u64,
-    /// The result of [`body_bytes`](LocalStore::body_bytes), which is kept current once it is known.
+    /// The result of [`body_bytes`](LocalStore::body_bytes), which is kept current once it is
+    /// known.
     body_bytes: OnceLock<u64>,
     /// The versions stored since the last `take_changes`. `None` unless `track_changes` was called.
     changes: Option<Vec<ContentId>>,
-    /// The account whose withdrawn writes become lost edits. `None` unless a replica owns the store.
+    /// The account whose withdrawn writes become lost edits. `None` unless a replica owns the
+    /// store.
     account: Option<Did>,
 }
 
-/// A value that was computed from queries of which none has failed. Only [`LocalStore::checked`] creates one.
+/// A value that was computed from queries of which none has failed. Only [`LocalStore::checked`]
+/// creates one.
 #[derive(Debug)]
 pub struct Checked<T>(T);
 
@@ -93,7 +96,8 @@ impl LocalStore {
         LocalStore::load(&Database::in_memory(), ContentId::from_digest([0; 32]))
     }
 
-    /// Opens or adds one of a database's spaces. The caller must ensure that it has no other open store.
+    /// Opens or adds one of a database's spaces. The caller must ensure that it has no other open
+    /// store.
     pub(crate) fn open_space(
         database: &Database,
         id: ContentId,
@@ -134,7 +138,8 @@ impl LocalStore {
         store
     }
 
-    /// Adds a version that the gatekeeper accepted, or that this device wrote. Returns `false` if nothing changed.
+    /// Adds a version that the gatekeeper accepted, or that this device wrote. Returns `false` if
+    /// nothing changed.
     ///
     /// The version is not durable until [`commit`](LocalStore::commit), and must not be
     /// acknowledged or sent to a peer before then.
@@ -209,7 +214,8 @@ impl LocalStore {
     /// Makes all staged changes durable.
     ///
     /// # Errors
-    /// [`DatabaseError`], also for an earlier query. Every later commit then fails, so the store must be reopened.
+    /// [`DatabaseError`], also for an earlier query. Every later commit then fails, so the store
+    /// must be reopened.
     pub fn commit(&mut self) -> Result<(), DatabaseError> {
         self.database.commit()
     }
@@ -269,7 +275,8 @@ impl LocalStore {
         MirrorIndex::open(self.database.clone(), mirror)
     }
 
-    /// Returns the progress of a task that processes each version once, and all again if `conditions` change.
+    /// Returns the progress of a task that processes each version once, and all again if
+    /// `conditions` change.
     pub(crate) fn watermark(&self, task: &str, conditions: String) -> Watermark {
         Watermark::new(self.database.clone(), task, conditions)
     }
@@ -344,8 +351,8 @@ impl LocalStore {
         }
     }
 
-    /// Compares `incoming` with its record's latest whole version, and returns the earlier and the later of the two.
-    /// Returns `None` if staging `incoming` would hide no body.
+    /// Compares `incoming` with its record's latest whole version, and returns the earlier and the
+    /// later of the two. Returns `None` if staging `incoming` would hide no body.
     pub(crate) fn displacement(&self, incoming: &Version) -> Option<(Arc<Version>, Arc<Version>)> {
         let latest = self.whole_versions_at(incoming.key()).next()?;
         if incoming.is_stub() || incoming.id() == latest.id() {

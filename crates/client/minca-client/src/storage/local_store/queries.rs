@@ -122,7 +122,8 @@ impl LocalStore {
         )
     }
 
-    /// Returns the versions of the same record as `version` that have its sync timestamp, including itself.
+    /// Returns the versions of the same record as `version` that have its sync timestamp, including
+    /// itself.
     pub(crate) fn versions_in_same_second(
         &self,
         version: &Version,
@@ -157,7 +158,8 @@ impl LocalStore {
         })
     }
 
-    /// Returns the keys that have a version in a collection, sorted. They include those of deleted records.
+    /// Returns the keys that have a version in a collection, sorted. They include those of deleted
+    /// records.
     pub(crate) fn keys_in(&self, collection: &str) -> Vec<String> {
         let Some(collection) = self.collections.get(collection) else {
             return Vec::new();
@@ -167,8 +169,8 @@ impl LocalStore {
             .read(|sql, _| sql.all(query, [collection.row], |row| row.get(0)))
     }
 
-    /// Returns the keys that have gained a version or a body after a [revision](LocalStore::revision), sorted.
-    /// `is_wanted` selects that version's collection.
+    /// Returns the keys that have gained a version or a body after a
+    /// [revision](LocalStore::revision), sorted. `is_wanted` selects that version's collection.
     pub(crate) fn keys_changed_after(
         &self,
         revision: u64,
@@ -213,7 +215,8 @@ impl LocalStore {
         items.map(|item| ContentId::from_digest(item.id)).collect()
     }
 
-    /// Like [`versions_in`](LocalStore::versions_in), for the access collections and the key boxes, which stay in memory.
+    /// Like [`versions_in`](LocalStore::versions_in), for the access collections and the key boxes,
+    /// which stay in memory.
     pub(crate) fn resident_in(
         &self,
         collection: &str,

@@ -165,7 +165,8 @@ proptest! {
     }
 }
 
-/// SQLite moves rows between pages as they shrink, so the bodies have many sizes and are dropped in random order.
+/// SQLite moves rows between pages as they shrink, so the bodies have many sizes and are dropped in
+/// random order.
 #[test]
 #[ignore = "slow: ./test core"]
 fn dropped_bodies_are_erased_from_the_open_database() {

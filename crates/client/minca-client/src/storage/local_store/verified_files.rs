@@ -1,7 +1,7 @@
 //! The files that a device has written or has read in full in a mirror.
 //!
-//! This is only a cache. An entry counts while its copy has the same stamp, so a lost entry only causes the
-//! file to be read again.
+//! This is only a cache. An entry counts while its copy has the same stamp, so a lost entry only
+//! causes the file to be read again.
 
 use std::collections::HashMap;
 

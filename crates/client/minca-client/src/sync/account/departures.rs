@@ -1,4 +1,5 @@
-//! Ends the account's membership of a space, also after another device of the account has left it (03 §6.2).
+//! Ends the account's membership of a space, also after another device of the account has left it
+//! (03 §6.2).
 
 use std::sync::Arc;
 
@@ -52,7 +53,8 @@ impl Departures {
             return Ok(false);
         }
 
-        // The user has decided on the other device, which may not have been able to deliver the removal.
+        // The user has decided on the other device, which may not have been able to deliver the
+        // removal.
         let mut reducer =
             Box::pin(self.prepare(&replica, ReduceOptions::FORCED, PassAge::Established)).await?;
         let has_read_a_place = reducer.has_read_a_place()?;

@@ -1,4 +1,5 @@
-//! Ends the account's short links when they expire, and keeps the others in their mailboxes (03 §13.2).
+//! Ends the account's short links when they expire, and keeps the others in their mailboxes
+//! (03 §13.2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,8 +54,8 @@ impl Links {
             .write(|registry| link.delete(registry, UnixTime::now()))
     }
 
-    /// Ends the space's links that have expired or have a replaced key, and renews the others. Returns the number of
-    /// the space's new versions.
+    /// Ends the space's links that have expired or have a replaced key, and renews the others.
+    /// Returns the number of the space's new versions.
     pub(super) async fn update(&self, entry: &SpaceEntry) -> Result<usize> {
         let mut due = self.list(entry.space.id())?;
         if due.is_empty() {
@@ -79,7 +80,8 @@ impl Links {
         Ok(written)
     }
 
-    /// Closes the invites of `due`, unless that could undo a join, and deletes those links' records.
+    /// Closes the invites of `due`, unless that could undo a join, and deletes those links'
+    /// records.
     async fn end(
         &self,
         entry: &SpaceEntry,
@@ -158,7 +160,8 @@ async fn renew(link: &LinkRecord, relays: &[RelayUrl]) {
     }
 }
 
-/// Closes an invite. Returns `false` if it is already closed, in which case `reducer` uploads the earlier closing.
+/// Closes an invite. Returns `false` if it is already closed, in which case `reducer` uploads the
+/// earlier closing.
 pub(crate) fn close_invite(reducer: &mut Reducer<'_>, key: &str) -> Result<bool> {
     let state = reducer
         .replica()

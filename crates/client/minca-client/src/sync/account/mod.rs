@@ -1,4 +1,5 @@
-//! Syncs the account itself: its registry, its passes and links at each host, and its departures from spaces.
+//! Syncs the account itself: its registry, its passes and links at each host, and its departures
+//! from spaces.
 
 mod departures;
 mod links;

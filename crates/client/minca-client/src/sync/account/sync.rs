@@ -1,5 +1,5 @@
-//! Syncs the account's own spaces with its hosts: the registry, and each host's carry space with its
-//! passes and links.
+//! Syncs the account's own spaces with its hosts: the registry, and each host's carry space with
+//! its passes and links.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ use crate::sync::space::report_gaps;
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
 const CLOSE_RETRY_PERIOD_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// Syncs the registry and the carry spaces. Except for `sync_account`, `follow_up` and `has_active_host`, its calls
-/// need its lock.
+/// Syncs the registry and the carry spaces. Except for `sync_account`, `follow_up` and
+/// `has_active_host`, its calls need its lock.
 pub(crate) struct AccountSync {
     lock: Mutex<()>,
     /// `None` unless the folder is in memory.
@@ -78,8 +78,8 @@ impl AccountSync {
         self.update_hosts().boxed().await
     }
 
-    /// Does the account's part of a space's sync: it fetches the warnings of `hosts`, and updates the space's links.
-    /// Returns the number of the space's new versions.
+    /// Does the account's part of a space's sync: it fetches the warnings of `hosts`, and updates
+    /// the space's links. Returns the number of the space's new versions.
     pub(crate) async fn follow_up(&self, space: ContentId, hosts: &[String]) -> Result<usize> {
         for host in hosts {
             Box::pin(self.transfers.warnings().check_space(space, host)).await?;
@@ -92,7 +92,8 @@ impl AccountSync {
         }
     }
 
-    /// Finds out whether `hosts`, which have denied access to `space`, refuse this account for good.
+    /// Finds out whether `hosts`, which have denied access to `space`, refuse this account for
+    /// good.
     pub(crate) async fn examine_denials(&self, space: ContentId, hosts: &[String]) -> Result<()> {
         for host in hosts {
             if let Some(entry) = self.spaces.entry(space)? {
@@ -103,8 +104,8 @@ impl AccountSync {
         Ok(())
     }
 
-    /// Runs `work`, and syncs the account if that has changed the registry. The hosts thus learn of new keys and ended
-    /// links, even if this device never syncs again.
+    /// Runs `work`, and syncs the account if that has changed the registry. The hosts thus learn of
+    /// new keys and ended links, even if this device never syncs again.
     pub(crate) async fn publish_after<T>(
         &self,
         work: impl Future<Output = Result<T>>,
@@ -196,11 +197,11 @@ impl AccountSync {
         }
     }
 
-    /// Closes the carry spaces that no current subscription uses. These remain after a device leaves
-    /// an unreachable host, or after two devices subscribe concurrently.
+    /// Closes the carry spaces that no current subscription uses. These remain after a device
+    /// leaves an unreachable host, or after two devices subscribe concurrently.
     ///
-    /// Closing a carry space ends its subscription, so a missing address is not enough. The device on
-    /// which the user leaves the host also removes the carrier. Without that removal, this call
+    /// Closing a carry space ends its subscription, so a missing address is not enough. The device
+    /// on which the user leaves the host also removes the carrier. Without that removal, this call
     /// [restores an address](AccountSync::restore_address) instead.
     pub(crate) async fn close_unused_carry_spaces(&self) -> Result<()> {
         let Some(registry) = self.spaces.registry()? else {
@@ -269,8 +270,8 @@ impl AccountSync {
         Ok(())
     }
 
-    /// Registers the address at which this device syncs `carry` again, and tells the user. A subscription
-    /// loses all of its addresses if devices concurrently leave different ones.
+    /// Registers the address at which this device syncs `carry` again, and tells the user. A
+    /// subscription loses all of its addresses if devices concurrently leave different ones.
     pub(crate) async fn restore_address(&self, carry: &SpaceEntry) -> Result<()> {
         let Some(node) = carry.nodes.first() else {
             return Ok(());
@@ -280,7 +281,8 @@ impl AccountSync {
         };
 
         let registry = self.spaces.open_registry()?;
-        // The account now uses a host with another key at this address. Do not overwrite its record.
+        // The account now uses a host with another key at this address. Do not overwrite its
+        // record.
         if registry
             .read(|registry| find_host(registry, &origin))?
             .is_some()
@@ -302,7 +304,8 @@ impl AccountSync {
         if let Err(error) = self.host_status(&host).await {
             self.spaces.notify(Notice::Failed(error));
         }
-        // Upload the record now, so that the account's other devices never find the subscription without an address.
+        // Upload the record now, so that the account's other devices never find the subscription
+        // without an address.
         if let Err(error) = Box::pin(self.fetch_registry(node)).await {
             self.spaces.notify(Notice::Failed(error));
         }
@@ -390,7 +393,8 @@ impl AccountSync {
         Box::pin(self.transfers.warnings().check_subscriptions()).await?;
 
         let mut pass_age = PassAge::Established;
-        // Reload the list each time: syncing the registry may reveal a host added by another device.
+        // Reload the list each time: syncing the registry may reveal a host added by another
+        // device.
         let mut updated = BTreeSet::new();
         let mut has_failed = false;
         while let Some(host) = self.next_host(&updated)? {
@@ -440,7 +444,8 @@ impl AccountSync {
         self.exchange(&registry, &node, PassAge::Established).await
     }
 
-    /// Brings a carry space's passes and links up to date. Returns whether a pass is new or has changed.
+    /// Brings a carry space's passes and links up to date. Returns whether a pass is new or has
+    /// changed.
     fn write_passes(&self, registry: &Replica, carry: &mut Replica) -> Result<bool> {
         let now = UnixTime::now();
         let memberships = memberships::list(registry, now).into_iter();

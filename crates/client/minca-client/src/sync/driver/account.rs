@@ -1,4 +1,5 @@
-//! The account's part of the background task: its list of spaces, its passes, its links and its hosts' notices.
+//! The account's part of the background task: its list of spaces, its passes, its links and its
+//! hosts' notices.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -134,8 +135,9 @@ async fn sync(account: &AccountSync, open: Vec<OpenSpace>) -> Result<PassAge> {
     account.publish_after(followed).await
 }
 
-/// Notices at once when another device changes the account registry, for example by joining a space. It
-/// follows the registry in a copy in memory, because the account's sync connects the one on disk.
+/// Notices at once when another device changes the account registry, for example by joining a
+/// space. It follows the registry in a copy in memory, because the account's sync connects the one
+/// on disk.
 pub(super) struct RegistryListener {
     replica: Replica,
     session: Session,
@@ -163,7 +165,8 @@ impl RegistryListener {
         self.session.visit_other_hosts(&mut self.replica)
     }
 
-    /// Is ready after each step of the session. Failures are ignored, because the account's sync reports them.
+    /// Is ready after each step of the session. Failures are ignored, because the account's sync
+    /// reports them.
     pub(super) fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.session
             .poll_event(context, &mut self.replica)

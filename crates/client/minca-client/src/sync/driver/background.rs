@@ -41,7 +41,8 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         let _runtime = self.runtime.enter();
-        // The task would drop the driver only later, but the caller may open the directory again at once.
+        // The task would drop the driver only later, but the caller may open the directory again at
+        // once.
         *self.driver.lock() = None;
         self.task.abort();
     }
@@ -121,8 +122,8 @@ impl Background {
         }
     }
 
-    /// Waits until a host has the space's `revision`, and returns `true`. Returns `false` if the task does not sync
-    /// the space.
+    /// Waits until a host has the space's `revision`, and returns `true`. Returns `false` if the
+    /// task does not sync the space.
     pub(crate) async fn until_delivered(&self, space: ContentId, revision: u64) -> bool {
         loop {
             let changed = self.board.changed();
@@ -135,7 +136,8 @@ impl Background {
         }
     }
 
-    /// Starts a transfer. It ends without a result if the task does not sync the space, or stops doing so.
+    /// Starts a transfer. It ends without a result if the task does not sync the space, or stops
+    /// doing so.
     pub(crate) fn transfer(&self, space: ContentId, request: FileRequest) -> PendingTransfer {
         let (reply, pending) = Reply::channel();
         self.board.send(Command::Transfer(space, request, reply));

@@ -1,4 +1,5 @@
-//! [`Board`], through which the app's calls and the background task communicate without waiting for each other.
+//! [`Board`], through which the app's calls and the background task communicate without waiting for
+//! each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
@@ -10,8 +11,9 @@ use tokio::sync::Notify;
 
 use crate::sync::space::{FileRequest, Reply};
 
-/// The state of a space's background connection, from [`SpaceHandle::sync_state`](crate::SpaceHandle::sync_state).
-/// Writes are kept on the device in every state except `Failed`.
+/// The state of a space's background connection, from
+/// [`SpaceHandle::sync_state`](crate::SpaceHandle::sync_state). Writes are kept on the device in
+/// every state except `Failed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SyncState {
@@ -27,11 +29,14 @@ pub enum SyncState {
     Denied,
     /// Records or files are in transit.
     Syncing,
-    /// The host answers, but does not accept everything. See [`Event::Stalled`](crate::Event::Stalled).
+    /// The host answers, but does not accept everything. See
+    /// [`Event::Stalled`](crate::Event::Stalled).
     Stalled,
-    /// The host has all of this device's writes and files, and this device has all of the host's records.
+    /// The host has all of this device's writes and files, and this device has all of the host's
+    /// records.
     Synced,
-    /// The space cannot be read or written on this device. See [`Event::Failed`](crate::Event::Failed).
+    /// The space cannot be read or written on this device. See
+    /// [`Event::Failed`](crate::Event::Failed).
     Failed,
 }
 

@@ -44,7 +44,8 @@ pub(super) struct Driver {
     has_started: bool,
     alarm: Alarm,
     transfers: Arc<Transfers>,
-    /// This field must stay last, so that the folder is unlocked only after the replicas are closed.
+    /// This field must stay last, so that the folder is unlocked only after the replicas are
+    /// closed.
     spaces: Arc<Spaces>,
 }
 
@@ -128,7 +129,8 @@ impl Driver {
         }
     }
 
-    /// Returns when the next round is due, unless a connection, a write or the folder wakes the task earlier.
+    /// Returns when the next round is due, unless a connection, a write or the folder wakes the
+    /// task earlier.
     fn poll_round(&mut self, context: &mut Context<'_>, now: Instant) -> Option<Instant> {
         let account_outcome = self.account.poll_finished(context);
         if let Poll::Ready(pass_age) = account_outcome {

@@ -84,7 +84,8 @@ pub(super) struct SyncedSpace {
     reported_sync: ReportedSync,
     /// See [`Status::delivered`].
     delivered: Option<u64>,
-    /// The hosts whose denial is reported after the account's next sync, unless that brings them a pass.
+    /// The hosts whose denial is reported after the account's next sync, unless that brings them a
+    /// pass.
     unreported_denials: BTreeSet<String>,
     /// The hosts whose denial was reported, and that have not been in sync since.
     denied_by: BTreeSet<String>,
@@ -185,7 +186,8 @@ impl SyncedSpace {
         self.new_entry = Some(entry.clone());
     }
 
-    /// Adds a transfer, which fails after `timeout` without progress. Drops an upload to a host that the session lacks.
+    /// Adds a transfer, which fails after `timeout` without progress. Drops an upload to a host
+    /// that the session lacks.
     pub(super) fn request(&mut self, request: FileRequest, timeout: Duration, reply: Reply) {
         match &request {
             FileRequest::Upload(_, url)
@@ -216,7 +218,8 @@ impl SyncedSpace {
         self.sync.request_maintenance();
     }
 
-    /// Reports a missing host and the denials that remain. Call this once no sync of the account is due.
+    /// Reports a missing host and the denials that remain. Call this once no sync of the account is
+    /// due.
     pub(super) fn report_refusals(&mut self, spaces: &Spaces) {
         let space = self.id;
         let has_host = |entry: &SpaceEntry| !entry.nodes.is_empty();
@@ -235,7 +238,8 @@ impl SyncedSpace {
         }
     }
 
-    /// Does the work that is due, unless a call uses the space. Returns whether the replica has changed.
+    /// Does the work that is due, unless a call uses the space. Returns whether the replica has
+    /// changed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>, turn: &mut Turn<'_>) -> Result<bool> {
         self.is_folder_due |= turn.is_folder_due;
         if self.replica.is_claimed(context.waker()) {
@@ -279,7 +283,8 @@ impl SyncedSpace {
         self.delivered = None;
     }
 
-    /// Returns the state of the delivery, and whether one of the app's downloads has completed a file.
+    /// Returns the state of the delivery, and whether one of the app's downloads has completed a
+    /// file.
     fn step(
         &mut self,
         turn: &mut Turn<'_>,
@@ -308,7 +313,8 @@ impl SyncedSpace {
         if let Some(written) = progress.written {
             let has_new_key = std::mem::replace(&mut self.key_id, key_id(replica)) != self.key_id;
             if written > 0 || has_new_key {
-                // The account's hosts and other devices need the new key. The account's sync also ends the links.
+                // The account's hosts and other devices need the new key. The account's sync also
+                // ends the links.
                 turn.account.request();
             }
         }
@@ -340,7 +346,8 @@ impl SyncedSpace {
             }
         }
 
-        // The app may have written since the step, and the next hello must not find those versions unsent.
+        // The app may have written since the step, and the next hello must not find those versions
+        // unsent.
         self.session.send_changes(replica)?;
 
         if let Poll::Ready(event) = turn
@@ -403,7 +410,8 @@ impl SyncedSpace {
         is_responsive
     }
 
-    /// Reports the state of the delivery. Returns whether the connected host has all that it accepts.
+    /// Reports the state of the delivery. Returns whether the connected host has all that it
+    /// accepts.
     fn report_delivery(
         &mut self,
         delivery: DeliveryStatus,

@@ -23,20 +23,23 @@ use crate::reports::{ClientError, Result, parse_node_url};
 /// processes within seconds.
 pub(crate) const HOSTING_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The first delay while a host is about to start hosting a space. The time waited then doubles with each attempt.
+/// The first delay while a host is about to start hosting a space. The time waited then doubles
+/// with each attempt.
 const FIRST_ADMISSION_RETRY: Duration = Duration::from_millis(250);
 
 /// The longest interval between hellos (05 §6.2).
 const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 
-/// While the records differ, a hello is sent after this long without a message. The delay then doubles.
+/// While the records differ, a hello is sent after this long without a message. The delay then
+/// doubles.
 const FIRST_HELLO_RETRY: Duration = Duration::from_secs(2);
 
 /// The shortest interval between visits to a host.
 const VISIT_INTERVAL: Duration = Duration::from_secs(20);
 
-/// A host is visited after this long even if nothing has changed here, because it may have other devices' writes.
-/// Each space adds up to `MAX_PULL_OFFSET`, which spreads the connections of an account's spaces.
+/// A host is visited after this long even if nothing has changed here, because it may have other
+/// devices' writes. Each space adds up to `MAX_PULL_OFFSET`, which spreads the connections of an
+/// account's spaces.
 const PULL_INTERVAL: Duration = Duration::from_secs(180);
 const MAX_PULL_OFFSET: Duration = Duration::from_secs(120);
 
@@ -46,11 +49,12 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// A connection attempt. It does not borrow the replica.
 type Dial = BoxFuture<'static, Result<Handshake>>;
 
-/// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and reconnects
-/// with backoff and jitter, to the host that can be tried soonest.
+/// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and
+/// reconnects with backoff and jitter, to the host that can be tried soonest.
 ///
-/// Most apps want [`Client::start_syncing`](crate::Client::start_syncing), which runs a session for each space. Use a session directly to
-/// keep the [`Replica`] in your own loop. Pass the same replica to every call.
+/// Most apps want [`Client::start_syncing`](crate::Client::start_syncing), which runs a session for
+/// each space. Use a session directly to keep the [`Replica`] in your own loop. Pass the same
+/// replica to every call.
 pub struct Session {
     hosts: Vec<Host>,
     /// The index of the host that is connected, or is tried next.
@@ -58,7 +62,8 @@ pub struct Session {
     /// The index of the host that [`move_to_next_host`](Session::move_to_next_host) last dialed.
     last_move: usize,
     state: State,
-    /// In this period, a host that does not serve the space is asked again early, and is not reported.
+    /// In this period, a host that does not serve the space is asked again early, and is not
+    /// reported.
     admission: Option<Range<Instant>>,
     connection_count: u64,
     alarm: Alarm,
@@ -148,8 +153,8 @@ impl Session {
         }
     }
 
-    /// Returns the open connection, for example to transfer a file. Pass an error that ends the connection to
-    /// [`fail`](Session::fail).
+    /// Returns the open connection, for example to transfer a file. Pass an error that ends the
+    /// connection to [`fail`](Session::fail).
     pub fn connection(&mut self) -> Option<&mut Connection> {
         match &mut self.state {
             State::Connected(link) => Some(&mut link.connection),
@@ -172,15 +177,16 @@ impl Session {
         self.hosts = urls.into_iter().map(Host::new).collect();
     }
 
-    /// Queues versions that this device has written. Without a connection, the next one finds them itself.
+    /// Queues versions that this device has written. Without a connection, the next one finds them
+    /// itself.
     pub fn send(&mut self, replica: &mut Replica, versions: &[Version]) {
         if let Some(connection) = self.connection() {
             connection.queue_versions(replica, versions);
         }
     }
 
-    /// Queues a hello, so that the host finds versions that came from elsewhere, such as a mirror. The status
-    /// is not [`SyncStatus::Level`] again until the host has answered.
+    /// Queues a hello, so that the host finds versions that came from elsewhere, such as a mirror.
+    /// The status is not [`SyncStatus::Level`] again until the host has answered.
     pub fn announce(&mut self, replica: &mut Replica) {
         if let Some(connection) = self.connection() {
             connection.announce(replica);
@@ -225,7 +231,8 @@ impl Session {
         })
     }
 
-    /// Drops the connection to a host that this device does not accept, and schedules the next attempt.
+    /// Drops the connection to a host that this device does not accept, and schedules the next
+    /// attempt.
     pub(crate) fn refuse(&mut self, replica: &mut Replica, error: ClientError) -> Disconnection {
         self.abort(replica);
         self.schedule_retry(error, DisconnectReason::UntrustedNode)
@@ -239,13 +246,14 @@ impl Session {
         self.detach();
     }
 
-    /// Drops the connection of a replica that was closed, so that the session can continue with a reopened
-    /// one. The backoff is kept.
+    /// Drops the connection of a replica that was closed, so that the session can continue with a
+    /// reopened one. The backoff is kept.
     pub fn detach(&mut self) {
         self.state = State::Waiting;
     }
 
-    /// Queues the versions that the replica has written, or has read from a mirror, since the last call.
+    /// Queues the versions that the replica has written, or has read from a mirror, since the last
+    /// call.
     pub(crate) fn send_changes(&mut self, replica: &mut Replica) -> Result<()> {
         let unsent = replica.take_unsent()?;
         self.send(replica, &unsent);
@@ -321,7 +329,8 @@ impl Session {
         }
     }
 
-    /// Declares that the hosts have just received the space's pass, and will admit this device within `patience`.
+    /// Declares that the hosts have just received the space's pass, and will admit this device
+    /// within `patience`.
     pub(crate) fn expect_admission(&mut self, patience: Duration) {
         let now = Instant::now();
         self.admission = Some(now..now + patience);
@@ -361,7 +370,8 @@ impl Session {
         }
     }
 
-    /// Starts a move to the host with this node URL. If that host is backing off, returns when to call this again.
+    /// Starts a move to the host with this node URL. If that host is backing off, returns when to
+    /// call this again.
     pub(crate) fn move_to(&mut self, url: &str, replica: &mut Replica) -> Option<Instant> {
         let index = self
             .hosts
@@ -385,9 +395,9 @@ impl Session {
         }
     }
 
-    /// Starts a move to a later host that lacks changes or is due for a pull, or else back to an earlier one.
-    /// Every host thus gets every change, and devices meet again after a failover. Call this once the connected
-    /// host has all that it accepts. Returns when to call it again.
+    /// Starts a move to a later host that lacks changes or is due for a pull, or else back to an
+    /// earlier one. Every host thus gets every change, and devices meet again after a failover.
+    /// Call this once the connected host has all that it accepts. Returns when to call it again.
     pub(crate) fn visit_other_hosts(&mut self, replica: &mut Replica) -> Option<Instant> {
         let State::Connected(link) = &mut self.state else {
             return None;
@@ -594,7 +604,8 @@ impl Link {
 
         let progress_at = self.connection.progress_at();
         let result = ready!(self.connection.poll_step(context, replica));
-        // A host that limits the rate accepts a part after each hello, so progress ends the backoff.
+        // A host that limits the rate accepts a part after each hello, so progress ends the
+        // backoff.
         if self.connection.progress_at() > progress_at {
             self.hellos.retry = None;
         }

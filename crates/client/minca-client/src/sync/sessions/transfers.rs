@@ -75,7 +75,8 @@ impl Transfers {
         &self.spaces
     }
 
-    /// Polls a session. It pins a host at the first contact, and adds the account's warnings to a denial.
+    /// Polls a session. It pins a host at the first contact, and adds the account's warnings to a
+    /// denial.
     pub(crate) fn poll_session(
         &self,
         context: &mut Context<'_>,
@@ -107,8 +108,8 @@ impl Transfers {
         Poll::Ready(Ok(event))
     }
 
-    /// If `node` has no pin, pins it to `did` in the space's entry. If the space knows `did` at another address,
-    /// removes `node` instead, and fails.
+    /// If `node` has no pin, pins it to `did` in the space's entry. If the space knows `did` at
+    /// another address, removes `node` instead, and fails.
     fn pin_host(&self, space: ContentId, node: &str, did: Did) -> Result<()> {
         let url = parse_node_url(node)?;
         if url.pin().is_some() {
@@ -125,10 +126,12 @@ impl Transfers {
         checked
     }
 
-    /// Returns whether the host at `url`, which has just denied access, refuses this account for good.
+    /// Returns whether the host at `url`, which has just denied access, refuses this account for
+    /// good.
     ///
-    /// A host has one close code for a space that it lacks, and for a device that it bars. It welcomes a new key only in the
-    /// second case, and then closes the connection unless that key's note names a member (04 §6.3).
+    /// A host has one close code for a space that it lacks, and for a device that it bars. It
+    /// welcomes a new key only in the second case, and then closes the connection unless that key's
+    /// note names a member (04 §6.3).
     pub(crate) async fn has_lost_access(&self, replica: &SharedReplica, url: &str) -> Result<bool> {
         let (space, is_known, is_empty) = replica.read(|replica| {
             let is_known = replica.has_lost_access(&[url.to_owned()]);
@@ -242,7 +245,8 @@ pub(crate) async fn close_with<T>(
     })
 }
 
-/// Downloads a space's access history into memory, on a new device of `account`. `timeout` defaults to 60 s.
+/// Downloads a space's access history into memory, on a new device of `account`. `timeout` defaults
+/// to 60 s.
 pub(crate) async fn fetch_access_history(
     space: Space,
     account: &Account,

@@ -33,8 +33,8 @@ pub(crate) enum Step<T> {
     Wait(Option<Instant>),
 }
 
-/// One call's exchange with one host. Its connection is new, because an existing one counts as level while a write is
-/// unread, as after a suspend (decision 0052).
+/// One call's exchange with one host. Its connection is new, because an existing one counts as
+/// level while a write is unread, as after a suspend (decision 0052).
 pub(crate) struct Visit<'a> {
     transfers: &'a Transfers,
     replica: &'a Claim,
@@ -64,7 +64,8 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Calls `step` before each of the session's events, until it is done. An error of `step` keeps the connection.
+    /// Calls `step` before each of the session's events, until it is done. An error of `step` keeps
+    /// the connection.
     ///
     /// A lost connection is an error, unless it has made progress. `step` then continues on a new
     /// connection, and must not rely on what it has sent or learned on the old one.
@@ -90,7 +91,8 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Runs the session until its status satisfies `is_done`, and fails if that makes no progress for the timeout.
+    /// Runs the session until its status satisfies `is_done`, and fails if that makes no progress
+    /// for the timeout.
     pub(crate) async fn until(&mut self, is_done: fn(SyncStatus) -> bool) -> Result<()> {
         self.until_replica(|session, replica| session.status(replica).is_some_and(is_done))
             .await

@@ -61,8 +61,8 @@ impl HostWarnings {
         Ok(())
     }
 
-    /// Like [`check_subscriptions`](HostWarnings::check_subscriptions), for a space that `node` hosts for
-    /// someone else or under the space's own subscription.
+    /// Like [`check_subscriptions`](HostWarnings::check_subscriptions), for a space that `node`
+    /// hosts for someone else or under the space's own subscription.
     ///
     /// # Errors
     /// [`ClientError`] if the account's registry cannot be read.
@@ -123,7 +123,8 @@ impl HostWarnings {
         }
     }
 
-    /// Whether a warning only announces the deletion of spaces that the account has retired on purpose.
+    /// Whether a warning only announces the deletion of spaces that the account has retired on
+    /// purpose.
     fn is_about_retired_spaces(&self, warning: &Warning) -> bool {
         let Warning::Ending(StatedNotice { notice, spaces }) = warning else {
             return false;
@@ -147,7 +148,8 @@ impl HostWarnings {
         known.any(|known| known.origin == origin && known.space.is_none() && is_end(&known.warning))
     }
 
-    /// If `error` is a denial of admission by `node`, adds what the account's own warnings say about it.
+    /// If `error` is a denial of admission by `node`, adds what the account's own warnings say
+    /// about it.
     pub(crate) fn explain_denial(
         &self,
         node: &str,
@@ -207,7 +209,8 @@ impl HostWarnings {
                 .is_ok_and(|entries| entries.iter().any(is_carry_space))
     }
 
-    /// Adds a notice for each of the space's hosts at which the space has a monthly payment of its own.
+    /// Adds a notice for each of the space's hosts at which the space has a monthly payment of its
+    /// own.
     pub(crate) async fn report_renewals(&self, space: ContentId, nodes: &[String]) {
         for node in nodes {
             if let Some((origin, status)) = space_status(node, space).await
@@ -219,7 +222,8 @@ impl HostWarnings {
     }
 }
 
-/// [`ClientError::Offline`] if `node` retains `space` without serving it, or [`ClientError::Deleted`].
+/// [`ClientError::Offline`] if `node` retains `space` without serving it, or
+/// [`ClientError::Deleted`].
 pub(crate) async fn offline_error(node: &str, space: ContentId) -> Option<ClientError> {
     let (origin, status) = space_status(node, space).await?;
     let Some(notice) = status.offline else {
@@ -235,8 +239,8 @@ pub(crate) async fn offline_error(node: &str, space: ContentId) -> Option<Client
     })
 }
 
-/// Returns whether the host of `node` states about the same time as this device's clock. With a wrong clock, the
-/// device's note is invalid, and the host takes the device for a stranger.
+/// Returns whether the host of `node` states about the same time as this device's clock. With a
+/// wrong clock, the device's note is invalid, and the host takes the device for a stranger.
 pub(super) async fn has_same_time(node: &str, space: ContentId) -> bool {
     if is_simulated(node) {
         return true;
@@ -259,7 +263,8 @@ async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> 
     Some((origin, response.status))
 }
 
-/// Returns whether `node` is the host of in-memory clients, which shares their clock and has no hosting API.
+/// Returns whether `node` is the host of in-memory clients, which shares their clock and has no
+/// hosting API.
 fn is_simulated(node: &str) -> bool {
     let uri = origin_of(node).and_then(|origin| origin.parse().ok());
     uri.is_some_and(|uri| memory_host::is_address(&uri))

@@ -1,7 +1,8 @@
 //! Decides which of a replica's revisions the connected host has, with all of its files.
 //!
-//! A device that writes without pause is never level with its host. The delivery therefore sets itself a goal: the
-//! versions and files that the host lacks at one moment. It sets the next goal once that one is reached.
+//! A device that writes without pause is never level with its host. The delivery therefore sets
+//! itself a goal: the versions and files that the host lacks at one moment. It sets the next goal
+//! once that one is reached.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -26,7 +27,8 @@ const MAX_STALLED_PROBE_DELAY: Duration = Duration::from_secs(30);
 pub(crate) enum FileScope {
     /// Those that the host has not confirmed, including later ones.
     Unconfirmed,
-    /// All that exist when the download of the versions ends. A host may have deleted a file that it confirmed.
+    /// All that exist when the download of the versions ends. A host may have deleted a file that
+    /// it confirmed.
     All,
     /// Like `All`, except for these and for those that this device lacks.
     Except(HashSet<FileId>),
@@ -39,8 +41,8 @@ pub(crate) enum FileScope {
 pub(crate) struct DeliveryStatus {
     /// The latest revision of the store that the host is known to have, with its files.
     pub(crate) delivered: Option<u64>,
-    /// The time of the last progress, or `None` if nothing is in transit. A host refuses by withholding its
-    /// acknowledgement, so only a time without progress shows a refusal.
+    /// The time of the last progress, or `None` if nothing is in transit. A host refuses by
+    /// withholding its acknowledgement, so only a time without progress shows a refusal.
     pub(crate) waiting_since: Option<Instant>,
     /// The number of versions that the host has not acknowledged.
     pub(crate) versions: usize,
@@ -80,8 +82,8 @@ impl Delivery {
         }
     }
 
-    /// Records the host's confirmations of files, and asks about the other files if that is due. The replica's changes
-    /// must have been queued.
+    /// Records the host's confirmations of files, and asks about the other files if that is due.
+    /// The replica's changes must have been queued.
     pub(super) fn check(
         &mut self,
         scope: &FileScope,
@@ -175,7 +177,8 @@ impl Delivery {
 
 /// The files that the host has yet to confirm, and the probes that ask about them.
 struct AwaitedFiles {
-    /// Whether this device had each file when it was listed. The largest files are the likeliest not to fit.
+    /// Whether this device had each file when it was listed. The largest files are the likeliest
+    /// not to fit.
     by_size: BTreeMap<(u64, FileId), bool>,
     /// The store's revision and the length of the access history at the last listing.
     listed_at: Option<(u64, usize)>,
@@ -237,7 +240,8 @@ impl AwaitedFiles {
         self.probe_soon(now);
     }
 
-    /// Records the answers once all have arrived, or the next probes are due. Returns the files that are settled.
+    /// Records the answers once all have arrived, or the next probes are due. Returns the files
+    /// that are settled.
     fn collect_answers(
         &mut self,
         node: Did,
@@ -274,7 +278,8 @@ impl AwaitedFiles {
         Ok(settled)
     }
 
-    /// Asks about the smallest files if that is due. Returns those of them that no standing version references.
+    /// Asks about the smallest files if that is due. Returns those of them that no standing version
+    /// references.
     fn ask(
         &mut self,
         connection: &mut Connection,

@@ -134,7 +134,8 @@ struct Job {
 }
 
 impl Job {
-    /// If a failed visit leaves a request without a result, that request's call starts another visit.
+    /// If a failed visit leaves a request without a result, that request's call starts another
+    /// visit.
     async fn run(self) {
         let mut downloader = Downloader::new();
         if let Err(error) = self.visit(&mut downloader).await {

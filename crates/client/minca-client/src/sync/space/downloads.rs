@@ -1,8 +1,9 @@
 //! [`Downloader`], which fetches whole files and ranges for the app and for replication (05 §16.6).
 //!
-//! The app's requests come first, and a shorter request comes before a longer one. Requests for one file take turns.
-//! The oldest request for several chunks always has a turn, so that shorter ones cannot starve it.
-//! A request that loses its turn keeps the chunks that are in transit, so no chunk is downloaded twice.
+//! The app's requests come first, and a shorter request comes before a longer one. Requests for one
+//! file take turns. The oldest request for several chunks always has a turn, so that shorter ones
+//! cannot starve it. A request that loses its turn keeps the chunks that are in transit, so no
+//! chunk is downloaded twice.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,18 +24,19 @@ use crate::sync::sessions::Session;
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(4);
 
-/// A record arrives before its host has fetched the file from the writer. The session therefore moves to
-/// another host for a missing file only once the retry delay has grown to this.
+/// A record arrives before its host has fetched the file from the writer. The session therefore
+/// moves to another host for a missing file only once the retry delay has grown to this.
 const MOVE_AT_DELAY: Duration = Duration::from_secs(1);
 
-/// The connection stays reserved for the app for this long after a download. The app's next range would otherwise
-/// wait behind the chunks that replication has requested in between.
+/// The connection stays reserved for the app for this long after a download. The app's next range
+/// would otherwise wait behind the chunks that replication has requested in between.
 const RESERVATION: Duration = Duration::from_millis(250);
 
 /// Who waits for a download. This decides its priority, and what a host's failure means.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// The app, during a background sync. The hosts are asked again until this long has passed without progress.
+    /// The app, during a background sync. The hosts are asked again until this long has passed
+    /// without progress.
     App(Duration),
     /// The app, in a visit to one host. The first failure is the result.
     Visit,
@@ -48,12 +50,14 @@ pub(super) struct Downloader {
     requests: Vec<Request>,
     /// The number of requests that have been added.
     pushed: u64,
-    /// When any of the app's downloads last made progress. They compete for one connection, so this counts for all.
+    /// When any of the app's downloads last made progress. They compete for one connection, so this
+    /// counts for all.
     progress_at: Instant,
     /// Whether the connected host is being asked for one of the app's files.
     is_fetching_for_app: bool,
     reserved_until: Option<Instant>,
-    /// When the failed downloads are tried again. They are retried together, so that each asks every host.
+    /// When the failed downloads are tried again. They are retried together, so that each asks
+    /// every host.
     retry_at: Option<Instant>,
     retry_delay: Duration,
     /// The number of the session's connection at the last poll.
@@ -70,7 +74,8 @@ struct Request {
     requested_at: Instant,
     /// The number of the first connection on which the request has waited.
     first_connection: Option<u64>,
-    /// While this request has its turn: the number of chunks that the file's fetch had received at the last poll.
+    /// While this request has its turn: the number of chunks that the file's fetch had received at
+    /// the last poll.
     turn: Option<usize>,
     received: usize,
     /// The failure since the last retry or new connection, if any.
@@ -104,7 +109,8 @@ impl Downloader {
         }
     }
 
-    /// Adds a download of `chunks`, or of the whole file. The next [`poll`](Downloader::poll) starts it.
+    /// Adds a download of `chunks`, or of the whole file. The next [`poll`](Downloader::poll)
+    /// starts it.
     pub(super) fn push(
         &mut self,
         file: FileRef,
@@ -165,15 +171,16 @@ impl Downloader {
         self.progress_at = Instant::now();
     }
 
-    /// Starts, retries and answers requests. Returns whether the app has completed a file. The session must be polled
-    /// afterwards.
+    /// Starts, retries and answers requests. Returns whether the app has completed a file. The
+    /// session must be polled afterwards.
     pub(super) fn poll(
         &mut self,
         session: &mut Session,
         replica: &mut Replica,
         now: Instant,
     ) -> bool {
-        // A new host is asked at once, because an upload would otherwise move the session on before the retry.
+        // A new host is asked at once, because an upload would otherwise move the session on before
+        // the retry.
         let number = session.connection_count();
         let is_new_connection = std::mem::replace(&mut self.connection_number, number) != number;
         if self.retry_at.take_if(|time| *time <= now).is_some() || is_new_connection {
@@ -246,11 +253,13 @@ impl Downloader {
         has_completed
     }
 
-    /// Returns when the next [`poll`](Downloader::poll) is due, if the session has no event earlier.
+    /// Returns when the next [`poll`](Downloader::poll) is due, if the session has no event
+    /// earlier.
     pub(super) fn next_poll(&self, now: Instant) -> Option<Instant> {
         let requests = self.requests.iter();
         let deadlines = requests.filter_map(|request| self.deadline(request));
-        // A request that has outlived its deadline is being fetched, so the session reports its end.
+        // A request that has outlived its deadline is being fetched, so the session reports its
+        // end.
         let deadlines = deadlines.filter(|time| *time > now);
         let released_at = self.reserved_until.filter(|_| !self.is_fetching_for_app);
         deadlines.chain(self.retry_at).chain(released_at).min()
@@ -354,7 +363,8 @@ pub(crate) fn needs_download(replica: &mut Replica, file: FileRef) -> Result<boo
     Ok(!replica.sync_mut().files_mut().ensure_local(&file.id)?)
 }
 
-/// Reports a file as lost if this device added it, because the user would wait in vain for its upload.
+/// Reports a file as lost if this device added it, because the user would wait in vain for its
+/// upload.
 pub(crate) fn explain_failure(replica: &Replica, file: FileRef, error: ClientError) -> ClientError {
     let is_at_no_host = match &error {
         ClientError::NoHost => true,

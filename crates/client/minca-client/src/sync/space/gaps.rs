@@ -1,7 +1,7 @@
 //! Warns about the gaps in the writers' lines that a sync has not filled (05 §9).
 //!
-//! This client reconciles whole collections, which asks a host for every missing version. A separate `want`
-//! would find nothing more, and a host may leave it unanswered.
+//! This client reconciles whole collections, which asks a host for every missing version. A
+//! separate `want` would find nothing more, and a host may leave it unanswered.
 
 use std::collections::HashSet;
 use std::time::Duration;

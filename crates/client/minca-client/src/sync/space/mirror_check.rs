@@ -63,8 +63,8 @@ impl<'a> MirrorCheck<'a> {
         !self.mirrors.is_empty()
     }
 
-    /// Adds a replica that has just synced its mirrors. `is_current` is false if it could not reach its hosts.
-    /// If it `has_lost_access`, the mirrors need not have the files that it lacks.
+    /// Adds a replica that has just synced its mirrors. `is_current` is false if it could not reach
+    /// its hosts. If it `has_lost_access`, the mirrors need not have the files that it lacks.
     pub(crate) fn add(
         &mut self,
         replica: &Replica,
@@ -101,7 +101,8 @@ impl<'a> MirrorCheck<'a> {
         Ok(())
     }
 
-    /// Adds the registry, and saves the time for each space that a mirror has in full. Returns what the mirrors lack.
+    /// Adds the registry, and saves the time for each space that a mirror has in full. Returns what
+    /// the mirrors lack.
     pub(crate) fn finish(mut self) -> Result<Vec<IncompleteMirror>> {
         if !self.has_mirrors() {
             return Ok(Vec::new());

@@ -1,7 +1,7 @@
 //! Syncs one of the user's spaces with its hosts and mirrors.
 //!
-//! `steps` decides what a sync does. `single` runs those steps for a call, and the background task runs them without
-//! end. `reducer` reads and uploads for a change that takes access away.
+//! `steps` decides what a sync does. `single` runs those steps for a call, and the background task
+//! runs them without end. `reducer` reads and uploads for a change that takes access away.
 
 mod delivery;
 mod download_visits;

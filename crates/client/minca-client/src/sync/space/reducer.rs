@@ -1,5 +1,5 @@
-//! [`Reducer`], the one path of every reduction: it reads each place, checks and writes the change, and uploads it
-//! (decision 0053).
+//! [`Reducer`], the one path of every reduction: it reads each place, checks and writes the change,
+//! and uploads it (decision 0053).
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -27,20 +27,24 @@ const FORCED_WAIT: Duration = Duration::from_secs(15);
 
 /// Options for a call that takes access away, such as [`Members::remove`](crate::Members::remove).
 ///
-/// By default, the call reads every host and mirror, writes the change, uploads it and waits for the confirmation.
-/// It changes nothing if there is an [`Obstacle`].
+/// By default, the call reads every host and mirror, writes the change, uploads it and waits for
+/// the confirmation. It changes nothing if there is an [`Obstacle`].
 ///
-/// If the access is already gone, the call finishes the earlier change and uploads it. A revocation that withdraws more
-/// than the earlier one is written. The protocol allows no second removal or unassignment, so a stricter one fails.
+/// If the access is already gone, the call finishes the earlier change and uploads it. A revocation
+/// that withdraws more than the earlier one is written. The protocol allows no second removal or
+/// unassignment, so a stricter one fails.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReduceOptions {
-    /// Make the change despite any obstacle. The call still reads the hosts that answer, each for at most 15 s.
+    /// Make the change despite any obstacle. The call still reads the hosts that answer, each for
+    /// at most 15 s.
     pub force: bool,
-    /// Write the change before any download, as after a theft. The writes and joins that this device lacks are
-    /// then withdrawn. The call still uploads the change, and waits at most 15 s for each host.
+    /// Write the change before any download, as after a theft. The writes and joins that this
+    /// device lacks are then withdrawn. The call still uploads the change, and waits at most 15 s
+    /// for each host.
     pub skip_sync: bool,
-    /// Write no cutoff, so that all writes of the account or key are withdrawn. If any stand now, this needs `force`.
-    /// Records that they have edited lose their content, unless their earlier versions were retained.
+    /// Write no cutoff, so that all writes of the account or key are withdrawn. If any stand now,
+    /// this needs `force`. Records that they have edited lose their content, unless their earlier
+    /// versions were retained.
     pub withdraw_all_writes: bool,
 }
 
@@ -78,21 +82,23 @@ pub struct Reduced {
     /// The new versions in order: closed invites, the change itself, and a key change. After many
     /// concurrent joins, changes that only merge the access history's heads precede a closing.
     pub written: Vec<Version>,
-    /// Whether the access was already gone. The hosts are then listed by whether they have the earlier change.
+    /// Whether the access was already gone. The hosts are then listed by whether they have the
+    /// earlier change.
     pub is_repeat: bool,
-    /// The keys of the invites that the call has closed. [`Members::open_invites`](crate::Members::open_invites) lists
-    /// those that remain.
+    /// The keys of the invites that the call has closed.
+    /// [`Members::open_invites`](crate::Members::open_invites) lists those that remain.
     pub closed_invites: Vec<String>,
     /// The obstacles that [`ReduceOptions::force`] has overridden.
     pub overridden: Vec<Obstacle>,
-    /// The node URLs of the hosts that have confirmed the change. **Until a host has the change, it keeps accepting
-    /// writes that the change withdraws.**
+    /// The node URLs of the hosts that have confirmed the change. **Until a host has the change, it
+    /// keeps accepting writes that the change withdraws.**
     pub confirmed_by: Vec<String>,
     /// The other hosts' node URLs, each with the reason. The next sync uploads the change to them.
     pub unconfirmed_by: Vec<(String, ClientError)>,
 }
 
-/// A space whose places have been read for a reduction. Only this type writes a reduction for an app.
+/// A space whose places have been read for a reduction. Only this type writes a reduction for an
+/// app.
 pub(crate) struct Reducer<'a> {
     spaces: &'a Spaces,
     transfers: &'a Transfers,
@@ -182,7 +188,8 @@ impl<'a> Reducer<'a> {
         Err(ClientError::Obstructed(std::mem::take(&mut self.obstacles)))
     }
 
-    /// Adds what `reduction` would withdraw to the obstacles, and writes it if the [check](Reducer::check) passes.
+    /// Adds what `reduction` would withdraw to the obstacles, and writes it if the
+    /// [check](Reducer::check) passes.
     pub(crate) fn write(&mut self, reduction: &Reduction) -> Result<()> {
         let keep = if self.options.withdraw_all_writes {
             Keep::Nothing
@@ -244,7 +251,8 @@ impl<'a> Reducer<'a> {
         })
     }
 
-    /// Sends the new versions and the earlier changes to the mirrors and hosts, and waits for each host's confirmation.
+    /// Sends the new versions and the earlier changes to the mirrors and hosts, and waits for each
+    /// host's confirmation.
     pub(crate) async fn upload(self) -> Result<Reduced> {
         let mut reduced = Reduced {
             is_repeat: !self.earlier.is_empty(),
@@ -252,7 +260,8 @@ impl<'a> Reducer<'a> {
         };
         if reduced.is_repeat || !self.written.is_empty() {
             let mut hosts = self.hosts()?;
-            // The change is in the database, so the hosts must get it even if the data folder fails.
+            // The change is in the database, so the hosts must get it even if the data folder
+            // fails.
             let mirrored = self.replica.write(Replica::sync_mirrors);
             self.spaces.notify_all(mirrored.err().map(Notice::Failed));
             // A host that hangs must not delay the others.
@@ -274,7 +283,8 @@ impl<'a> Reducer<'a> {
         Ok(reduced)
     }
 
-    /// Returns whether the account subscribes at all of the space's hosts. No host says who else subscribes.
+    /// Returns whether the account subscribes at all of the space's hosts. No host says who else
+    /// subscribes.
     fn may_be_sole_subscriber(&self) -> Result<bool> {
         let hosts = self.hosts()?;
         self.spaces.read_registry(|registry| {
@@ -282,7 +292,8 @@ impl<'a> Reducer<'a> {
         })
     }
 
-    /// Returns whether an invite named one of the space's hosts, which suggests that another member subscribes there.
+    /// Returns whether an invite named one of the space's hosts, which suggests that another member
+    /// subscribes there.
     fn has_invited_host(&self) -> Result<bool> {
         let invited = self.spaces.folder().space(self.replica.id())?.invited_nodes;
         Ok(self
@@ -291,7 +302,8 @@ impl<'a> Reducer<'a> {
             .any(|url| invited.iter().any(|node| is_same_node(node, url))))
     }
 
-    /// Waits only for the acknowledgements, because a former member never becomes level with a host.
+    /// Waits only for the acknowledgements, because a former member never becomes level with a
+    /// host.
     async fn upload_to(&self, url: &str) -> Result<()> {
         let mut visit = Visit::new(self.transfers, self.replica, url, PassAge::Established);
         let mut queued = None;
@@ -301,7 +313,8 @@ impl<'a> Reducer<'a> {
                 return false;
             };
 
-            // A reconciliation could wait behind the writes of the member that the change is meant to stop.
+            // A reconciliation could wait behind the writes of the member that the change is meant
+            // to stop.
             let number = session.connection_count();
             queued.take_if(|(queued_on, _)| *queued_on != number);
             let (_, queued) = queued.get_or_insert_with(|| {
@@ -315,8 +328,9 @@ impl<'a> Reducer<'a> {
             });
 
             let confirmations = replica.store().confirmations();
-            // A repeat downloads the host's versions, because they may show that the account has joined again.
-            // No acknowledgement is recorded for another device's change, so only a reconciliation confirms it.
+            // A repeat downloads the host's versions, because they may show that the account has
+            // joined again. No acknowledgement is recorded for another device's change, so only a
+            // reconciliation confirms it.
             let status = session.status(replica);
             let is_checked = |id| {
                 status == Some(SyncStatus::Level)
@@ -338,7 +352,8 @@ impl<'a> Reducer<'a> {
             Err(error) if error.is_former_member() && self.replica.read(is_former_member)? => {
                 Ok(())
             }
-            // At its ceiling, a host stores the access changes but not the key boxes. Those stay pending.
+            // At its ceiling, a host stores the access changes but not the key boxes. Those stay
+            // pending.
             Err(ClientError::Sync {
                 source: ConnectionError::TimedOut { .. },
                 ..

@@ -1,5 +1,6 @@
-//! Schedules downloads that the app has not asked for: all files for a mirror, and otherwise those that
-//! one of several hosts lacks. [`Delivery`](super::delivery::Delivery) then serves them to the other hosts.
+//! Schedules downloads that the app has not asked for: all files for a mirror, and otherwise those
+//! that one of several hosts lacks. [`Delivery`](super::delivery::Delivery) then serves them to the
+//! other hosts.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -26,11 +27,13 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a new file's writer gets to upload it to all hosts.
 const UPLOAD_PERIOD: Duration = Duration::from_secs(60);
 
-/// Within these limits, the delay before a host is asked again is the time that the file has been absent.
+/// Within these limits, the delay before a host is asked again is the time that the file has been
+/// absent.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// The pause after a file could not be stored. Each attempt may download as much as the disk has room for.
+/// The pause after a file could not be stored. Each attempt may download as much as the disk has
+/// room for.
 const STORAGE_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
 /// The longest time for which downloads delay a visit to another host. They resume afterwards.
@@ -155,7 +158,8 @@ impl Replication {
         self.round.as_ref().is_some_and(Round::is_active) || self.absent.values().any(is_new)
     }
 
-    /// Returns when the next [`poll`](Replication::poll) is due, if the session has no event earlier.
+    /// Returns when the next [`poll`](Replication::poll) is due, if the session has no event
+    /// earlier.
     pub(super) fn next_poll(&self, now: Instant) -> Option<Instant> {
         let next_round = self.round.as_ref().and_then(Round::next_plan);
         self.paused_until.or(next_round).filter(|time| *time > now)
@@ -408,6 +412,7 @@ fn finish_fetch(
 #[derive(Default)]
 struct Answers {
     has_downloaded: bool,
-    /// Whether a file was found missing for the first time, so that the other hosts should be asked.
+    /// Whether a file was found missing for the first time, so that the other hosts should be
+    /// asked.
     has_found_missing: bool,
 }

@@ -1,4 +1,5 @@
-//! A request to transfer a file, and the channel through which its caller gets the progress and the result.
+//! A request to transfer a file, and the channel through which its caller gets the progress and the
+//! result.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! [`SingleSync`], which runs a space's sync until each host has failed, or has exchanged what existed at the call.
+//! [`SingleSync`], which runs a space's sync until each host has failed, or has exchanged what
+//! existed at the call.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -62,8 +63,9 @@ impl SingleSync {
         *self.scope.lock() = FileScope::Except(unawaited);
     }
 
-    /// Syncs a space with its mirrors, its hosts and `new_nodes`, and adds each host's result to `outcomes`.
-    /// `unfinished` gets the hosts that failed when only the downloads for a mirror were left.
+    /// Syncs a space with its mirrors, its hosts and `new_nodes`, and adds each host's result to
+    /// `outcomes`. `unfinished` gets the hosts that failed when only the downloads for a mirror
+    /// were left.
     pub(crate) async fn sync_space(
         &self,
         replica: &Claim,
@@ -196,7 +198,8 @@ impl SingleSync {
         .await
     }
 
-    /// Visits a host until `pending` has a result. `step` advances the transfer, and returns when it is due again.
+    /// Visits a host until `pending` has a result. `step` advances the transfer, and returns when
+    /// it is due again.
     async fn transfer(
         &self,
         replica: &Claim,
@@ -337,7 +340,8 @@ impl SingleSync {
 }
 
 impl Exchange<'_> {
-    /// Runs one step of the sync. Is done, with the host's DID, once the delivery has reached its first goal.
+    /// Runs one step of the sync. Is done, with the host's DID, once the delivery has reached its
+    /// first goal.
     fn step(&mut self, session: &mut Session, replica: &mut Replica) -> Result<Step<Did>> {
         let now = Instant::now();
         let progress = self.sync.step(session, replica, now)?;

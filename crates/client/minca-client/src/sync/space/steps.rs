@@ -1,5 +1,5 @@
-//! [`SpaceSync`], which decides when a space exchanges with its mirrors, downloads files, does its maintenance and
-//! counts as synced.
+//! [`SpaceSync`], which decides when a space exchanges with its mirrors, downloads files, does its
+//! maintenance and counts as synced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::reports::{Notice, Result};
 use crate::storage::StorageError;
 use crate::sync::sessions::Session;
 
-/// The sync of one space, for a single sync and for the background task alike. The caller owns the session, calls
-/// [`step`](SpaceSync::step) before each of its events, and decides when to stop.
+/// The sync of one space, for a single sync and for the background task alike. The caller owns the
+/// session, calls [`step`](SpaceSync::step) before each of its events, and decides when to stop.
 pub(crate) struct SpaceSync {
     scope: FileScope,
     has_mirror: bool,
@@ -169,7 +169,8 @@ impl SpaceSync {
         self.request_maintenance();
     }
 
-    /// Returns whether the connected host has yet to answer the first request for a file that this device needs.
+    /// Returns whether the connected host has yet to answer the first request for a file that this
+    /// device needs.
     pub(crate) fn is_downloading(&self) -> bool {
         self.replication.is_in_first_round()
     }
@@ -187,8 +188,9 @@ impl SpaceSync {
         self.replication.expects_files(now)
     }
 
-    /// Exchanges versions with the data folder and the mirrors. The space works without them, so only a failure of the
-    /// database is an error. [`take_folder_result`](SpaceSync::take_folder_result) returns the others.
+    /// Exchanges versions with the data folder and the mirrors. The space works without them, so
+    /// only a failure of the database is an error.
+    /// [`take_folder_result`](SpaceSync::take_folder_result) returns the others.
     pub(crate) fn sync_folder(&mut self, replica: &mut Replica) -> Result<()> {
         match replica.sync_mirrors() {
             Err(StorageError::Database(error)) => return Err(error.into()),
@@ -197,13 +199,14 @@ impl SpaceSync {
         Ok(())
     }
 
-    /// Takes the result of the last exchange with the data folder, if there was one since the last call.
+    /// Takes the result of the last exchange with the data folder, if there was one since the last
+    /// call.
     pub(crate) fn take_folder_result(&mut self) -> Option<Result<(), StorageError>> {
         self.folder_result.take()
     }
 
-    /// Brings the mirrors up to date, and adds the space to `check`. `is_current` is false if the `hosts` may have
-    /// further versions.
+    /// Brings the mirrors up to date, and adds the space to `check`. `is_current` is false if the
+    /// `hosts` may have further versions.
     pub(crate) fn check_mirrors(
         &mut self,
         replica: &mut Replica,
@@ -226,7 +229,8 @@ impl SpaceSync {
         )
     }
 
-    /// Returns whether the replica has all versions of the connected host, or of a mirror if the space has no host.
+    /// Returns whether the replica has all versions of the connected host, or of a mirror if the
+    /// space has no host.
     fn has_read_a_place(&self, session: &Session, replica: &Replica) -> bool {
         if session.host_count() > 0 {
             return session.has_all_versions(replica);
@@ -236,7 +240,8 @@ impl SpaceSync {
 
     /// Makes the writes that new versions call for, such as a key change, and returns their number.
     fn maintain(&mut self, replica: &mut Replica) -> usize {
-        // Opening the entry and the registry costs far more than a write, and only an access change affects them.
+        // Opening the entry and the registry costs far more than a write, and only an access change
+        // affects them.
         let mut written = Ok(Vec::new());
         if self.recorded_access == Some(access_state(replica)) {
             written = maintain_records(&self.spaces, replica);

@@ -51,8 +51,9 @@ impl Uploads {
         }
     }
 
-    /// Answers the requests that have ended, and moves the session to a host that a request names. While the session
-    /// `must_stay`, the requests for other hosts wait. Returns when the next poll is due.
+    /// Answers the requests that have ended, and moves the session to a host that a request names.
+    /// While the session `must_stay`, the requests for other hosts wait. Returns when the next poll
+    /// is due.
     pub(super) fn poll(
         &mut self,
         session: &mut Session,
@@ -141,7 +142,8 @@ impl Request {
         } else if replica.sync().files().is_damaged(&id) {
             Some(Err(ClientError::DamagedFile))
         } else if replica.files().standing_among(vec![id], true) != [self.file] {
-            // An access change may have withdrawn the record, and the host then never fetches its file.
+            // An access change may have withdrawn the record, and the host then never fetches its
+            // file.
             Some(Err(TransferError::Unreferenced.into()))
         } else if replica.sync().peer_has_file(&node, &id) {
             Some(Ok(()))

@@ -92,8 +92,8 @@ fn unforced_reduction_withdraws_nothing_confirmed(world: &World, step: &Transiti
     Ok(())
 }
 
-/// A record that loses its content on a device must have that content offered there. By induction over the steps, the
-/// offer lasts until the record has content again.
+/// A record that loses its content on a device must have that content offered there. By induction
+/// over the steps, the offer lasts until the record has content again.
 fn hidden_content_is_kept(world: &World, step: &Transition) -> Result<()> {
     let offers = step.before.lost_edits.iter();
     let hidden = offers.filter(|(_, cause)| *cause == LossCause::Hidden);
@@ -116,7 +116,8 @@ fn hidden_content_is_kept(world: &World, step: &Transition) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether `record` no longer stands, or a version of it may have stood when it arrived (02 §4.9).
+/// Returns whether `record` no longer stands, or a version of it may have stood when it arrived
+/// (02 §4.9).
 fn may_erase(world: &World, step: &Transition, record: &Record) -> bool {
     let after = Replay::of(&world.space, &[&step.after.versions]);
     if !after.stands(record.id) {
@@ -194,7 +195,8 @@ fn is_rival(versions: &Versions, edit: ContentId, write: ContentId) -> bool {
     })
 }
 
-/// A device may sign another device's content only if that content stands, or if the user selects it.
+/// A device may sign another device's content only if that content stands, or if the user selects
+/// it.
 fn only_the_signer_restores_unasked(world: &World, step: &Transition) -> Result<()> {
     if matches!(step.action, Action::Restore(_)) {
         return Ok(());
@@ -352,7 +354,8 @@ fn writes_of_remaining_members_are_shown(journal: &Journal, snapshots: &Snapshot
     Ok(())
 }
 
-/// Repeats cause no conflict, and a device does not ask its user about hidden content that it can repeat.
+/// Repeats cause no conflict, and a device does not ask its user about hidden content that it can
+/// repeat.
 fn only_necessary_edits_are_offered(world: &World, snapshots: &Snapshots) -> Result<()> {
     let journal = &world.journal;
     for (device, snapshot) in snapshots {

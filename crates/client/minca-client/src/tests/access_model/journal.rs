@@ -32,8 +32,9 @@ pub(super) struct UserReduction {
     pub(super) revoked_key: Option<Did>,
     /// Whether the account could no longer write afterwards, on the device that wrote the change.
     pub(super) ends_write_access: bool,
-    /// Whether the change skipped the sync, and took the only writing role that its device knew of. An assignment that arrives
-    /// during the upload is concurrent, so it does not let the account write throughout.
+    /// Whether the change skipped the sync, and took the only writing role that its device knew of.
+    /// An assignment that arrives during the upload is concurrent, so it does not let the account
+    /// write throughout.
     pub(super) takes_last_known_role: bool,
     /// The versions that a host had confirmed when the call began.
     pub(super) confirmed: BTreeSet<ContentId>,
@@ -65,7 +66,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Returns the writes that gave a record this content. Only deletes and restores can be several.
+    /// Returns the writes that gave a record this content. Only deletes and restores can be
+    /// several.
     pub(super) fn writes_of(&self, key: &str, content: &Content) -> Vec<&UserWrite> {
         let writes = self.writes.iter();
         writes
@@ -82,7 +84,8 @@ impl Journal {
                 .any(|later| later.replaced == write.content)
     }
 
-    /// Returns whether a user has restored the content of `write`, or other content while `write` showed no text.
+    /// Returns whether a user has restored the content of `write`, or other content while `write`
+    /// showed no text.
     pub(super) fn is_settled_by_restore(&self, write: &UserWrite) -> bool {
         self.writes.iter().any(|later| {
             later.is_restore
@@ -111,7 +114,8 @@ impl Journal {
         })
     }
 
-    /// Returns whether the author of `write` certainly kept a role and the key, and every cutoff was present.
+    /// Returns whether the author of `write` certainly kept a role and the key, and every cutoff
+    /// was present.
     pub(super) fn has_kept_access(&self, write: &UserWrite) -> bool {
         let user = write.device.user();
         let mut lost_roles = BTreeSet::new();

@@ -9,7 +9,8 @@ use super::checks::check_end;
 use super::steps::{Action, Device, RandomSteps, Step};
 use super::world::World;
 
-/// Gives every member the same three records: Alice's record 0, Bob's record 1 and Carol's record 2.
+/// Gives every member the same three records: Alice's record 0, Bob's record 1 and Carol's
+/// record 2.
 const PROLOGUE: [Step; 8] = [
     Step::On(Device::Laptop, Action::Create),
     Step::On(Device::BobPc, Action::Create),
@@ -49,8 +50,8 @@ pub(super) async fn check_sequence(start: &[Step], steps: &[Step]) {
 
 /// Checks every sequence of 1 to `max_length` different steps of `alphabet` after `start`.
 ///
-/// A sequence runs only if it has a reduction or an expiry. A sequence with a step that does not apply equals a shorter
-/// one, so it is not extended.
+/// A sequence runs only if it has a reduction or an expiry. A sequence with a step that does not
+/// apply equals a shorter one, so it is not extended.
 pub(super) async fn check_all_sequences(start: &[Step], alphabet: &[Step], max_length: usize) {
     let reduces = |step: &Step| matches!(step, Step::On(_, Action::Reduce(..)) | Step::ExpireLinks);
     let mut prefixes: Vec<Vec<Step>> = vec![Vec::new()];
@@ -75,7 +76,8 @@ pub(super) async fn check_all_sequences(start: &[Step], alphabet: &[Step], max_l
     println!("checked {count} sequences");
 }
 
-/// Checks `length` random steps after `start`. A failure also reports a subsequence that still fails.
+/// Checks `length` random steps after `start`. A failure also reports a subsequence that still
+/// fails.
 pub(super) async fn check_random_sequence(start: &[Step], seed: u64, length: usize) {
     let mut random = RandomSteps(seed);
     let mut steps = start.to_vec();

@@ -3,7 +3,8 @@
 use crate::ReduceOptions;
 use crate::network::memory_host::pair::Host;
 
-/// Alice is the founder and an editor. Bob is an editor. Carol is an editor and an admin. The guest starts outside.
+/// Alice is the founder and an editor. Bob is an editor. Carol is an editor and an admin. The guest
+/// starts outside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum User {
     Alice,
@@ -12,7 +13,8 @@ pub(super) enum User {
     Guest,
 }
 
-/// The laptop and the phone are Alice's. Bob's tablet lacks the space until he recovers his account on it.
+/// The laptop and the phone are Alice's. Bob's tablet lacks the space until he recovers his account
+/// on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Device {
     Laptop,
@@ -43,7 +45,8 @@ impl Device {
     }
 }
 
-/// A reader may write nothing, and the others every record. An admin may also remove members and take their roles.
+/// A reader may write nothing, and the others every record. An admin may also remove members and
+/// take their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RoleName {
     Editor,
@@ -130,7 +133,8 @@ pub(super) enum Step {
     Lose(Device),
 }
 
-/// A SplitMix64 generator, so that a seed gives the same steps with any version of the dependencies.
+/// A SplitMix64 generator, so that a seed gives the same steps with any version of the
+/// dependencies.
 pub(super) struct RandomSteps(pub(super) u64);
 
 impl RandomSteps {

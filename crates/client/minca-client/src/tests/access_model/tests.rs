@@ -1,4 +1,5 @@
-//! The prepared states, the steps that are enumerated from each, and the seeds of the random sequences.
+//! The prepared states, the steps that are enumerated from each, and the seeds of the random
+//! sequences.
 //!
 //! The clock of the runtime is paused, so that a timeout takes no time.
 
@@ -14,7 +15,8 @@ use super::steps::Step::{self, EndOutage, ExpireLinks, Lose, On, Outage};
 use super::steps::User::Bob;
 use crate::network::memory_host::pair::Host::{First, Second};
 
-/// The laptop lacks confirmed writes of the phone and of Bob. Both also have unsent writes. Bob has a new second role.
+/// The laptop lacks confirmed writes of the phone and of Bob. Both also have unsent writes. Bob has
+/// a new second role.
 const UNSENT_WRITES: &[Step] = &[
     On(Laptop, Assign(Bob, Admin)),
     On(Phone, Edit(0)),
@@ -36,7 +38,8 @@ const AFTER_UNSENT_WRITES: &[Step] = &[
     Lose(Phone),
 ];
 
-/// The hosts have Bob's edits of Alice's and Carol's records. No other device has received those edits.
+/// The hosts have Bob's edits of Alice's and Carol's records. No other device has received those
+/// edits.
 const DISPLACING_EDITS: &[Step] = &[
     On(Laptop, Assign(Bob, Admin)),
     On(BobPc, Edit(0)),
@@ -53,7 +56,8 @@ const AFTER_DISPLACING_EDITS: &[Step] = &[
     Outage(First),
 ];
 
-/// Only the first host has the guest's join and record, and that host is down. The phone has opened the link.
+/// Only the first host has the guest's join and record, and that host is down. The phone has opened
+/// the link.
 const UNSEEN_JOIN: &[Step] = &[
     On(Phone, OpenLink),
     Outage(Second),
@@ -72,7 +76,8 @@ const AFTER_UNSEEN_JOIN: &[Step] = &[
     EndOutage,
 ];
 
-/// Bob was a reader for a while, which has withdrawn a delete, an edit and a new record. He is an editor again.
+/// Bob was a reader for a while, which has withdrawn a delete, an edit and a new record. He is an
+/// editor again.
 const DEMOTION: &[Step] = &[
     On(BobPc, Delete(0)),
     On(BobPc, Edit(1)),
@@ -229,7 +234,8 @@ async fn long_random_sequences() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn a_write_below_a_withdrawn_edit_outlasts_a_conflict() {
-    // Bob's second edit outranks the phone's write. Carol's last edit outranks a repeat of that write.
+    // Bob's second edit outranks the phone's write. Carol's last edit outranks a repeat of that
+    // write.
     for write in [Edit(2), Delete(2)] {
         let steps = [
             On(BobPc, Edit(2)),

@@ -47,7 +47,8 @@ enum Outcome {
 }
 
 impl World {
-    /// Founds the space, and gives it to all devices except the guest's and the tablet. No device has synced.
+    /// Founds the space, and gives it to all devices except the guest's and the tablet. No device
+    /// has synced.
     pub(super) fn new() -> Result<World> {
         let laptop = Client::in_memory()?;
         let phone = Client::in_memory_for(laptop.account().clone())?;
@@ -94,7 +95,8 @@ impl World {
         })
     }
 
-    /// Applies and checks a step. Returns `false` if the step does not apply, and has changed nothing.
+    /// Applies and checks a step. Returns `false` if the step does not apply, and has changed
+    /// nothing.
     pub(super) async fn apply(&mut self, step: Step) -> Result<bool> {
         let outage = match step {
             Step::On(device, action) => return Box::pin(self.act(device, action)).await,
@@ -111,7 +113,8 @@ impl World {
         Ok(is_change)
     }
 
-    /// Ends the outage, and syncs each remaining device until it has had a sync that changed no host.
+    /// Ends the outage, and syncs each remaining device until it has had a sync that changed no
+    /// host.
     pub(super) async fn settle(&mut self) -> Result<()> {
         self.hosts.set_outage(None);
         let mut sizes_at_last_sync = BTreeMap::new();
@@ -141,8 +144,8 @@ impl World {
             .collect()
     }
 
-    /// Returns whether the hosts serve the device, its account is a member, and it has the current key. A member
-    /// stays without that key if no account that has the key may share it (03 §9.4).
+    /// Returns whether the hosts serve the device, its account is a member, and it has the current
+    /// key. A member stays without that key if no account that has the key may share it (03 §9.4).
     pub(super) fn is_active(&self, device: Device) -> bool {
         let space = self.handles[&device].description().unwrap();
         space.current_key().is_some()
@@ -391,8 +394,8 @@ impl World {
         }
     }
 
-    /// Syncing the registry takes almost half of the time. It has an effect only on an account with several devices,
-    /// and only after a link or a reduction.
+    /// Syncing the registry takes almost half of the time. It has an effect only on an account with
+    /// several devices, and only after a link or a reduction.
     async fn sync(&self, device: Device) -> Result<Vec<SyncOutcome>, ClientError> {
         let has_news = self.link.is_some() || !self.journal.reductions.is_empty();
         if device.user() == User::Alice && has_news {

@@ -1,5 +1,5 @@
-//! Checks that serving a file does not delay a write on the same socket. The client limits the kernel's
-//! send queue only on Linux.
+//! Checks that serving a file does not delay a write on the same socket. The client limits the
+//! kernel's send queue only on Linux.
 #![cfg(target_os = "linux")]
 
 use std::sync::Arc;

@@ -210,7 +210,8 @@ async fn start_proxy(tls: TlsAcceptor, listens_with_tls: bool) -> u16 {
     port
 }
 
-/// Serves one `CONNECT` to a port of [`HOST`]. It also terminates TLS for the local server on that port.
+/// Serves one `CONNECT` to a port of [`HOST`]. It also terminates TLS for the local server on that
+/// port.
 async fn tunnel(
     mut client: impl AsyncRead + AsyncWrite + Unpin,
     tls: TlsAcceptor,

@@ -27,7 +27,8 @@ fn copies(shared: &SharedFolder) -> Vec<PathBuf> {
     paths.filter(|path| path.extension().is_none()).collect()
 }
 
-/// Damages the last chunk of the only copy. Like a failing disk, this leaves the copy no newer than its list.
+/// Damages the last chunk of the only copy. Like a failing disk, this leaves the copy no newer than
+/// its list.
 fn damage(shared: &SharedFolder) {
     let path = copies(shared).remove(0);
     let mut bytes = fs::read(&path).unwrap();

@@ -71,7 +71,8 @@ fn remove(founder: &mut Replica, member: &Replica) {
         .unwrap();
 }
 
-/// Maintains the client `a`, and repeats that from the state after a crash in or after each of its transactions.
+/// Maintains the client `a`, and repeats that from the state after a crash in or after each of its
+/// transactions.
 fn crash_at_each_write(shared: &SharedFolder, check: impl Fn(&mut Replica)) {
     crash_during(shared, maintain, check);
 }
@@ -159,7 +160,8 @@ fn both_branches_are_rescued_whoever_proves_the_fork() {
     }
 }
 
-/// Forks the line of notes, and returns a peer of the same account. Both replicas have both branches.
+/// Forks the line of notes, and returns a peer of the same account. Both replicas have both
+/// branches.
 fn fork_notes(replica: &mut Replica) -> Replica {
     let mut peer = Replica::in_memory(replica.space(), replica.device().account()).unwrap();
     let mut copy = snapshot_of(replica);

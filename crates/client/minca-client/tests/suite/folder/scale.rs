@@ -1,4 +1,5 @@
-//! Checks that ordinary calls read about as much in a large space as in a small one, and that spaces hold no descriptors.
+//! Checks that ordinary calls read about as much in a large space as in a small one, and that
+//! spaces hold no descriptors.
 
 #![cfg(target_os = "linux")]
 
@@ -10,11 +11,13 @@ use minca_client::advanced::replica::RecordRange;
 
 use crate::support::folders::{SharedFolder, bytes_read, new_space, write_note};
 
-/// Keys are random, so each record that is read can be on a database page of its own. The smaller space must have
-/// far more pages than that. Otherwise its records would share pages, and it would read less without any scan.
+/// Keys are random, so each record that is read can be on a database page of its own. The smaller
+/// space must have far more pages than that. Otherwise its records would share pages, and it would
+/// read less without any scan.
 const PAGE_SIZE: usize = 10;
 
-/// Returns the bytes that it takes to open a space, read a page in each order, write, and close the space.
+/// Returns the bytes that it takes to open a space, read a page in each order, write, and close the
+/// space.
 fn cost_of_a_visit(shared: &SharedFolder) -> usize {
     let before = bytes_read();
     let mut replica = shared.replica("a");

@@ -1,5 +1,6 @@
-//! The code of the guide in docs/build. Each Rust block of `NAME.md` is an excerpt of the module `NAME` here,
-//! which compiles and runs it. The tutorial's code is an example program, and has its own test.
+//! The code of the guide in docs/build. Each Rust block of `NAME.md` is an excerpt of the module
+//! `NAME` here, which compiles and runs it. The tutorial's code is an example program, and has its
+//! own test.
 #![allow(clippy::print_stderr, reason = "the code of an app")]
 
 mod concepts;

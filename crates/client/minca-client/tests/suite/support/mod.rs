@@ -1,4 +1,5 @@
-//! Fake hosts, fixtures and helpers for the tests. The tests of `client-cli` include this module too.
+//! Fake hosts, fixtures and helpers for the tests. The tests of `client-cli` include this module
+//! too.
 
 pub(crate) mod clients;
 #[allow(dead_code, reason = "the tests of `client-cli` use the rest")]

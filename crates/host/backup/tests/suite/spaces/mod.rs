@@ -1,8 +1,8 @@
 //! Flush, compaction and deletion against a real store, with faults injected at every step. This
 //! file has the flush tests.
 
-/// Runs each `async fn(Backend)` as one test per backend. Tests `with_files` leave out the in-process
-/// S3 server, which cannot store them.
+/// Runs each `async fn(Backend)` as one test per backend. Tests `with_files` leave out the
+/// in-process S3 server, which cannot store them.
 macro_rules! on_every_backend {
     (with_files: $($test:ident),+ $(,)?) => {
         $(mod $test {

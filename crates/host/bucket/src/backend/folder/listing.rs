@@ -1,7 +1,8 @@
 //! Lists the objects in a folder in key order.
 //!
-//! A listing of keys ([`Naming::Encoded`]) skips the entries that no key can address. A listing of file
-//! names ([`Naming::Verbatim`]) skips nothing: it has a [placeholder](crate::placeholder) for each of them.
+//! A listing of keys ([`Naming::Encoded`]) skips the entries that no key can address. A listing of
+//! file names ([`Naming::Verbatim`]) skips nothing: it has a [placeholder](crate::placeholder) for
+//! each of them.
 
 use std::io;
 

@@ -97,8 +97,8 @@ impl FolderStore {
         })
     }
 
-    /// A view of the same folder whose keys are the file names as they are on disk. Its listings include
-    /// [placeholders](crate::placeholder).
+    /// A view of the same folder whose keys are the file names as they are on disk. Its listings
+    /// include [placeholders](crate::placeholder).
     pub(crate) fn verbatim(&self) -> FolderStore {
         FolderStore {
             folder: Arc::clone(&self.folder),

@@ -13,7 +13,8 @@ const MAX_SMALL_OBJECT_BYTES: u64 = 16 << 10;
 /// # Errors
 /// Any I/O error. Some data may already have been written.
 pub(super) fn write_all_at(file: &File, buffers: &[&Bytes], mut offset: u64) -> io::Result<u64> {
-    // The database may share the volume. Small objects, such as the record of a deletion, may use all of it.
+    // The database may share the volume. Small objects, such as the record of a deletion, may use
+    // all of it.
     let bytes: u64 = buffers.iter().map(|buffer| buffer.len() as u64).sum();
     if bytes > MAX_SMALL_OBJECT_BYTES && bytes > durable_fs::room_for_backups(file) {
         return Err(io::ErrorKind::StorageFull.into());

@@ -1,9 +1,9 @@
 //! Hedges small requests: if one gets no answer for a few seconds, a duplicate is sent on another
 //! connection.
 //!
-//! The original request continues with its full timeout, so a slow link or a slow bucket still finishes.
-//! The request that loses is cancelled, but may take effect later. A write is therefore hedged only if its
-//! caller opts in with [`HedgedPut`].
+//! The original request continues with its full timeout, so a slow link or a slow bucket still
+//! finishes. The request that loses is cancelled, but may take effect later. A write is therefore
+//! hedged only if its caller opts in with [`HedgedPut`].
 
 use std::time::Duration;
 
@@ -12,8 +12,8 @@ use object_store::PutOptions;
 use object_store::client::{HttpError, HttpRequest, HttpResponse, HttpService};
 use tokio::time::{sleep, timeout};
 
-/// How long a request without a body waits for an answer before its duplicate is sent. A caller's own
-/// timeout must be longer for the duplicate to help.
+/// How long a request without a body waits for an answer before its duplicate is sent. A caller's
+/// own timeout must be longer for the duplicate to help.
 pub const HEDGE_DELAY: Duration = Duration::from_secs(4);
 
 /// The expected upload rate. The time that a body takes at this rate is added to [`HEDGE_DELAY`].
@@ -22,8 +22,8 @@ const BYTES_PER_SECOND: u64 = 512 << 10;
 /// The largest body that is hedged.
 const MAX_BODY_BYTES: u64 = 5 << 20;
 
-/// The time limit of a duplicate. It is short, because on a slow link the duplicate takes bandwidth from the
-/// original.
+/// The time limit of a duplicate. It is short, because on a slow link the duplicate takes bandwidth
+/// from the original.
 const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The options of a PUT that may be hedged. See [`Bucket::put_hedged`](crate::Bucket::put_hedged).
@@ -70,7 +70,8 @@ impl<S: HttpService> HttpService for HedgingClient<S> {
     }
 }
 
-/// The time after which a duplicate of `request` is sent, or `None` if the request must not be hedged.
+/// The time after which a duplicate of `request` is sent, or `None` if the request must not be
+/// hedged.
 fn hedge_delay(request: &HttpRequest) -> Option<Duration> {
     let is_allowed =
         request.method().is_safe() || request.extensions().get::<HedgedPut>().is_some();
@@ -112,7 +113,8 @@ mod tests {
         }
     }
 
-    /// Returns the outcome in simulated time. Panics unless each entry of `script` gets one request.
+    /// Returns the outcome in simulated time. Panics unless each entry of `script` gets one
+    /// request.
     async fn send(request: HttpRequest, script: &[Outcome]) -> Outcome {
         let client = HedgingClient(ScriptedServer {
             script: script.to_vec(),

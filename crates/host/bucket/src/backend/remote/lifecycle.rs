@@ -93,7 +93,8 @@ impl Rule {
         self.filter.and.as_deref().unwrap_or(&self.filter)
     }
 
-    /// The prefix of the keys to which the rule applies. `None` if it is disabled, or needs a tag, which the host never sets.
+    /// The prefix of the keys to which the rule applies. `None` if it is disabled, or needs a tag,
+    /// which the host never sets.
     fn scope(&self) -> Option<&str> {
         let filter = self.filter();
         let applies = self.status == "Enabled" && filter.tag.iter().all(|tag| tag.key.is_empty());
@@ -188,8 +189,8 @@ fn parse_rules(xml: &str) -> Option<Vec<Rule>> {
 }
 
 impl RemoteBucket {
-    /// Reads the bucket's versioning and lifecycle rules. May write and delete one scratch object. Only S3's rules can be read,
-    /// and Google's responses do not show whether versioning is on.
+    /// Reads the bucket's versioning and lifecycle rules. May write and delete one scratch object.
+    /// Only S3's rules can be read, and Google's responses do not show whether versioning is on.
     pub async fn lifecycle(&self) -> Lifecycle {
         let is_versioned = !matches!(self.provider, ProviderConfig::Google { .. })
             && self.is_versioned().await.unwrap_or(false);
@@ -217,8 +218,8 @@ impl RemoteBucket {
         Ok(written.version.is_some_and(|version| version != "null"))
     }
 
-    /// The configuration with this name, in XML, or an empty string if there is none. `object_store` has no
-    /// such request, but can sign it.
+    /// The configuration with this name, in XML, or an empty string if there is none.
+    /// `object_store` has no such request, but can sign it.
     async fn configuration(&self, name: &str) -> Result<String> {
         let ProviderConfig::S3 {
             region,

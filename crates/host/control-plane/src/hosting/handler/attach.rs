@@ -22,8 +22,8 @@ use crate::hosting::approval_code;
 use crate::hosting::response::ApiError;
 use crate::hosting::service::{MAX_ATTEMPTS, Settlement};
 
-/// When an account replaces its carry space, the host keeps the spaces that the old carry space listed for
-/// at least this many seconds.
+/// When an account replaces its carry space, the host keeps the spaces that the old carry space
+/// listed for at least this many seconds.
 const REPLACEMENT_SECONDS: u64 = 7 * 24 * 60 * 60;
 
 impl Handler {
@@ -106,9 +106,10 @@ impl Handler {
                 continue;
             }
 
-            // An existing subscription may still be a new sign-up, because requesting a checkout page
-            // creates a subscription without counting against the sign-up limits. A subscription is
-            // therefore treated as a free sign-up if it had no carry space and is not paid.
+            // An existing subscription may still be a new sign-up, because requesting a checkout
+            // page creates a subscription without counting against the sign-up limits. A
+            // subscription is therefore treated as a free sign-up if it had no carry space and is
+            // not paid.
             let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
             let has_free_tier = self.service.policy().free_tier.is_some();
             if expected_revision.is_none() || (is_unpaid && has_free_tier) {
@@ -121,8 +122,9 @@ impl Handler {
                 self.limits.charge_free_sign_up().await?;
             }
 
-            // Check whether the subscription's service has already ended with a notice. If so, the notice
-            // already sets a deletion date for the data, and the store keeps the data until that date.
+            // Check whether the subscription's service has already ended with a notice. If so, the
+            // notice already sets a deletion date for the data, and the store keeps the data until
+            // that date.
             let is_dated = before.as_ref().is_some_and(|before| {
                 let notice = |ending| before.lifecycle.retention.notice_for(ending);
                 before.lifecycle.ending().and_then(notice).is_some()
@@ -130,8 +132,8 @@ impl Handler {
             let mut delete_at = self.service.time().delete_at().await?;
             if replaces.is_some() && is_dated {
                 subscription.lifecycle.retention.carry_over(now);
-                // Keep the old carry space's spaces for a while, so that the new carry space's passes for
-                // those spaces have time to arrive.
+                // Keep the old carry space's spaces for a while, so that the new carry space's
+                // passes for those spaces have time to arrive.
                 delete_at = now + REPLACEMENT_SECONDS;
             }
 
@@ -149,8 +151,8 @@ impl Handler {
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
-                // Apply the operators' decisions again, in case a suspension or an admission changed
-                // during this request.
+                // Apply the operators' decisions again, in case a suspension or an admission
+                // changed during this request.
                 return Ok(self.service.store.apply_decisions(&[subscription]).await?);
             }
         }
@@ -158,8 +160,9 @@ impl Handler {
         Err(ApiError::unavailable())
     }
 
-    /// Charges for the time offline of every space that attaching `space` brings back online. Returns
-    /// `true` if nothing is owed, and `false` if the subscription has changed and must be read again.
+    /// Charges for the time offline of every space that attaching `space` brings back online.
+    /// Returns `true` if nothing is owed, and `false` if the subscription has changed and must be
+    /// read again.
     ///
     /// # Errors
     /// HTTP 402 if the subscription's balance does not cover the charge.
@@ -178,8 +181,9 @@ impl Handler {
         }
     }
 
-    /// Returns an HTTP 402 (Payment Required) error. If an amount can be quoted, the message states a
-    /// payment that is enough to restore the service on any day until the subscription's data is deleted.
+    /// Returns an HTTP 402 (Payment Required) error. If an amount can be quoted, the message states
+    /// a payment that is enough to restore the service on any day until the subscription's data is
+    /// deleted.
     pub(super) async fn payment_required(
         &self,
         subscription: &Subscription,
@@ -200,8 +204,8 @@ impl Handler {
         ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
     }
 
-    /// A ledger outlives its subscription. If the ledger for `id` still has money at `now`, returns a new
-    /// subscription that uses this ledger. Otherwise returns `None`.
+    /// A ledger outlives its subscription. If the ledger for `id` still has money at `now`, returns
+    /// a new subscription that uses this ledger. Otherwise returns `None`.
     async fn with_remaining_balance(
         &self,
         id: SubscriptionId,
@@ -215,13 +219,13 @@ impl Handler {
         Ok((ledger.balance().depleted_at() > now).then_some(subscription))
     }
 
-    /// Checks an attach request on a private host, which is a host with an allowlist. Returns the account
-    /// if an operator has admitted it. If the account is neither admitted, on the allowlist nor suspended,
-    /// adds it to the list of accounts that await approval and fails with 403.
+    /// Checks an attach request on a private host, which is a host with an allowlist. Returns the
+    /// account if an operator has admitted it. If the account is neither admitted, on the allowlist
+    /// nor suspended, adds it to the list of accounts that await approval and fails with 403.
     ///
-    /// Returns `None` in all other cases, and leaves the decision to [`attach`]. That includes a request
-    /// without a valid invite signed by the account, so nobody can put another person's account on the
-    /// list.
+    /// Returns `None` in all other cases, and leaves the decision to [`attach`]. That includes a
+    /// request without a valid invite signed by the account, so nobody can put another person's
+    /// account on the list.
     async fn check_admission(
         self: &Arc<Self>,
         body: &Bytes,
@@ -273,8 +277,8 @@ impl Handler {
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 
-    /// Detaches the carry space, which ends the service. The subscription and its paid period remain,
-    /// and the data is kept until its notice comes due.
+    /// Detaches the carry space, which ends the service. The subscription and its paid period
+    /// remain, and the data is kept until its notice comes due.
     pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), ApiError> {
         let Some(request) = self.check_replay(Call::Detach, signed).await? else {
             return Ok(());
@@ -315,10 +319,10 @@ impl Handler {
         Err(ApiError::unavailable())
     }
 
-    /// Checks whether the host has already accepted this signed request (08 §5.3), and returns `None` if
-    /// so. Otherwise returns a record of the request, which the caller must commit together with the
-    /// request's change. That commit repeats the check, in case a copy of the request is being handled
-    /// concurrently.
+    /// Checks whether the host has already accepted this signed request (08 §5.3), and returns
+    /// `None` if so. Otherwise returns a record of the request, which the caller must commit
+    /// together with the request's change. That commit repeats the check, in case a copy of the
+    /// request is being handled concurrently.
     async fn check_replay(
         &self,
         call: Call,

@@ -1,9 +1,9 @@
 //! Rate limits of the hosting API (08 §17.2).
 //!
-//! Per-minute limits protect one process, which keeps them in its memory. Hourly and daily limits are
-//! shared by all processes through the database. Each key that a shared limit counts needs a database row,
-//! and anyone can generate any number of subscription keys. To bound those rows, a request counts against a
-//! shared limit only if its subscription exists or is about to be created.
+//! Per-minute limits protect one process, which keeps them in its memory. Hourly and daily limits
+//! are shared by all processes through the database. Each key that a shared limit counts needs a
+//! database row, and anyone can generate any number of subscription keys. To bound those rows, a
+//! request counts against a shared limit only if its subscription exists or is about to be created.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -26,17 +26,17 @@ use crate::web::FormatNumber;
 /// create IPv6 addresses freely.
 const MAX_KEYS: usize = 100_000;
 
-/// The limit on detach requests for subscriptions that do not exist, from all client addresses together.
-/// Each such request writes a database row that protects against its replay.
+/// The limit on detach requests for subscriptions that do not exist, from all client addresses
+/// together. Each such request writes a database row that protects against its replay.
 const UNKNOWN_DETACHES_PER_MINUTE: u32 = 120;
 
-/// The limits on checkout pages per address, and over all addresses. Creating a page calls the payment
-/// provider, so these limits keep the host within the provider's own rate limit.
+/// The limits on checkout pages per address, and over all addresses. Creating a page calls the
+/// payment provider, so these limits keep the host within the provider's own rate limit.
 const CHECKOUTS_PER_MINUTE: u32 = 60;
 const TOTAL_CHECKOUTS_PER_MINUTE: u32 = 600;
 
-/// The limit per address on checkout pages for subscriptions that do not exist yet. A request for such a
-/// page creates the subscription, which costs a database row and a backup.
+/// The limit per address on checkout pages for subscriptions that do not exist yet. A request for
+/// such a page creates the subscription, which costs a database row and a backup.
 const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 
 /// The limit per address on new invoices. An invoice is open for a day, so at most twice as many
@@ -45,13 +45,14 @@ const INVOICES_PER_DAY: u32 = 20;
 
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
-/// Selects which of two per-minute limits a request for a checkout page counts against. Each limit is
-/// shared by all client addresses.
+/// Selects which of two per-minute limits a request for a checkout page counts against. Each limit
+/// is shared by all client addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum CheckoutBudget {
     /// For subscriptions with an attached carry space.
     Attached,
-    /// For subscriptions without an attached carry space, including subscriptions that do not exist yet.
+    /// For subscriptions without an attached carry space, including subscriptions that do not exist
+    /// yet.
     Unattached,
 }
 
@@ -64,8 +65,8 @@ pub(super) struct RateLimits {
     bad_signatures: Mutex<LocalRateLimit<AddressKey>>,
     unknown_detaches: Mutex<LocalRateLimit<()>>,
     checkouts: Mutex<LocalRateLimit<AddressKey>>,
-    /// The limit on checkout pages for all client addresses together. Subscriptions with and without a
-    /// carry space are counted separately.
+    /// The limit on checkout pages for all client addresses together. Subscriptions with and
+    /// without a carry space are counted separately.
     total_checkouts: Mutex<LocalRateLimit<CheckoutBudget>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
     backup_reads: Mutex<LocalRateLimit<()>>,
@@ -111,17 +112,17 @@ impl RateLimits {
         result.map_err(ApiError::too_many_requests)
     }
 
-    /// Counts a request for a checkout page against the limit that all addresses share for `budget`.
-    /// Subscriptions with an attached carry space have their own shared limit, so that strangers cannot
-    /// use it up.
+    /// Counts a request for a checkout page against the limit that all addresses share for
+    /// `budget`. Subscriptions with an attached carry space have their own shared limit, so that
+    /// strangers cannot use it up.
     pub(super) fn charge_checkout_budget(&self, budget: CheckoutBudget) -> Result<(), ApiError> {
         let now = Instant::now();
         let result = self.total_checkouts.lock().try_acquire(budget, now);
         result.map_err(ApiError::too_many_requests)
     }
 
-    /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most are
-    /// not logged.
+    /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most
+    /// are not logged.
     pub(super) fn may_log_webhook(&self) -> bool {
         let mut limit = self.webhook_warnings.lock();
         limit.try_acquire((), Instant::now()).is_ok()
@@ -160,16 +161,17 @@ impl RateLimits {
         )
     }
 
-    /// Counts a request for a checkout page against the daily limit of the client's address. Call this if
-    /// the request is about to create a subscription.
+    /// Counts a request for a checkout page against the daily limit of the client's address. Call
+    /// this if the request is about to create a subscription.
     pub(super) async fn charge_first_checkout(&self, client: AddressKey) -> Result<(), ApiError> {
         let name = format!("checkout {}", client.site().address());
         self.charge_shared(RateLimit::per_day(FIRST_CHECKOUTS_PER_DAY), &name)
             .await
     }
 
-    /// Counts a new invoice against the daily limit of the address, or of its IPv6 /48. Each pool has its
-    /// own limit, so that newcomers on a shared network do not use up that of its subscribers.
+    /// Counts a new invoice against the daily limit of the address, or of its IPv6 /48. Each pool
+    /// has its own limit, so that newcomers on a shared network do not use up that of its
+    /// subscribers.
     pub(super) async fn charge_invoice(
         &self,
         client: AddressKey,
@@ -196,8 +198,8 @@ impl RateLimits {
         Err(error)
     }
 
-    /// Counts a new free account against the operator's daily cap on sign-ups, if the operator has set a
-    /// cap.
+    /// Counts a new free account against the operator's daily cap on sign-ups, if the operator has
+    /// set a cap.
     pub(super) async fn charge_free_sign_up(&self) -> Result<(), ApiError> {
         match self.service.store.free_sign_ups_per_day().await? {
             None => Ok(()),
@@ -217,8 +219,8 @@ impl RateLimits {
     }
 
     /// Returns `true`, and counts the read, if the hourly limit allows a status request to read a
-    /// subscription's backup from the bucket. The limit exists because anyone can request the status of a
-    /// newly generated key, and each read costs requests to the bucket.
+    /// subscription's backup from the bucket. The limit exists because anyone can request the
+    /// status of a newly generated key, and each read costs requests to the bucket.
     pub(super) fn may_read_backup(&self) -> bool {
         self.backup_reads
             .lock()
@@ -226,8 +228,8 @@ impl RateLimits {
             .is_ok()
     }
 
-    /// Refuses a sign-up if `wait` is set. Apps show the error's text to the user, so the text gives
-    /// the reason and the time to wait.
+    /// Refuses a sign-up if `wait` is set. Apps show the error's text to the user, so the text
+    /// gives the reason and the time to wait.
     fn reject_sign_up(&self, wait: Option<Duration>, reason: &str) -> Result<(), ApiError> {
         let Some(wait) = wait else {
             return Ok(());
@@ -247,8 +249,8 @@ impl RateLimits {
         reject_if_throttled(self.shared_wait(limit, name).await?)
     }
 
-    /// Counts a request against the cluster-wide limit `name`. Returns the time to wait if the limit is
-    /// exceeded.
+    /// Counts a request against the cluster-wide limit `name`. Returns the time to wait if the
+    /// limit is exceeded.
     async fn shared_wait(
         &self,
         limit: RateLimit,
@@ -314,8 +316,8 @@ impl<K: Eq + Hash> LocalRateLimit<K> {
         (wait > 0).then(|| Duration::from_millis(wait))
     }
 
-    /// Counts a request for `key`, unless `key` is already over its limit. Rejected retries therefore do
-    /// not lengthen the wait that `Retry-After` announced.
+    /// Counts a request for `key`, unless `key` is already over its limit. Rejected retries
+    /// therefore do not lengthen the wait that `Retry-After` announced.
     fn record(&mut self, key: K, now: Instant) {
         if self.retry_after(&key, now).is_none() {
             self.limiter.charge(key, 1, millis(now - self.epoch));

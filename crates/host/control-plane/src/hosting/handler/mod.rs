@@ -101,9 +101,9 @@ impl Handler {
         public_json(self.description.clone())
     }
 
-    /// Fails with 503 while the process is unverified, which means that its database may be older than the
-    /// bucket. An old database may lack a subscription or a payment, so the process must neither change a
-    /// subscription nor report that its service has ended.
+    /// Fails with 503 while the process is unverified, which means that its database may be older
+    /// than the bucket. An old database may lack a subscription or a payment, so the process must
+    /// neither change a subscription nor report that its service has ended.
     pub(super) fn ensure_verified(&self) -> Result<(), ApiError> {
         if self.service.store.detector().is_unverified() {
             return Err(ApiError::unavailable());
@@ -126,8 +126,8 @@ impl Handler {
 
     /// Handles a request and returns the JSON of its response.
     ///
-    /// A client address with too many failed requests gets 429. Valid status requests are exempt, because
-    /// every device polls its status and many devices may share one address.
+    /// A client address with too many failed requests gets 429. Valid status requests are exempt,
+    /// because every device polls its status and many devices may share one address.
     pub(super) async fn handle(
         self: &Arc<Self>,
         client: AddressKey,
@@ -152,8 +152,8 @@ impl Handler {
             self.handle_account(client, request).await
         };
 
-        // HTTP 401 means that the request's signature was not accepted. It does not count against the limit
-        // on failed requests, because bad signatures have their own limit.
+        // HTTP 401 means that the request's signature was not accepted. It does not count against
+        // the limit on failed requests, because bad signatures have their own limit.
         let is_failure = |error: &ApiError| {
             error.status.is_client_error() && error.status != StatusCode::UNAUTHORIZED
         };
@@ -208,8 +208,8 @@ impl Handler {
             Call::Status => return self.status(id).await,
         }
 
-        // Review the subscription before building its status. The review sets the deletion dates that
-        // result from this request, so the response states the same dates as later statuses.
+        // Review the subscription before building its status. The review sets the deletion dates
+        // that result from this request, so the response states the same dates as later statuses.
         self.service.reviewer().review_now(&id).await?;
         self.propagate(&id).await?;
         self.status(id).await
@@ -227,16 +227,17 @@ impl Handler {
 
     async fn back_up(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         self.service.backups().back_up(id).await.map_err(|error| {
-            // Log the failure here. The leader retries the backup and logs its own failures, but its retry
-            // succeeds silently if this process is the only one that cannot reach the bucket.
+            // Log the failure here. The leader retries the backup and logs its own failures, but
+            // its retry succeeds silently if this process is the only one that cannot reach the
+            // bucket.
             tracing::warn!(%error, "could not back up a subscription; check the bucket");
             ApiError::unavailable()
         })
     }
 
-    /// Waits until the shard owners have applied the subscription's current state, and until that state is
-    /// backed up (08 §14.2). A repeated request must call this too, because the original request may have
-    /// committed its change and then timed out during this wait.
+    /// Waits until the shard owners have applied the subscription's current state, and until that
+    /// state is backed up (08 §14.2). A repeated request must call this too, because the original
+    /// request may have committed its change and then timed out during this wait.
     async fn propagate(&self, id: &SubscriptionId) -> Result<(), ApiError> {
         let Some(subscription) = self.service.store.subscription(id).await? else {
             return Ok(());
@@ -245,16 +246,16 @@ impl Handler {
         backed_up?;
         applied?;
         if let Some(carry) = &subscription.carry {
-            // If this carry space was attached before, the host may already have stored and acknowledged
-            // passes in that space. Wait until those passes are applied too.
+            // If this carry space was attached before, the host may already have stored and
+            // acknowledged passes in that space. Wait until those passes are applied too.
             self.service.wait_for_passes(&carry.space).await?;
         }
         Ok(())
     }
 
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
-        // A request whose timestamp is out of range does not count as a bad signature. A wrong clock is an
-        // honest mistake, and the host detects it before the costly signature check.
+        // A request whose timestamp is out of range does not count as a bad signature. A wrong
+        // clock is an honest mistake, and the host detects it before the costly signature check.
         if error != RequestAuthError::Stale {
             self.limits.record_bad_signature(client);
         }

@@ -1,8 +1,9 @@
 //! The encrypted tokens in a link to the payment page.
 //!
-//! The token `t` names the subscription. It never expires and may be passed on to whoever pays, so it
-//! does not entitle its holder to see an account's balance or size. A mail adds the token `v`, which does.
-//! Only the subscriber can add an address to an account, and `v` works only while that address is enrolled.
+//! The token `t` names the subscription. It never expires and may be passed on to whoever pays, so
+//! it does not entitle its holder to see an account's balance or size. A mail adds the token `v`,
+//! which does. Only the subscriber can add an address to an account, and `v` works only while that
+//! address is enrolled.
 
 use backup::encrypt_document;
 use jobs::Error;
@@ -22,8 +23,8 @@ pub(super) fn shareable_query(id: &SubscriptionId, secret: &BucketSecret) -> Res
     Ok(format!("t={}", seal(PAYEE_LABEL, &id.to_string(), secret)?))
 }
 
-/// Returns the query string for a mail about the subscription `id` that is sent to `recipient` at `now`,
-/// in seconds since 1970.
+/// Returns the query string for a mail about the subscription `id` that is sent to `recipient` at
+/// `now`, in seconds since 1970.
 pub(in crate::hosting) fn mail_query(
     id: &SubscriptionId,
     recipient: &ContentId,
@@ -45,8 +46,8 @@ pub(super) fn open_payee(token: &str, secret: &BucketSecret) -> Option<Subscript
     SubscriptionId::parse(&open(PAYEE_LABEL, token, secret)?).ok()
 }
 
-/// Returns the recipient to whom the token `v` was sent, or `None` if the token is forged or has expired
-/// at `now`, in seconds since 1970.
+/// Returns the recipient to whom the token `v` was sent, or `None` if the token is forged or has
+/// expired at `now`, in seconds since 1970.
 pub(super) fn open_viewer(token: &str, now: u64, secret: &BucketSecret) -> Option<ContentId> {
     let text = open(VIEWER_LABEL, token, secret)?;
     let (expires_at, recipient) = text.split_once(' ')?;

@@ -1,12 +1,13 @@
 //! The page on which someone without a device pays for a subscription (08 §18).
 //!
-//! The page's URL identifies the subscription in one of two ways. A link in an email carries an encrypted
-//! token with the subscription's id. A client that the host has refused access to a space passes that
-//! space's id instead. A space id works only while a member's lapsed subscription, or the space's own,
-//! retains the space.
+//! The page's URL identifies the subscription in one of two ways. A link in an email carries an
+//! encrypted token with the subscription's id. A client that the host has refused access to a space
+//! passes that space's id instead. A space id works only while a member's lapsed subscription, or
+//! the space's own, retains the space.
 //!
-//! Everyone sees the prices. How long an amount lasts for one subscription reveals that subscription's size
-//! and balance, so an account's estimates need the second token of a mail (see `payment_link`).
+//! Everyone sees the prices. How long an amount lasts for one subscription reveals that
+//! subscription's size and balance, so an account's estimates need the second token of a mail (see
+//! `payment_link`).
 
 use askama::Template;
 use axum::Form;
@@ -71,8 +72,8 @@ struct PaymentPage<'a> {
     quote: Quote,
     /// Whether the link names a space, instead of the subscription that receives the payment.
     is_for_space: bool,
-    /// Whether the subscription has a notice about individual spaces that a payment on this page would not
-    /// bring back online.
+    /// Whether the subscription has a notice about individual spaces that a payment on this page
+    /// would not bring back online.
     has_other_notices: bool,
     error: Option<String>,
     has_checkout: bool,
@@ -288,7 +289,8 @@ impl Handler {
         Ok((amount, self.start_payment(id, request, client).await?))
     }
 
-    /// Returns the subscription that the link names, if a payment would keep or restore its service.
+    /// Returns the subscription that the link names, if a payment would keep or restore its
+    /// service.
     async fn find_payee(&self, payee: &Payee, now: u64) -> Result<Subscription, ApiError> {
         let service = &*self.service;
         let is_lapsed = |found: &Subscription| {
@@ -342,7 +344,8 @@ fn qr_code(request: &WalletRequest) -> Option<String> {
     Some(document[start..].to_owned())
 }
 
-/// Returns the amounts for which the page gives estimates. The first covers what the subscription owes.
+/// Returns the amounts for which the page gives estimates. The first covers what the subscription
+/// owes.
 fn suggested_amounts(
     subscription: &Subscription,
     quote: &Quote,

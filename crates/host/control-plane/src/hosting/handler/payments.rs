@@ -103,8 +103,8 @@ impl Handler {
         })
     }
 
-    /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show the text
-    /// of an error, and have no other place for this.
+    /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show
+    /// the text of an error, and have no other place for this.
     pub(super) fn manual_payment_instructions(&self, id: &SubscriptionId) -> Option<String> {
         if self.service.takes_payments() || self.service.configured_policy.is_free {
             return None;
@@ -126,9 +126,9 @@ impl Handler {
         error
     }
 
-    /// Checks that the host accepts this payment, and opens a checkout page or an invoice for it. If the
-    /// host cannot take the payment, the deletions that the payment would have prevented wait as for a
-    /// pending payment.
+    /// Checks that the host accepts this payment, and opens a checkout page or an invoice for it.
+    /// If the host cannot take the payment, the deletions that the payment would have prevented
+    /// wait as for a pending payment.
     pub(super) async fn start_payment(
         &self,
         id: SubscriptionId,
@@ -155,7 +155,8 @@ impl Handler {
         });
 
         let (result, recorded) = match started.await {
-            // Anyone can open an invoice, and it does not help a subscriber who could not pay by card.
+            // Anyone can open an invoice, and it does not help a subscriber who could not pay by
+            // card.
             Ok(step @ NextStep::Transfer(_)) if service.provider().is_some() => return Ok(step),
             Ok(step) => (
                 Ok(step),
@@ -169,7 +170,8 @@ impl Handler {
         };
 
         if let Err(error) = recorded {
-            // Anyone can repeat the request, and the background jobs already report a database outage.
+            // Anyone can repeat the request, and the background jobs already report a database
+            // outage.
             tracing::debug!(%error, "could not record the outcome of a checkout");
         }
         result
@@ -200,8 +202,8 @@ impl Handler {
             return Err(ApiError::new(StatusCode::FORBIDDEN, message).into());
         }
 
-        // Refuse a payment for an account that the host no longer admits. Such an account has the status
-        // `lapsed`, so apps suggest paying, but a payment would not restore its service.
+        // Refuse a payment for an account that the host no longer admits. Such an account has the
+        // status `lapsed`, so apps suggest paying, but a payment would not restore its service.
         if carry.is_some()
             && current
                 .as_ref()
@@ -221,8 +223,9 @@ impl Handler {
         let offline = self.service.offline();
         let mut quote = Box::pin(offline.quote(&payer, None, now)).await?;
 
-        // A payment for an account must be large enough to settle the account's debt. A payment for a
-        // self-funded space need not be, because several members may each pay part of the space's debt.
+        // A payment for an account must be large enough to settle the account's debt. A payment for
+        // a self-funded space need not be, because several members may each pay part of the space's
+        // debt.
         if let SubscriptionId::Account(_) = id {
             let balance = payer.ledger.balance();
             let debt = Money::ZERO - balance.amount(now);
@@ -313,8 +316,8 @@ impl Handler {
         Ok(instructions(opened?))
     }
 
-    /// Returns the earliest time at which the host may delete data that `payment` would keep. That is the present time if a
-    /// deletion is overdue.
+    /// Returns the earliest time at which the host may delete data that `payment` would keep. That
+    /// is the present time if a deletion is overdue.
     async fn deletion_time(&self, payment: &AcceptedPayment) -> Result<Option<u64>, StoreError> {
         let AcceptedPayment { payer, now, .. } = payment;
         let notices = payer.lifecycle.retention.notices();
@@ -365,8 +368,8 @@ impl Handler {
             None => None,
         };
 
-        // The subscriber may pass the checkout page on to another payer, so that page gives only the
-        // general prices.
+        // The subscriber may pass the checkout page on to another payer, so that page gives only
+        // the general prices.
         let prices = PriceList::for_subscription(&self.service.policy(), &id)
             .map(|prices| prices.paragraph(request.amount));
 
@@ -411,8 +414,9 @@ impl Handler {
             cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
         };
 
-        // Create the checkout page and back up the subscription concurrently. Each operation has its own
-        // timeout, and in sequence they could take longer than the client waits for a response.
+        // Create the checkout page and back up the subscription concurrently. Each operation has
+        // its own timeout, and in sequence they could take longer than the client waits for a
+        // response.
         let (created, backed_up) =
             tokio::join!(provider.create_checkout(&checkout), self.back_up(&id));
         if let Some(metrics) = &self.service.metrics {
@@ -429,8 +433,8 @@ impl Handler {
     }
 }
 
-/// Returns the note that the checkout page for a new monthly payment shows if `subscription` already
-/// has a monthly payment.
+/// Returns the note that the checkout page for a new monthly payment shows if `subscription`
+/// already has a monthly payment.
 ///
 /// # Errors
 /// 409 if the account already pays this amount every month.
@@ -459,8 +463,8 @@ fn second_renewal_note(
     }))
 }
 
-/// Logs the payment provider's `error` for the operator, and returns an error response for the client that
-/// omits the details.
+/// Logs the payment provider's `error` for the operator, and returns an error response for the
+/// client that omits the details.
 pub(super) fn provider_failure(error: ProviderError) -> ApiError {
     tracing::warn!(%error, "a call to the payment provider failed");
     match error {

@@ -1,5 +1,5 @@
-//! Requests about a self-funded space's own subscription (08 §6.2, §19). These requests are unsigned. A
-//! request to host the space is authorized by the pass that it contains.
+//! Requests about a self-funded space's own subscription (08 §6.2, §19). These requests are
+//! unsigned. A request to host the space is authorized by the pass that it contains.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::hosting::service::MAX_ATTEMPTS;
 /// The body limit for a pass, which includes a constitution (08 §17.2).
 const MAX_PASS_BYTES: usize = 1 << 20;
 
-/// Whether the request's path is that of a self-funded space's subscription, as opposed to an account's.
+/// Whether the request's path is that of a self-funded space's subscription, as opposed to an
+/// account's.
 pub(super) fn is_space_request(request: &Request) -> bool {
     request.uri().path().starts_with(SPACES_PATH)
 }
@@ -86,8 +87,8 @@ impl Handler {
                 return Err(self.payment_required(&payer, None, now).await);
             }
             let Some(AcceptedPass { subscription, pass }) = validated? else {
-                // The submitted pass does not change the subscription. Back up the subscription anyway,
-                // because this request may be the retry of one whose backup timed out.
+                // The submitted pass does not change the subscription. Back up the subscription
+                // anyway, because this request may be the retry of one whose backup timed out.
                 return self.back_up(&id).await;
             };
 
@@ -108,8 +109,8 @@ impl Handler {
                 ..SubscriptionChange::new(&subscription, expected_revision)
             };
             if store.write_subscription(&change).await? != WriteOutcome::Conflict {
-                // Review the subscription now to compute its daily charge. Otherwise the response would
-                // say that the space costs nothing.
+                // Review the subscription now to compute its daily charge. Otherwise the response
+                // would say that the space costs nothing.
                 self.service.reviewer().review_now(&id).await?;
                 return self.propagate(&id).await;
             }

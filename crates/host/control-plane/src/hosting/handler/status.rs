@@ -51,9 +51,9 @@ impl Handler {
         };
 
         if status.plan.is_some() {
-            // The host remembers a paying account's notice about exceeding the free quota, in case the
-            // account stops paying. The status shows that notice only while a quota applies to the
-            // account.
+            // The host remembers a paying account's notice about exceeding the free quota, in case
+            // the account stops paying. The status shows that notice only while a quota applies to
+            // the account.
             status.full = status.quota.and(usage).and_then(|usage| usage.notice);
         } else if let Some(carry) = found.as_ref().and_then(|found| found.carry.as_ref()) {
             let is_full = report.is_some_and(|report| report.are_files_paused);
@@ -78,8 +78,8 @@ impl Handler {
         }
 
         if found.is_none() && policy.pricing.is_some() {
-            // Report the balance although the subscription does not exist. A deleted subscription's debt
-            // remains in its ledger, and the next payment settles that debt first.
+            // Report the balance although the subscription does not exist. A deleted subscription's
+            // debt remains in its ledger, and the next payment settles that debt first.
             let balance = store
                 .ledger_state(&id)
                 .await?
@@ -89,9 +89,9 @@ impl Handler {
             status.fund = (balance != 0).then_some(Fund { balance, daily: 0 });
         }
 
-        // A client permanently closes its carry space if a paid host's status says that no carry space is
-        // attached and that the subscription is missing or lapsed (06 §4). Before sending such a status,
-        // check against the bucket that the database is not out of date.
+        // A client permanently closes its carry space if a paid host's status says that no carry
+        // space is attached and that the subscription is missing or lapsed (06 §4). Before sending
+        // such a status, check against the bucket that the database is not out of date.
         let reports_no_service = !policy.is_free
             && !status.is_carrying
             && matches!(status.state, State::None | State::Lapsed);
@@ -158,8 +158,8 @@ impl Handler {
         Ok(())
     }
 
-    /// Sets the status's `notices` and `offline`. A notice is left out if its deletion date cannot be
-    /// backed up.
+    /// Sets the status's `notices` and `offline`. A notice is left out if its deletion date cannot
+    /// be backed up.
     async fn report_notices(
         &self,
         status: &mut Status,

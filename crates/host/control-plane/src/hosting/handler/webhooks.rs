@@ -14,15 +14,16 @@ use super::{Handler, read_body};
 use crate::hosting::response::ApiError;
 use crate::payments::{Transfer, Webhook, WebhookError};
 
-/// The body limit for a webhook. The provider also sends events about the operator's other products,
-/// which may be large.
+/// The body limit for a webhook. The provider also sends events about the operator's other
+/// products, which may be large.
 const MAX_WEBHOOK_BYTES: usize = 1 << 20;
 
 impl Handler {
-    /// Handles a webhook from the payment provider, which repeats a webhook until the host accepts it.
+    /// Handles a webhook from the payment provider, which repeats a webhook until the host accepts
+    /// it.
     ///
-    /// The per-address limits on failed requests do not apply to webhooks. Other clients may share the
-    /// provider's IP address, and their failures must not block payments.
+    /// The per-address limits on failed requests do not apply to webhooks. Other clients may share
+    /// the provider's IP address, and their failures must not block payments.
     pub(in crate::hosting) async fn receive_webhook(
         &self,
         client: AddressKey,
@@ -70,9 +71,9 @@ impl Handler {
         result.map(|()| json!({ "received": true }).to_string())
     }
 
-    /// Records the ledger entries and the change of monthly payment that `transfer` reports, and backs up
-    /// the subscription. Returns `false` if the ledger already had all of the transfer's entries. A
-    /// transfer without ledger entries always returns `true`.
+    /// Records the ledger entries and the change of monthly payment that `transfer` reports, and
+    /// backs up the subscription. Returns `false` if the ledger already had all of the transfer's
+    /// entries. A transfer without ledger entries always returns `true`.
     async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
         let service = &self.service;
         let id = &transfer.subscription;
@@ -95,20 +96,21 @@ impl Handler {
                         .update_lifecycle(id, |lifecycle| change.apply(&mut lifecycle.renewals))
                         .await?;
                 }
-                // Review the subscription now, so that a payment immediately resumes both the service and
-                // the charging for that service.
+                // Review the subscription now, so that a payment immediately resumes both the
+                // service and the charging for that service.
                 service.reviewer().review_now(id).await?;
             }
 
-            // Wait for durability even if the transfer is a duplicate. Another process may have just
-            // committed the transfer, and the database's standby may not have it yet.
+            // Wait for durability even if the transfer is a duplicate. Another process may have
+            // just committed the transfer, and the database's standby may not have it yet.
             service.store.confirm_durable().await?;
             Ok::<_, StoreError>(is_new)
         };
 
         let is_new = (record.await)
             .inspect_err(|error| tracing::warn!(%error, "could not record a payment event"))?;
-        // Back up a duplicate too, because the webhook's first delivery may have failed at this step.
+        // Back up a duplicate too, because the webhook's first delivery may have failed at this
+        // step.
         self.back_up(id).await?;
         Ok(is_new)
     }

@@ -53,8 +53,8 @@ impl SubscriptionService {
         let Some(saved) = store.host_property(BACKSTOP_PROGRESS).await? else {
             return Ok(false);
         };
-        // Prefer the pass in memory, which has an open listing, unless another process has moved the
-        // cursor. A restore saves an empty cursor, which starts a new pass.
+        // Prefer the pass in memory, which has an open listing, unless another process has moved
+        // the cursor. A restore saves an empty cursor, which starts a new pass.
         let is_current =
             |held: &RecordPass| serde_json::to_string(held).is_ok_and(|json| json == saved);
         let held = slot.take().filter(is_current);
@@ -99,7 +99,8 @@ impl SubscriptionService {
 
         store.set_host_property(BACKSTOP_PROGRESS, None).await?;
         if !store.is_restoring().await? {
-            // A leader of 0.4.0 has ended the restore, so request the reviews that have waited since.
+            // A leader of 0.4.0 has ended the restore, so request the reviews that have waited
+            // since.
             store.finish_restoring().await?;
         }
         tracing::info!(

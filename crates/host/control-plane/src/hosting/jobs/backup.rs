@@ -45,8 +45,8 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
         let mut pending = store
             .pending_backups(None, limit, store::BackupFilter::All)
             .await?;
-        // While an operator's `bucket pause` is in effect, nothing may be deleted from the bucket. List
-        // only the other pending backups, and leave the deletions for later.
+        // While an operator's `bucket pause` is in effect, nothing may be deleted from the bucket.
+        // List only the other pending backups, and leave the deletions for later.
         if pending.iter().any(|record| record.is_deletion)
             && control.maintenance_permit().await?.is_none()
         {
@@ -56,16 +56,16 @@ async fn scan(context: Context, (): ()) -> Result<Next, Error> {
         }
         Ok::<_, StoreError>(pending.into_iter().map(|record| record.key).collect())
     };
-    // Schedule no later scan here. The leader's loop in `run_term` already triggers a scan after every
-    // change to subscriptions, and also periodically.
+    // Schedule no later scan here. The leader's loop in `run_term` already triggers a scan after
+    // every change to subscriptions, and also periodically.
     Ok(context.backups.refill(Duration::MAX, find).await?)
 }
 
 async fn back_up(context: Context, key: RecordKey) -> Result<Next, Error> {
     let service = &context.service;
-    // Check the leader's lease before writing, because the bucket cannot reject a former leader's writes.
-    // Losing the lease after this check is harmless. Each revision of a host record has its own object in
-    // the bucket, so a late write cannot overwrite a newer revision.
+    // Check the leader's lease before writing, because the bucket cannot reject a former leader's
+    // writes. Losing the lease after this check is harmless. Each revision of a host record has its
+    // own object in the bucket, so a late write cannot overwrite a newer revision.
     service.store.check_leader(&context.lease).await?;
     let pending = service.store.pending_backup(&key).await?;
     if pending.is_some_and(|pending| !pending.is_deletion) {

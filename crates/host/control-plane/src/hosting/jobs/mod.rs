@@ -1,9 +1,9 @@
-//! The host-wide jobs, which run only in the process that holds the leader lease. The exception is the
-//! queue of subscription reviews, which all workers process.
+//! The host-wide jobs, which run only in the process that holds the leader lease. The exception is
+//! the queue of subscription reviews, which all workers process.
 //!
-//! Each new leader runs every job immediately instead of first waiting for the job's interval. Frequent
-//! changes of leader therefore cannot postpone a job. A former leader that has not yet noticed its
-//! replacement cannot write to the database, because the fence rejects its writes.
+//! Each new leader runs every job immediately instead of first waiting for the job's interval.
+//! Frequent changes of leader therefore cannot postpone a job. A former leader that has not yet
+//! noticed its replacement cannot write to the database, because the fence rejects its writes.
 
 mod backstop;
 mod backup;
@@ -32,12 +32,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
-/// The number of billing rounds between two reviews of the shared-space limit. The limit is not reviewed in
-/// every round, because its review scans the recent writers of all spaces.
+/// The number of billing rounds between two reviews of the shared-space limit. The limit is not
+/// reviewed in every round, because its review scans the recent writers of all spaces.
 const ROUNDS_PER_SHARED_SPACE_REVIEW: u32 = 5;
 
-/// How long to wait before retrying a sweep that was skipped as unsafe, for example during a restore or
-/// while the host's and the database's clocks disagree.
+/// How long to wait before retrying a sweep that was skipped as unsafe, for example during a
+/// restore or while the host's and the database's clocks disagree.
 const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Which of the singleton jobs a host runs.
@@ -45,11 +45,13 @@ const BLOCKED_RETRY_DELAY: Duration = Duration::from_secs(30);
 enum JobSet {
     /// Every job, on a host with subscriptions.
     All,
-    /// Only the backup, the backstop and the scrub of host records, on a host on which hosting is disabled.
+    /// Only the backup, the backstop and the scrub of host records, on a host on which hosting is
+    /// disabled.
     RecordsOnly,
 }
 
-/// Starts and stops the singleton jobs as leadership changes. Dropping this handle cancels the jobs.
+/// Starts and stops the singleton jobs as leadership changes. Dropping this handle cancels the
+/// jobs.
 pub struct LeaderJobs {
     cancel: CancellationToken,
     task: TaskTracker,
@@ -65,8 +67,8 @@ impl LeaderJobs {
         LeaderJobs::spawn(service, leadership, metrics, JobSet::All)
     }
 
-    /// Like [`LeaderJobs::start`], for a host on which hosting is disabled. Only backs up and scrubs
-    /// the host records.
+    /// Like [`LeaderJobs::start`], for a host on which hosting is disabled. Only backs up and
+    /// scrubs the host records.
     pub fn start_without_hosting(
         service: Arc<SubscriptionService>,
         leadership: watch::Receiver<Option<LeaderLease>>,
@@ -115,9 +117,9 @@ impl Drop for LeaderJobs {
     }
 }
 
-/// Spawns the leader's jobs if `lease` is `Some`. If `lease` is `None`, spawns at most the job that runs
-/// the reviews of this worker's shards. Then triggers the spawned jobs whenever subscriptions may have
-/// changed. Never returns.
+/// Spawns the leader's jobs if `lease` is `Some`. If `lease` is `None`, spawns at most the job that
+/// runs the reviews of this worker's shards. Then triggers the spawned jobs whenever subscriptions
+/// may have changed. Never returns.
 async fn run_term(
     service: &SubscriptionService,
     lease: Option<LeaderLease>,
@@ -150,15 +152,15 @@ async fn run_term(
     }
 }
 
-/// Spawns the leader's jobs that only a host with subscriptions needs. Returns the queue of the review
-/// job.
+/// Spawns the leader's jobs that only a host with subscriptions needs. Returns the queue of the
+/// review job.
 fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Queue<review::Run> {
     let job = |name| Job::new(name).backoff(Duration::from_secs(15), MAX_RETRY_DELAY);
 
     let sweeps = Queue::default();
     sweeps.trigger(());
-    // Let the retry delay grow to the normal interval between sweeps. A sweep may list the whole bucket,
-    // so a persistent failure must not make sweeps more frequent than usual.
+    // Let the retry delay grow to the normal interval between sweeps. A sweep may list the whole
+    // bucket, so a persistent failure must not make sweeps more frequent than usual.
     let sweep = Job::new("sweep").backoff(Duration::from_secs(15), SWEEP_INTERVAL);
     runner.spawn(sweep, &sweeps, Arc::clone(service), run_sweep);
     let reviews = review::spawn(runner, Arc::clone(service));
@@ -228,9 +230,9 @@ async fn run_sweep(service: Arc<SubscriptionService>, (): ()) -> Result<Next, Er
 struct DeferredError(Option<StoreError>);
 
 impl DeferredError {
-    /// Stores the error in `result`, if it is the first, and returns `Ok`. Returns the error instead if
-    /// the database is unavailable or the lease is lost, because either would also fail all remaining
-    /// items.
+    /// Stores the error in `result`, if it is the first, and returns `Ok`. Returns the error
+    /// instead if the database is unavailable or the lease is lost, because either would also fail
+    /// all remaining items.
     fn defer(&mut self, result: Result<(), StoreError>) -> Result<(), StoreError> {
         if let Err(StoreError::Unavailable(_) | StoreError::Fenced) = result {
             return result;

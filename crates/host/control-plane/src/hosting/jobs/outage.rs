@@ -1,10 +1,10 @@
 //! Detects outages of the host, so that subscribers are not charged for that time (08 §18).
 //!
-//! The leader periodically records the current time as a heartbeat, and a long gap between heartbeats is an
-//! outage. The heartbeat is written to the database, and less often to the bucket. The copy in the bucket
-//! reveals the gap even if the database was lost and restored. If the write to the bucket fails, the
-//! heartbeat is not recorded in the database either, so a long unavailability of the bucket counts as an
-//! outage too.
+//! The leader periodically records the current time as a heartbeat, and a long gap between
+//! heartbeats is an outage. The heartbeat is written to the database, and less often to the bucket.
+//! The copy in the bucket reveals the gap even if the database was lost and restored. If the write
+//! to the bucket fails, the heartbeat is not recorded in the database either, so a long
+//! unavailability of the bucket counts as an outage too.
 
 use std::time::Duration;
 
@@ -16,16 +16,17 @@ use crate::hosting::service::{MAX_HEARTBEAT_GAP_SECONDS, PAGE_SIZE, Subscription
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
-/// The first billing heartbeat in each period of this many seconds is also written to the bucket. Two
-/// heartbeats in the bucket can thus be this period plus [`HEARTBEAT_INTERVAL`] apart. That sum must be
-/// shorter than the gap that counts as an outage, or normal operation would look like an outage.
+/// The first billing heartbeat in each period of this many seconds is also written to the bucket.
+/// Two heartbeats in the bucket can thus be this period plus [`HEARTBEAT_INTERVAL`] apart. That sum
+/// must be shorter than the gap that counts as an outage, or normal operation would look like an
+/// outage.
 const BUCKET_PERIOD_SECONDS: u64 = 45 * 60;
 
 impl SubscriptionService {
-    /// Records the current time as the billing heartbeat. A long gap since the previous heartbeat is an
-    /// outage, which is first added to every ledger that was being charged, so that the gap costs nothing.
-    /// Repeating the call is safe, because an outage's ledger key is its start time, so a ledger records
-    /// it only once.
+    /// Records the current time as the billing heartbeat. A long gap since the previous heartbeat
+    /// is an outage, which is first added to every ledger that was being charged, so that the gap
+    /// costs nothing. Repeating the call is safe, because an outage's ledger key is its start time,
+    /// so a ledger records it only once.
     ///
     /// # Errors
     /// If the bucket or the database fails.
@@ -54,12 +55,12 @@ impl SubscriptionService {
         Ok(self.store.set_milestone(Milestone::Heartbeat, now).await?)
     }
 
-    /// Records an outage from `from` to `until`, in seconds since 1970, in every ledger that was being
-    /// charged at `from`.
+    /// Records an outage from `from` to `until`, in seconds since 1970, in every ledger that was
+    /// being charged at `from`.
     ///
     /// If `from` equals `until`, the system clock has stepped back to that time. An outage that was
-    /// recorded earlier may then end in the future, and keep a ledger paused. This method adds an outage of
-    /// zero length to each such ledger, which makes the ledger resume charging.
+    /// recorded earlier may then end in the future, and keep a ledger paused. This method adds an
+    /// outage of zero length to each such ledger, which makes the ledger resume charging.
     async fn record_outage(&self, from: u64, until: u64) -> Result<(), Error> {
         let outage = [Entry {
             at: from,

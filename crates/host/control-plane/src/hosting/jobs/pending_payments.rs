@@ -25,8 +25,8 @@ pub(super) struct PendingPayments {
 /// One kind of evidence of payments, by the data that those payments would keep.
 struct Evidence<T> {
     by_subscription: BTreeMap<SubscriptionId, T>,
-    /// By the offline spaces that the payments would bring online. Another subscription than the paid one
-    /// may retain such a space.
+    /// By the offline spaces that the payments would bring online. Another subscription than the
+    /// paid one may retain such a space.
     by_space: BTreeMap<ContentId, Vec<T>>,
 }
 
@@ -63,7 +63,8 @@ impl PendingPaymentSearch<'_> {
             payments_ended_at = payments_ended_at.max(self.progress.last_read_at().await?);
         }
         let unread = self.progress.unread_payments().await?;
-        // The wait for a dispute has no time limit, so it must not keep another subscription's data.
+        // The wait for a dispute has no time limit, so it must not keep another subscription's
+        // data.
         let is_limited = |attempt| attempt != PaymentAttempt::Dispute;
         Ok(PendingPayments {
             attempts: self.with_spaces(attempts, is_limited, now).await?,
@@ -72,8 +73,8 @@ impl PendingPaymentSearch<'_> {
         })
     }
 
-    /// Extends each piece of evidence for which `covers_spaces` is true to its subscription's offline
-    /// spaces.
+    /// Extends each piece of evidence for which `covers_spaces` is true to its subscription's
+    /// offline spaces.
     async fn with_spaces<T: Copy>(
         &self,
         by_subscription: BTreeMap<SubscriptionId, T>,
@@ -97,8 +98,8 @@ impl PendingPaymentSearch<'_> {
 }
 
 impl PendingPayments {
-    /// The strongest attempt to pay for the data of `notice`. The subscription `id` has that notice and
-    /// `usage`.
+    /// The strongest attempt to pay for the data of `notice`. The subscription `id` has that notice
+    /// and `usage`.
     pub(super) fn attempt(
         &self,
         id: &SubscriptionId,

@@ -1,9 +1,9 @@
 //! The billing round, which runs the reviews of subscriptions (08 §17, §18).
 //!
-//! A subscription is reviewed only if it has changed or has reached a deadline. Storing a version does not
-//! request a review. Instead, in each round the leader finds the spaces whose size has changed, and
-//! requests reviews of their subscriptions. Each worker then runs the reviews that belong to its own
-//! shards.
+//! A subscription is reviewed only if it has changed or has reached a deadline. Storing a version
+//! does not request a review. Instead, in each round the leader finds the spaces whose size has
+//! changed, and requests reviews of their subscriptions. Each worker then runs the reviews that
+//! belong to its own shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use store::{DueReview, StoreError};
 use super::DeferredError;
 use crate::hosting::service::SubscriptionService;
 
-/// `BATCH_SIZE` is the most due reviews that one query returns. One run of the review job makes at most
-/// `BATCHES_PER_RUN` such queries, so that a backlog cannot delay the next billing round.
+/// `BATCH_SIZE` is the most due reviews that one query returns. One run of the review job makes at
+/// most `BATCHES_PER_RUN` such queries, so that a backlog cannot delay the next billing round.
 pub(super) const BATCH_SIZE: usize = 100;
 const BATCHES_PER_RUN: usize = 50;
 
@@ -26,14 +26,15 @@ const CONCURRENT_REVIEWS: usize = 4;
 /// The delay before a failed review is retried.
 const RETRY_SECONDS: u64 = 5 * 60;
 
-/// What one run of the review job does. Billing rounds and runs of the queued reviews share one job, so
-/// that they never overlap.
+/// What one run of the review job does. Billing rounds and runs of the queued reviews share one
+/// job, so that they never overlap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Run {
-    /// A whole billing round, which requests the reviews that are needed and then runs the due reviews.
+    /// A whole billing round, which requests the reviews that are needed and then runs the due
+    /// reviews.
     Round,
-    /// Runs only the reviews that are already queued, so that a payment takes effect before the next
-    /// billing round.
+    /// Runs only the reviews that are already queued, so that a payment takes effect before the
+    /// next billing round.
     Queued,
 }
 
@@ -55,8 +56,9 @@ pub(super) fn spawn(runner: &Runner, service: Arc<SubscriptionService>) -> Queue
 }
 
 impl SubscriptionService {
-    /// Runs one billing round. Returns `true` if no due reviews remain for this process, and `false` if
-    /// the round reached its limit on reviews first. The caller must not run two rounds concurrently.
+    /// Runs one billing round. Returns `true` if no due reviews remain for this process, and
+    /// `false` if the round reached its limit on reviews first. The caller must not run two rounds
+    /// concurrently.
     ///
     /// # Errors
     /// If a database operation fails. Unfinished reviews stay queued.
@@ -75,7 +77,8 @@ impl SubscriptionService {
         is_drained.and_then(|is_drained| pruned.map(|()| is_drained))
     }
 
-    /// Runs a bounded number of due reviews. Returns whether none are left that this worker can run now.
+    /// Runs a bounded number of due reviews. Returns whether none are left that this worker can run
+    /// now.
     async fn review_queued(&self) -> Result<bool, StoreError> {
         let mut deferred = DeferredError::default();
         for _ in 0..BATCHES_PER_RUN {
@@ -108,8 +111,8 @@ impl SubscriptionService {
             let mut has_moved = false;
             for result in results {
                 match result {
-                    // This worker has lost the shard's lease. The review stays queued, and the shard's new
-                    // owner will run it.
+                    // This worker has lost the shard's lease. The review stays queued, and the
+                    // shard's new owner will run it.
                     Err(StoreError::Fenced) if leases.is_some() => has_moved = true,
                     result => deferred.defer(result)?,
                 }

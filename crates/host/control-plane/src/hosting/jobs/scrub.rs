@@ -62,8 +62,8 @@ impl SubscriptionService {
             return Ok(false);
         };
 
-        // Move the scrub's progress out of its in-memory slot. If this page of records then fails or is
-        // cancelled, the next call resumes from the progress that is saved in the database.
+        // Move the scrub's progress out of its in-memory slot. If this page of records then fails
+        // or is cancelled, the next call resumes from the progress that is saved in the database.
         let Some(mut state) = self.resume_scrub(slot.take()).await? else {
             return Ok(false);
         };
@@ -98,8 +98,8 @@ impl SubscriptionService {
             return Ok(true);
         }
 
-        // Release the maintenance permit. The search for misnamed objects below changes nothing in the
-        // bucket, so an operator's `bucket pause` need not wait for that search.
+        // Release the maintenance permit. The search for misnamed objects below changes nothing in
+        // the bucket, so an operator's `bucket pause` need not wait for that search.
         drop(permit);
         let misnamed = self
             .bucket
@@ -125,9 +125,9 @@ impl SubscriptionService {
 
     /// Returns the state of the scrub in progress, or of a new scrub if one is due, or else `None`.
     ///
-    /// `held` is the state that this process has in memory. It is preferred to the state in the database,
-    /// because it still has an open listing of the bucket. It is discarded if another leader has advanced
-    /// the scrub since.
+    /// `held` is the state that this process has in memory. It is preferred to the state in the
+    /// database, because it still has an open listing of the bucket. It is discarded if another
+    /// leader has advanced the scrub since.
     async fn resume_scrub(&self, held: Option<ScrubState>) -> Result<Option<ScrubState>, Error> {
         let store = &self.store;
         if let Some(saved) = store.host_property(STATE_PROPERTY).await? {
@@ -142,8 +142,9 @@ impl SubscriptionService {
         if last.is_none() {
             store.set_milestone(Milestone::RecordScrub, now).await?;
         }
-        // Times have a resolution of one second, and a scrub satisfies an operator's request only if it
-        // starts after the request. So do not start a requested scrub in the same second as the request.
+        // Times have a resolution of one second, and a scrub satisfies an operator's request only
+        // if it starts after the request. So do not start a requested scrub in the same second as
+        // the request.
         let is_due = self.open_scrub_request().await?.is_some_and(|at| at < now)
             || last.is_some_and(|last| now.abs_diff(last) >= self.scrub_interval.as_secs());
         Ok(is_due.then(|| ScrubState {
@@ -152,8 +153,8 @@ impl SubscriptionService {
         }))
     }
 
-    /// Returns when an operator last requested a scrub, in seconds since 1970. Returns `None` if there was
-    /// no request, or if a scrub that began after the request has finished.
+    /// Returns when an operator last requested a scrub, in seconds since 1970. Returns `None` if
+    /// there was no request, or if a scrub that began after the request has finished.
     async fn open_scrub_request(&self) -> Result<Option<u64>, StoreError> {
         let Some(requested_at) = self.store.milestone(Milestone::ScrubRequest).await? else {
             return Ok(None);

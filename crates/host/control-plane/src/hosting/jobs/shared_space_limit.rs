@@ -7,9 +7,9 @@ use super::DeferredError;
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
 impl SubscriptionService {
-    /// Expires old counts of writers and readers, and evaluates the shared-space limit for every space
-    /// that is over the limit or has several writers. On a host without a free tier, deletes all counts
-    /// and limits.
+    /// Expires old counts of writers and readers, and evaluates the shared-space limit for every
+    /// space that is over the limit or has several writers. On a host without a free tier, deletes
+    /// all counts and limits.
     ///
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
@@ -19,8 +19,8 @@ impl SubscriptionService {
         let clock = self.retention.read().await?;
         let now = clock.latest();
         let trusted = clock.trusted();
-        // Also delete the counts of writers and readers that are dated later than tomorrow, because only a
-        // wrong clock can have recorded them.
+        // Also delete the counts of writers and readers that are dated later than tomorrow, because
+        // only a wrong clock can have recorded them.
         let last_day = day_of(now) + 1;
         let first_day = tier.map_or(last_day + 1, |tier| first_day(&tier, now));
         while store.expire_users(first_day..=last_day, PAGE_SIZE).await? > 0 {}

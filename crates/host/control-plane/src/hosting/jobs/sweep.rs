@@ -1,9 +1,10 @@
 //! The sweep, which is the only job that ends a subscription's references to its data (08 §8.3,
 //! §15).
 //!
-//! Before it removes a subscription's data, the sweep merges the subscription's backup and the payment
-//! provider's records into the database, because either may hold a payment that the database lacks. The
-//! sweep then reviews the subscription again, and acts on a notice only if the notice is still due.
+//! Before it removes a subscription's data, the sweep merges the subscription's backup and the
+//! payment provider's records into the database, because either may hold a payment that the
+//! database lacks. The sweep then reviews the subscription again, and acts on a notice only if the
+//! notice is still due.
 
 use backup::{DeletionKind, HostBucket, StrayScope};
 use futures::StreamExt;
@@ -40,8 +41,8 @@ pub struct SweepReport {
     pub detached_subscriptions: u64,
     /// Spaces that a pass or a restore no longer retains.
     pub released_spaces: u64,
-    /// True if the sweep kept data that was due, because the bucket is unreachable or has unreadable or
-    /// misnamed objects.
+    /// True if the sweep kept data that was due, because the bucket is unreachable or has
+    /// unreadable or misnamed objects.
     #[serde(default)]
     pub held_back: bool,
 }
@@ -82,8 +83,8 @@ impl Sweep<'_> {
     }
 
     /// Runs one sweep. An operator's sweep may safely overlap with the leader's. A sweep changes a
-    /// subscription only if its revision is still the one that the sweep read, so the two cannot overwrite
-    /// each other's changes.
+    /// subscription only if its revision is still the one that the sweep read, so the two cannot
+    /// overwrite each other's changes.
     ///
     /// # Errors
     /// If the database or the payment provider fails. Completed deletions are not rolled back.
@@ -110,9 +111,9 @@ impl Sweep<'_> {
 
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
-            // Some restored spaces have no reference yet, and this sweep would schedule their deletion.
-            // Search the whole bucket for misnamed objects first, because a misnamed segment may hold the
-            // passes for those spaces.
+            // Some restored spaces have no reference yet, and this sweep would schedule their
+            // deletion. Search the whole bucket for misnamed objects first, because a misnamed
+            // segment may hold the passes for those spaces.
             Some(StrayScope::Bucket)
         } else {
             let due = store
@@ -156,17 +157,18 @@ impl Sweep<'_> {
         result.map(|()| report)
     }
 
-    /// Deletes the expired usage statistics on the readers of spaces and the traffic of payers. This needs
-    /// no access to the bucket, so it runs even if a problem with the bucket blocks the rest of the sweep.
+    /// Deletes the expired usage statistics on the readers of spaces and the traffic of payers.
+    /// This needs no access to the bucket, so it runs even if a problem with the bucket blocks the
+    /// rest of the sweep.
     async fn prune_usage(&self) -> Result<(), StoreError> {
         self.store.prune_readers().await?;
         self.store.prune_payer_usage().await?;
         Ok(())
     }
 
-    /// Returns `true` if the part of the bucket that `scope` selects can be listed and has no misnamed
-    /// object. Otherwise the sweep must delete nothing, because a misnamed object could be the backup of
-    /// any subscription or payment.
+    /// Returns `true` if the part of the bucket that `scope` selects can be listed and has no
+    /// misnamed object. Otherwise the sweep must delete nothing, because a misnamed object could be
+    /// the backup of any subscription or payment.
     async fn are_names_valid(&self, scope: StrayScope) -> bool {
         match self.bucket.find_strays(scope).await {
             Ok(strays) if strays.misnamed.count == 0 => return true,
@@ -179,17 +181,17 @@ impl Sweep<'_> {
         false
     }
 
-    /// Whether every subscription that is backed up in the bucket is readable there and also exists in the
-    /// database. If the result is `false`, the sweep must keep the restored spaces that have no reference
-    /// in the database, because the missing subscription might reference them.
+    /// Whether every subscription that is backed up in the bucket is readable there and also exists
+    /// in the database. If the result is `false`, the sweep must keep the restored spaces that have
+    /// no reference in the database, because the missing subscription might reference them.
     async fn has_all_subscriptions(&self) -> Result<bool, StoreError> {
         let mut documents = self.bucket.list_subscriptions(self.secret);
         while let Some(document) = documents.next().await {
             let is_known = match document {
                 Ok(document) if self.store.subscription(&document.id).await?.is_none() => false,
                 Ok(document) => match &document.carry {
-                    // The carry space's segments must be readable too, because an unreadable segment may
-                    // hold passes that reference restored spaces.
+                    // The carry space's segments must be readable too, because an unreadable
+                    // segment may hold passes that reference restored spaces.
                     Some(carry) => self.bucket.check_segments(&carry.space).await.is_ok(),
                     None => true,
                 },
@@ -282,9 +284,9 @@ impl Sweep<'_> {
             .retained()
             .any(|(_, at)| due.iter().any(|notice| notice.covers(at)));
 
-        // A due notice alone does not justify deleting the subscription's data, because the notice may
-        // only have predicted the end of the service. The service must really have ended, unless the
-        // notice is for an idle account.
+        // A due notice alone does not justify deleting the subscription's data, because the notice
+        // may only have predicted the end of the service. The service must really have ended,
+        // unless the notice is for an idle account.
         let ending = subscription.lifecycle.ending();
         let has_ended = due
             .iter()
@@ -299,9 +301,9 @@ impl Sweep<'_> {
             self.payments.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
             if let Some(carry) = &subscription.carry {
-                // Remember which spaces the account hosted. Other members may keep some of these spaces on
-                // the host. If the account returns, those spaces must not be treated as spaces that it has
-                // never hosted.
+                // Remember which spaces the account hosted. Other members may keep some of these
+                // spaces on the host. If the account returns, those spaces must not be treated as
+                // spaces that it has never hosted.
                 let lifecycle = &mut subscription.lifecycle;
                 lifecycle.remember_spaces(&carry.account, usage, clocks.now);
             }
@@ -316,8 +318,8 @@ impl Sweep<'_> {
             let outcome = self.store.write_subscription(&change).await?;
             report.detached_subscriptions += u64::from(outcome == WriteOutcome::Written);
         } else if is_releasing {
-            // Save the subscription before releasing its spaces. The save fails if the subscription has
-            // changed since the review, for example because a payment has arrived.
+            // Save the subscription before releasing its spaces. The save fails if the subscription
+            // has changed since the review, for example because a payment has arrived.
             subscription.lifecycle.deleted_at = clocks.passed();
             if !self.ledgers.save_subscription(subscription).await? {
                 return Ok(());
@@ -328,8 +330,8 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Cancels a subscription's monthly payments and deletes the subscription. Returns `false`, without
-    /// deleting it, if the subscription has changed since it was read.
+    /// Cancels a subscription's monthly payments and deletes the subscription. Returns `false`,
+    /// without deleting it, if the subscription has changed since it was read.
     async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
         self.payments.cancel_all_renewals(subscription).await?;
@@ -362,8 +364,8 @@ impl Sweep<'_> {
             return Ok(0);
         };
 
-        // Another subscription that has the same carry space may have promised a later deletion date. Keep
-        // the spaces until the latest of these dates.
+        // Another subscription that has the same carry space may have promised a later deletion
+        // date. Keep the spaces until the latest of these dates.
         let mut others = self.store.subscriptions_for(&referrer).await?;
         others.retain(|other| other.id != subscription.id);
         let dates = others
@@ -377,24 +379,24 @@ impl Sweep<'_> {
         Ok(changes.len() as u64)
     }
 
-    /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need not
-    /// wait for a billing round. This call removes no review from the queue, so it may safely run
-    /// concurrently with a billing round.
+    /// Applies any changed billing settings and runs one batch of due reviews, so that a sweep need
+    /// not wait for a billing round. This call removes no review from the queue, so it may safely
+    /// run concurrently with a billing round.
     async fn prepare_sweep(&self) -> Result<(), StoreError> {
         self.reviewer.apply_settings().await?;
         let now = self.time.billing_time().await?;
         let mut deferred = DeferredError::default();
         for due in self.store.due_reviews(now, BATCH_SIZE).await? {
-            // Ignore an error that concerns only this subscription. The billing round repeats the review
-            // and reports the error.
+            // Ignore an error that concerns only this subscription. The billing round repeats the
+            // review and reports the error.
             deferred.defer(self.reviewer.review_now(&due.id).await)?;
         }
         Ok(())
     }
 }
 
-/// Whether `error` means that the database is unavailable or the lease is lost. Either would fail the
-/// sweep of every other subscription too.
+/// Whether `error` means that the database is unavailable or the lease is lost. Either would fail
+/// the sweep of every other subscription too.
 fn is_fatal(error: &Error) -> bool {
     matches!(
         error.downcast_ref(),

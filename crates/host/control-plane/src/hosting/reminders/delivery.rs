@@ -1,9 +1,10 @@
 //! The leader's job that scans the confirmed reminder addresses and sends the mails that are due.
 //!
-//! To send a mail, a process claims the recipient's row in the database, sends the mail, and then records
-//! it as sent. The claim keeps a second leader from sending the same mail. The process may die or lose its
-//! connection after the SMTP server has accepted the mail but before the mail is recorded. The mail is
-//! then sent again with the same `Message-ID`, because a duplicate does less harm than a missed warning.
+//! To send a mail, a process claims the recipient's row in the database, sends the mail, and then
+//! records it as sent. The claim keeps a second leader from sending the same mail. The process may
+//! die or lose its connection after the SMTP server has accepted the mail but before the mail is
+//! recorded. The mail is then sent again with the same `Message-ID`, because a duplicate does less
+//! harm than a missed warning.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,14 +35,14 @@ use backup::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a process has the exclusive right to mail a recipient after claiming it. This must be long
-/// enough to send the mail, which takes up to [`SEND_TIMEOUT`], and then to record the mail even if the
-/// database fails over in between.
+/// How long a process has the exclusive right to mail a recipient after claiming it. This must be
+/// long enough to send the mail, which takes up to [`SEND_TIMEOUT`], and then to record the mail
+/// even if the database fails over in between.
 const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The number of billing rounds between two scans for due reminders. A scan does not run in every round,
-/// because it reads all reminder addresses.
+/// The number of billing rounds between two scans for due reminders. A scan does not run in every
+/// round, because it reads all reminder addresses.
 const ROUNDS_PER_SCAN: u32 = 5;
 
 const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
@@ -49,8 +50,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
 #[derive(Clone)]
 struct Context {
     service: Arc<SubscriptionService>,
-    /// The ids of the recipients for which an action is due, such as sending a mail. The queue holds each
-    /// recipient at most once.
+    /// The ids of the recipients for which an action is due, such as sending a mail. The queue
+    /// holds each recipient at most once.
     deliveries: Queue<ContentId>,
 }
 
@@ -198,14 +199,15 @@ impl Reminders<'_> {
         let report = limits_report(store, policy, subscription, bytes, now).await?;
         let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
         limits.retain(|limit| limit.is_reached() && *limit != LimitWarning::Full);
-        // Take the `Full` warning from the reminder instead of the current limits report. The report stops
-        // showing `Full` soon after the device whose write was refused disconnects.
+        // Take the `Full` warning from the reminder instead of the current limits report. The
+        // report stops showing `Full` soon after the device whose write was refused disconnects.
         limits.splice(..0, reminder.is_full.then_some(LimitWarning::Full));
         Ok(limits)
     }
 
-    /// Performs the action that is due for the recipient `id`: sends a mail, updates which reminders it
-    /// has had, or removes it. Returns `true` if the recipient's row changed and so needs a backup.
+    /// Performs the action that is due for the recipient `id`: sends a mail, updates which
+    /// reminders it has had, or removes it. Returns `true` if the recipient's row changed and so
+    /// needs a backup.
     ///
     /// # Errors
     /// If the database, the bucket or the SMTP server fails. The action stays due.
@@ -217,8 +219,8 @@ impl Reminders<'_> {
         let recipient = Recipient::open(&id, &sealed, self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
 
-        // Review the subscription first, so that the mail states current deletion dates. The review also
-        // postpones a deletion if this mail would otherwise warn of it too late.
+        // Review the subscription first, so that the mail states current deletion dates. The review
+        // also postpones a deletion if this mail would otherwise warn of it too late.
         let clocks = self.time.read_clocks().await?;
         let reviewed = self
             .reviewer
@@ -252,8 +254,8 @@ impl Reminders<'_> {
                     .await?;
             }
             (Step::Send(reminder, progress), subscription) => {
-                // A recipient's last mail may report that its subscription was deleted. The database then
-                // has no subscription, so compose the mail from an empty placeholder.
+                // A recipient's last mail may report that its subscription was deleted. The
+                // database then has no subscription, so compose the mail from an empty placeholder.
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.backups.commit_to_dates(&subscription).await?;
@@ -268,9 +270,9 @@ impl Reminders<'_> {
                     bounced: seal(recipient.progress.after_bounce(now))?,
                 };
 
-                // Deliver in a separate task, so that the end of the leader's term cannot cancel the
-                // delivery between sending and recording. The task stops retrying when its claim on the
-                // recipient expires.
+                // Deliver in a separate task, so that the end of the leader's term cannot cancel
+                // the delivery between sending and recording. The task stops retrying when its
+                // claim on the recipient expires.
                 let store = Arc::clone(self.store);
                 let task = deliver(store, Arc::clone(mailer), self.metrics.cloned(), delivery);
                 return tokio::spawn(task).await?;
@@ -376,8 +378,8 @@ struct Delivery {
     bounced: Vec<u8>,
 }
 
-/// Claims the recipient, sends the mail and records the outcome. Returns `false` if the recipient could
-/// not be claimed.
+/// Claims the recipient, sends the mail and records the outcome. Returns `false` if the recipient
+/// could not be claimed.
 async fn deliver(
     store: Arc<Store>,
     mailer: Arc<Mailer>,

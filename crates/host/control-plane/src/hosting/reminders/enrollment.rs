@@ -1,9 +1,10 @@
 //! Double opt-in and unsubscribing.
 //!
-//! The host does not store a request for reminders until it is confirmed. Instead, the confirmation link
-//! contains the encrypted request. Unconfirmed requests therefore do not count toward a subscription's
-//! limit on addresses, and the response to a request reveals nothing about the existing addresses. The
-//! confirmation and unsubscribe pages change state only on `POST`, because mail scanners fetch every link.
+//! The host does not store a request for reminders until it is confirmed. Instead, the confirmation
+//! link contains the encrypted request. Unconfirmed requests therefore do not count toward a
+//! subscription's limit on addresses, and the response to a request reveals nothing about the
+//! existing addresses. The confirmation and unsubscribe pages change state only on `POST`, because
+//! mail scanners fetch every link.
 
 use std::time::Duration;
 
@@ -26,9 +27,9 @@ use crate::smtp::SmtpError;
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
 
-/// The URL paths of the confirmation link and the unsubscribe link in mails. The protocol's reference
-/// implementation of a host uses the same paths, so the unsubscribe links that it sent still work after a
-/// migration to Holdfast.
+/// The URL paths of the confirmation link and the unsubscribe link in mails. The protocol's
+/// reference implementation of a host uses the same paths, so the unsubscribe links that it sent
+/// still work after a migration to Holdfast.
 pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
 pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
 
@@ -38,20 +39,20 @@ const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
 const MAILS_PER_MAILBOX: u32 = 15;
 const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
 /// The daily limit on confirmation mails for subscriptions that do not exist. Anyone can make up a
-/// subscription id. With a single limit, such requests could use up the mails that existing subscriptions
-/// need.
+/// subscription id. With a single limit, such requests could use up the mails that existing
+/// subscriptions need.
 const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
 
-/// The limits on a subscription's reminder addresses. Anyone can add an address to a self-funded space's
-/// subscription, so one client may add only a few. When a limit is reached, new addresses are refused and
-/// the confirmed ones stay.
+/// The limits on a subscription's reminder addresses. Anyone can add an address to a self-funded
+/// space's subscription, so one client may add only a few. When a limit is reached, new addresses
+/// are refused and the confirmed ones stay.
 const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     total: 100,
     per_source: 5,
 };
 
-/// How long a request waits for the SMTP server or the bucket. It is shorter than the 15 s after which
-/// clients abandon a request, so that they still receive the response.
+/// How long a request waits for the SMTP server or the bucket. It is shorter than the 15 s after
+/// which clients abandon a request, so that they still receive the response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 const TOKEN_LABEL: &str = "reminder confirmation";
@@ -92,8 +93,8 @@ pub(in crate::hosting) async fn request(
     }
     let (total, per_day) = match service.store.subscription(&subscription).await? {
         // Accounts with an attached carry space have their own daily limits on confirmation mails.
-        // Strangers cannot use up those limits, because a request for an account must be signed by its
-        // subscriber.
+        // Strangers cannot use up those limits, because a request for an account must be signed by
+        // its subscriber.
         Some(found) if found.carry.is_some() && found.unpaid_from() > (service.clock)() => {
             ("remind total paying", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
         }
@@ -126,8 +127,9 @@ pub(in crate::hosting) async fn request(
     let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
         Err(error) => Err(error),
         Ok(mut session) => {
-            // Count the request against the email address's limits only after connecting to the SMTP
-            // server, so that retries during an outage of that server do not use up the limits.
+            // Count the request against the email address's limits only after connecting to the
+            // SMTP server, so that retries during an outage of that server do not use up the
+            // limits.
             let pair = format!("remind {mailbox} from {client}");
             if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
                 session.close().await;
@@ -149,8 +151,8 @@ pub(in crate::hosting) async fn request(
         metrics.record_mail("confirmation", &result);
     }
     match result {
-        // Report success for a rejected recipient too, because an error would reveal which email addresses
-        // exist.
+        // Report success for a rejected recipient too, because an error would reveal which email
+        // addresses exist.
         Ok(()) | Err(SmtpError::RecipientRejected) => Ok(()),
         Err(error) => {
             tracing::warn!(%error, "could not send a confirmation mail");
@@ -174,8 +176,8 @@ async fn charge(
         .await
 }
 
-/// Encrypts a request for reminders into the token of its confirmation link. The plaintext is not JSON,
-/// to keep the link short.
+/// Encrypts a request for reminders into the token of its confirmation link. The plaintext is not
+/// JSON, to keep the link short.
 fn seal_request(
     recipient: &Recipient,
     expires_at: u64,
@@ -195,8 +197,8 @@ fn seal_request(
     )?))
 }
 
-/// Decrypts a confirmation token, and returns the recipient's id and the recipient. Returns `None` if
-/// the token is forged or expired.
+/// Decrypts a confirmation token, and returns the recipient's id and the recipient. Returns `None`
+/// if the token is forged or expired.
 fn open_request(token: &str, secret: &BucketSecret, now: u64) -> Option<(ContentId, Recipient)> {
     let sealed = base64url::decode(token).ok()?;
     let text = String::from_utf8(secret.decrypt(TOKEN_LABEL, &sealed)?).ok()?;
@@ -245,9 +247,9 @@ pub(in crate::hosting) async fn serve_page(
                 None => Ok(Page::Invalid),
             }
         }
-        // Accept only the two lengths that unsubscribe tokens have: Holdfast's, and that of the protocol's
-        // reference implementation. Unsubscribing reports success for any unknown token, so without this
-        // check a truncated link would appear to have worked.
+        // Accept only the two lengths that unsubscribe tokens have: Holdfast's, and that of the
+        // protocol's reference implementation. Unsubscribing reports success for any unknown token,
+        // so without this check a truncated link would appear to have worked.
         (_, Some(token)) if matches!(token.len(), 24 | 32) => {
             if is_post {
                 Box::pin(unsubscribe(service, token)).await
@@ -295,8 +297,8 @@ async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page,
     let key = ContentId::of(token.as_bytes());
     for id in service.store.remove_recipients(&key).await? {
         let record = RecordKey::recipient(&id);
-        // Ignore a failed backup of the removal. The address already gets no more mail, and the leader
-        // retries the backup and reports any failure.
+        // Ignore a failed backup of the removal. The address already gets no more mail, and the
+        // leader retries the backup and reports any failure.
         let _ = timeout(TIMEOUT, service.backups().back_up_record(&record)).await;
     }
     Ok(Page::Stopped)

@@ -22,7 +22,8 @@ use crate::smtp::{Email, SmtpClient};
 use crate::web::FormatNumber;
 use backup::Recipient;
 
-/// How many characters of a space's id a mail shows. This is enough to tell one person's spaces apart.
+/// How many characters of a space's id a mail shows. This is enough to tell one person's spaces
+/// apart.
 const SPACE_PREFIX_CHARACTERS: usize = 8;
 
 /// How many spaces a mail about the quota names.
@@ -49,8 +50,8 @@ struct CommonFields<'a> {
     /// The operator's email address. Like `privacy`, it is empty if it is not configured.
     contact: &'a str,
     privacy: &'a str,
-    /// The first characters of the space's id if the mail is about a self-funded space, or `None` if it is
-    /// about an account.
+    /// The first characters of the space's id if the mail is about a self-funded space, or `None`
+    /// if it is about an account.
     space: Option<String>,
     unsubscribe_url: String,
 }
@@ -90,27 +91,27 @@ pub(super) struct ReminderContent<'a> {
     pub(super) is_disputed: bool,
     /// The payment that brings the offline data back, if one is needed.
     pub(super) amount_due: Option<Money>,
-    /// For each space that is over the shared-space limit, the payment to the space's own subscription
-    /// that brings it back online.
+    /// For each space that is over the shared-space limit, the payment to the space's own
+    /// subscription that brings it back online.
     pub(super) space_amounts: HashMap<ContentId, Money>,
-    /// The account's usage and its free quota in bytes, if the account has a notice for exceeding that
-    /// quota.
+    /// The account's usage and its free quota in bytes, if the account has a notice for exceeding
+    /// that quota.
     pub(super) over_quota: Option<(Usage, u64)>,
     /// A paragraph about the price of each kind of payment that the mail asks for.
     pub(super) prices: Vec<String>,
     /// Whether a payment would help, but the host takes no payments.
     pub(super) is_paid_to_operator: bool,
-    /// The URL query string for the mail's link to the payment page. `None` if the host takes no payments,
-    /// or if a payment would not help.
+    /// The URL query string for the mail's link to the payment page. `None` if the host takes no
+    /// payments, or if a payment would not help.
     pub(super) payment_query: Option<String>,
-    /// The URL of the payment provider's page for changing a monthly payment. `None` if the subscription
-    /// has no monthly payment or no such page is configured.
+    /// The URL of the payment provider's page for changing a monthly payment. `None` if the
+    /// subscription has no monthly payment or no such page is configured.
     pub(super) manage_url: Option<&'a str>,
 }
 
 impl Mailer {
-    /// Creates a mailer that sends through `smtp`. `settings` must have a `url`, with which the links
-    /// in mails start.
+    /// Creates a mailer that sends through `smtp`. `settings` must have a `url`, with which the
+    /// links in mails start.
     pub fn new(smtp: SmtpClient, settings: &Settings) -> Mailer {
         Mailer {
             smtp,
@@ -145,8 +146,9 @@ impl Mailer {
         })
     }
 
-    /// Composes a reminder mail. Every attempt to send one reminder uses the same `Message-ID`. That id is
-    /// derived from the recipient's revision, which changes only after the mail is recorded as sent.
+    /// Composes a reminder mail. Every attempt to send one reminder uses the same `Message-ID`.
+    /// That id is derived from the recipient's revision, which changes only after the mail is
+    /// recorded as sent.
     pub(super) fn reminder(
         &self,
         id: &ContentId,
@@ -326,8 +328,8 @@ impl ReminderContent<'_> {
         format!("{description}{spaces} {remedy}")
     }
 
-    /// Describes the account's size, its free quota and its largest spaces, if the account has a notice
-    /// for exceeding that quota.
+    /// Describes the account's size, its free quota and its largest spaces, if the account has a
+    /// notice for exceeding that quota.
     fn sizes(&self) -> Option<String> {
         let (usage, quota) = self.over_quota.as_ref()?;
         let mut spaces = usage.passed.clone();
@@ -347,8 +349,8 @@ impl ReminderContent<'_> {
 }
 
 impl CommonFields<'_> {
-    /// Returns the phrase by which a mail refers to the hosted data: "your spaces" for an account, or a
-    /// description of the one self-funded space.
+    /// Returns the phrase by which a mail refers to the hosted data: "your spaces" for an account,
+    /// or a description of the one self-funded space.
     fn hosted(&self) -> String {
         match &self.space {
             Some(prefix) => format!("a shared space (its ID starts with {prefix})"),

@@ -1,5 +1,5 @@
-//! Writes pending backups of host records to the bucket immediately, for callers that cannot wait for the
-//! leader's backup job (08 §14.2).
+//! Writes pending backups of host records to the bucket immediately, for callers that cannot wait
+//! for the leader's backup job (08 §14.2).
 
 use backup::{HostBucket, Records};
 use futures::future::join_all;
@@ -27,8 +27,8 @@ pub struct RecordBackups<'a> {
 }
 
 impl RecordBackups<'_> {
-    /// Completes all pending backups of host records. Returns whether all succeeded, and logs the cause
-    /// of a failure.
+    /// Completes all pending backups of host records. Returns whether all succeeded, and logs the
+    /// cause of a failure.
     pub async fn flush(&self) -> bool {
         let result = self.back_up_pending().await;
         if let Err(error) = &result {
@@ -52,8 +52,8 @@ impl RecordBackups<'_> {
         let mut last = None;
         let mut outcome = Ok(());
         loop {
-            // Skip the deletions of records. The leader's job performs them, because that job honours an
-            // operator's `bucket pause`.
+            // Skip the deletions of records. The leader's job performs them, because that job
+            // honours an operator's `bucket pause`.
             let batch = self.store.pending_backups(
                 last.as_ref(),
                 FLUSH_BATCH_SIZE,
@@ -66,8 +66,9 @@ impl RecordBackups<'_> {
             let results = join_all(backups).await;
             let has_any_succeeded = results.iter().any(Result::is_ok);
             outcome = outcome.and(results.into_iter().collect());
-            // Stop after the last batch. Also stop if every backup in this batch failed and a probe of the
-            // bucket fails too, because the remaining batches would then only time out one after another.
+            // Stop after the last batch. Also stop if every backup in this batch failed and a probe
+            // of the bucket fails too, because the remaining batches would then only time out one
+            // after another.
             if batch.len() < FLUSH_BATCH_SIZE
                 || !(has_any_succeeded || self.is_bucket_working().await)
             {
@@ -84,8 +85,8 @@ impl RecordBackups<'_> {
         )
     }
 
-    /// Backs up a subscription and its ledger, within a request's timeout. The leader retries a failed
-    /// backup.
+    /// Backs up a subscription and its ledger, within a request's timeout. The leader retries a
+    /// failed backup.
     pub async fn back_up(&self, id: &SubscriptionId) -> Result<(), Error> {
         with_timeout(Box::pin(async {
             let key = RecordKey::subscription(id);
@@ -175,9 +176,9 @@ impl RecordBackups<'_> {
         self.control.publish(Topic::Subscriptions).await;
     }
 
-    /// Ensures that `subscription` is backed up, if it has a deletion date. Call this before telling
-    /// anyone that date. Otherwise a restore from an older backup could delete the data earlier than the
-    /// host has promised.
+    /// Ensures that `subscription` is backed up, if it has a deletion date. Call this before
+    /// telling anyone that date. Otherwise a restore from an older backup could delete the data
+    /// earlier than the host has promised.
     pub(crate) async fn commit_to_dates(&self, subscription: &Subscription) -> Result<(), Error> {
         let id = &subscription.id;
         let revision = subscription.revision;
@@ -189,8 +190,9 @@ impl RecordBackups<'_> {
         self.back_up(id).await
     }
 
-    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the records
-    /// that the decision changed. If the backup fails, the leader keeps trying and reports the cause.
+    /// Backs up an operator's decision or its withdrawal, and wakes the leader to back up the
+    /// records that the decision changed. If the backup fails, the leader keeps trying and reports
+    /// the cause.
     pub async fn back_up_decision(&self, key: &DecisionKey) {
         let _ = timeout(WAIT_TIMEOUT, self.back_up_record(&RecordKey::decision(key))).await;
         self.control.publish(Topic::Subscriptions).await;

@@ -1,11 +1,12 @@
-//! Chooses the current time for balances and for deletion dates, so that one wrong clock harms neither.
+//! Chooses the current time for balances and for deletion dates, so that one wrong clock harms
+//! neither.
 
 use minca_hosting::policy::SharedPolicy;
 use minca_hosting::retention::Clocks;
 use store::{Milestone, RetentionClock, Store, StoreError, check_clock};
 
-/// The longest gap between two billing heartbeats, in seconds, that is still normal. A longer gap counts
-/// as an outage of the host, for which subscribers are not charged.
+/// The longest gap between two billing heartbeats, in seconds, that is still normal. A longer gap
+/// counts as an outage of the host, for which subscribers are not charged.
 pub(crate) const MAX_HEARTBEAT_GAP_SECONDS: u64 = 60 * 60;
 
 /// Reads the time from this process, the database and the billing heartbeat.
@@ -17,20 +18,21 @@ pub struct BillingClock<'a> {
 }
 
 impl BillingClock<'_> {
-    /// Returns the current time for reading and changing balances, in seconds since 1970. Call this before
-    /// reading the balance to which the time will be applied.
+    /// Returns the current time for reading and changing balances, in seconds since 1970. Call this
+    /// before reading the balance to which the time will be applied.
     ///
-    /// The result is the earlier of this process's clock and the database's, so that one fast clock cannot
-    /// charge for the future. After an outage of the host, the result stays at the time of the last
-    /// billing heartbeat. It advances again once the leader has recorded the outage in the ledgers.
+    /// The result is the earlier of this process's clock and the database's, so that one fast clock
+    /// cannot charge for the future. After an outage of the host, the result stays at the time of
+    /// the last billing heartbeat. It advances again once the leader has recorded the outage in the
+    /// ledgers.
     pub(crate) async fn billing_time(&self) -> Result<u64, StoreError> {
         self.before_outage(self.system_time().await?).await
     }
 
-    /// Returns the current time for deciding a subscription's state in a request, in seconds since 1970.
-    /// This is normally the process's own clock, against which the request's signature was checked. After
-    /// an outage of the host, the result stays at the time of the last billing heartbeat until the leader
-    /// has recorded the outage in the ledgers.
+    /// Returns the current time for deciding a subscription's state in a request, in seconds
+    /// since 1970. This is normally the process's own clock, against which the request's signature
+    /// was checked. After an outage of the host, the result stays at the time of the last billing
+    /// heartbeat until the leader has recorded the outage in the ledgers.
     pub async fn subscription_time(&self) -> Result<u64, StoreError> {
         self.before_outage((self.clock)()).await
     }

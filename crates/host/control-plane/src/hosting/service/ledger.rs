@@ -14,12 +14,12 @@ use store::{
 use super::{BillingClock, BillingMetrics, MAX_ATTEMPTS};
 use crate::payments::PaymentPurpose;
 
-/// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that rate
-/// was postponed because a restore is in progress.
+/// How many seconds to wait before recomputing a subscription's monthly rate, if a decrease of that
+/// rate was postponed because a restore is in progress.
 const RESTORE_RETRY_SECONDS: u64 = 5 * 60;
 
-/// If an account has several subscriptions in service, each is reviewed at this interval, in seconds, to
-/// check which of them pays for the spaces that they have in common.
+/// If an account has several subscriptions in service, each is reviewed at this interval, in
+/// seconds, to check which of them pays for the spaces that they have in common.
 const SIBLING_POLL_SECONDS: u64 = 60 * 60;
 
 /// The usage of a subscription's carry space, and the limits that apply to it.
@@ -39,9 +39,9 @@ pub struct Ledgers<'a> {
 }
 
 impl Ledgers<'_> {
-    /// Appends `postings` to the ledger of the subscription `id`, skipping those that the ledger already
-    /// has. Also updates the size and rate that the ledger charges for, and creates the subscription if it
-    /// does not exist. Returns the new ledger entries.
+    /// Appends `postings` to the ledger of the subscription `id`, skipping those that the ledger
+    /// already has. Also updates the size and rate that the ledger charges for, and creates the
+    /// subscription if it does not exist. Returns the new ledger entries.
     ///
     /// The entries are committed but not backed up: call [`super::RecordBackups::back_up`] before
     /// acknowledging them.
@@ -53,9 +53,9 @@ impl Ledgers<'_> {
     ) -> Result<Vec<Entry>, StoreError> {
         let now = self.time.billing_time().await?;
 
-        // Record the deposit in the subscription's `lifecycle` before appending it to the ledger. If the
-        // ledger came first and the process crashed in between, the retry would find a duplicate posting
-        // and would never update `lifecycle`.
+        // Record the deposit in the subscription's `lifecycle` before appending it to the ledger.
+        // If the ledger came first and the process crashed in between, the retry would find a
+        // duplicate posting and would never update `lifecycle`.
         if let (Some(purpose), [posting]) = (purpose, postings)
             && posting.event.is_deposit()
             && !self.store.has_postings(id, postings).await?
@@ -83,8 +83,8 @@ impl Ledgers<'_> {
         Ok(entries)
     }
 
-    /// Returns the terms that a payment records in the ledger: those for `measured`, unless an incomplete
-    /// restore may have lowered them.
+    /// Returns the terms that a payment records in the ledger: those for `measured`, unless an
+    /// incomplete restore may have lowered them.
     pub(super) async fn terms_to_record(
         &self,
         subscription: &Subscription,
@@ -114,10 +114,10 @@ impl Ledgers<'_> {
         Ok(Measurement { usage, limits })
     }
 
-    /// Records in the ledger that the subscription is charged for the usage in `measured` from now on, and
-    /// reloads `subscription.ledger`. The update is postponed if the change is small, or if the rate would
-    /// fall during a restore. Returns when to call this again, in seconds since 1970, or `None` if no
-    /// later call needs to be scheduled.
+    /// Records in the ledger that the subscription is charged for the usage in `measured` from now
+    /// on, and reloads `subscription.ledger`. The update is postponed if the change is small, or if
+    /// the rate would fall during a restore. Returns when to call this again, in seconds since
+    /// 1970, or `None` if no later call needs to be scheduled.
     pub(super) async fn meter(
         &self,
         subscription: &mut Subscription,
@@ -175,10 +175,10 @@ impl Ledgers<'_> {
         Ok(siblings)
     }
 
-    /// Returns the size and the rate that the subscription is charged for. `siblings` are the account's
-    /// other subscriptions that are in service. If several subscriptions of one account host the same
-    /// space, only one pays for it. That is the oldest subscription with a positive balance or, if there
-    /// is none, the oldest with an overdraft.
+    /// Returns the size and the rate that the subscription is charged for. `siblings` are the
+    /// account's other subscriptions that are in service. If several subscriptions of one account
+    /// host the same space, only one pays for it. That is the oldest subscription with a positive
+    /// balance or, if there is none, the oldest with an overdraft.
     async fn terms(
         &self,
         subscription: &Subscription,

@@ -68,8 +68,8 @@ pub(super) struct ScrubState {
     pub(super) pass: RecordPass,
 }
 
-/// Owns the handles that request handlers and jobs share, and lends them to one type per subject, such as
-/// [`Ledgers`] or [`Reviewer`]. The service needs no local worker and runs no tasks.
+/// Owns the handles that request handlers and jobs share, and lends them to one type per subject,
+/// such as [`Ledgers`] or [`Reviewer`]. The service needs no local worker and runs no tasks.
 #[derive(Clone)]
 pub struct SubscriptionService {
     pub(super) store: Arc<Store>,
@@ -81,9 +81,9 @@ pub struct SubscriptionService {
     chain: Option<Arc<Chain>>,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: SharedPolicy,
-    /// The hosting policy from this process's own settings. It is used for the host's public description
-    /// and to admit new subscribers. Existing subscriptions instead follow the `policy` field, on which
-    /// all processes of the cluster agree.
+    /// The hosting policy from this process's own settings. It is used for the host's public
+    /// description and to admit new subscribers. Existing subscriptions instead follow the `policy`
+    /// field, on which all processes of the cluster agree.
     pub(super) configured_policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
@@ -98,8 +98,8 @@ pub struct SubscriptionService {
     pub(super) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
     pub(super) retention: Arc<RetentionClock>,
     pub(super) metrics: Option<BillingMetrics>,
-    /// The cached result of the last comparison with the bucket: whether the database was up to date,
-    /// and when that result expires.
+    /// The cached result of the last comparison with the bucket: whether the database was up to
+    /// date, and when that result expires.
     last_comparison: Arc<Mutex<Option<(bool, Instant)>>>,
 }
 
@@ -142,8 +142,8 @@ impl SubscriptionService {
         self
     }
 
-    /// Makes existing subscriptions follow `policy`, on which the processes of a cluster agree, instead of
-    /// the policy given to [`SubscriptionService::new`].
+    /// Makes existing subscriptions follow `policy`, on which the processes of a cluster agree,
+    /// instead of the policy given to [`SubscriptionService::new`].
     #[must_use]
     pub fn with_shared_policy(mut self, policy: SharedPolicy) -> Self {
         self.policy = policy;
@@ -157,9 +157,9 @@ impl SubscriptionService {
         self
     }
 
-    /// Makes this process run the subscription reviews of its own shards, whether or not it is the leader.
-    /// `leases` must return the shard leases that the process currently holds. Each review is fenced by
-    /// the lease of its shard. Without this call, the leader runs all reviews.
+    /// Makes this process run the subscription reviews of its own shards, whether or not it is the
+    /// leader. `leases` must return the shard leases that the process currently holds. Each review
+    /// is fenced by the lease of its shard. Without this call, the leader runs all reviews.
     #[must_use]
     pub fn with_shard_leases(
         mut self,
@@ -169,8 +169,8 @@ impl SubscriptionService {
         self
     }
 
-    /// Sets the interval between scrubs of the host records. By default a scrub runs only when an operator
-    /// requests one.
+    /// Sets the interval between scrubs of the host records. By default a scrub runs only when an
+    /// operator requests one.
     #[must_use]
     pub fn with_scrub_interval(mut self, scrub_interval: Duration) -> Self {
         self.scrub_interval = scrub_interval;
@@ -335,8 +335,8 @@ impl SubscriptionService {
         &self,
         carry_space: &ContentId,
     ) -> Result<(), ControlError> {
-        // The worker that owns the carry space's shard publishes `Topic::Control` after it has applied
-        // passes.
+        // The worker that owns the carry space's shard publishes `Topic::Control` after it has
+        // applied passes.
         let mut listener = self.store.listen(Topic::Control, POLL_INTERVAL);
         let pending = || self.store.changed_passes_in(carry_space, 1);
         let wait = async {
@@ -350,24 +350,25 @@ impl SubscriptionService {
             .unwrap_or(Err(ControlError::Pending))
     }
 
-    /// Returns `true` if the database's state of the subscription `id` is known to be at least as recent
-    /// as its backup in the bucket. `revision` is the subscription's revision in the database, or `None`
-    /// if the database lacks the subscription. Returns `false` if the backup is newer, as after a rollback
-    /// or during a restore, or if the backup cannot be read.
+    /// Returns `true` if the database's state of the subscription `id` is known to be at least as
+    /// recent as its backup in the bucket. `revision` is the subscription's revision in the
+    /// database, or `None` if the database lacks the subscription. Returns `false` if the backup is
+    /// newer, as after a rollback or during a restore, or if the backup cannot be read.
     pub(super) async fn is_current(
         &self,
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
-        // The revision does not show whether the ledger lacks an entry that the backstop will merge.
+        // The revision does not show whether the ledger lacks an entry that the backstop will
+        // merge.
         if revision.is_some()
             && self.store.is_backstop_pending().await?
             && !matches!(self.backups().merge_backup_promptly(id).await, Ok(false))
         {
             return Ok(false);
         }
-        // If the subscription was just deleted, its backup may still be in the bucket. Compare that backup
-        // with the revision at which the subscription was deleted.
+        // If the subscription was just deleted, its backup may still be in the bucket. Compare that
+        // backup with the revision at which the subscription was deleted.
         let revision = revision.or(self
             .store
             .deleted_revision(&RecordKey::subscription(id))
@@ -380,9 +381,9 @@ impl SubscriptionService {
         })
     }
 
-    /// Whether the whole database is known to be at least as recent as the bucket. The comparison with the
-    /// bucket is cached for up to [`COMPARISON_TTL`]. The store's rollback detector, which every call
-    /// consults, covers a rollback during that time.
+    /// Whether the whole database is known to be at least as recent as the bucket. The comparison
+    /// with the bucket is cached for up to [`COMPARISON_TTL`]. The store's rollback detector, which
+    /// every call consults, covers a rollback during that time.
     pub(super) async fn is_database_current(&self) -> Result<bool, StoreError> {
         let mut cached = self.last_comparison.lock().await;
         let is_current = match *cached {
@@ -402,8 +403,8 @@ impl SubscriptionService {
         };
         drop(cached);
         // Unclaimed spaces are restored spaces that nothing references. They may mean that a
-        // subscription's backup could not be restored, so the database does not count as current while any
-        // exist.
+        // subscription's backup could not be restored, so the database does not count as current
+        // while any exist.
         Ok(is_current
             && !self.store.detector().has_tripped()
             && !self.store.is_restoring().await?

@@ -37,8 +37,9 @@ impl Notices<'_> {
     ) -> Result<Vec<StatedNotice>, StoreError> {
         let notices: Vec<_> = subscription.lifecycle.retention.notices().collect();
         let mut affected = Vec::new();
-        // A subscription's service can resume while some of its spaces stay offline. The notice that was
-        // issued for the whole service then applies only to those spaces, so it must list them.
+        // A subscription's service can resume while some of its spaces stay offline. The notice
+        // that was issued for the whole service then applies only to those spaces, so it must list
+        // them.
         let has_ended = subscription.lifecycle.ending().is_some();
         let is_partial = |notice: &Notice| !notice.cause.affects_all_spaces() || !has_ended;
         if notices.iter().any(is_partial) {
@@ -57,9 +58,9 @@ impl Notices<'_> {
         Ok(notices.into_iter().map(with_spaces).collect())
     }
 
-    /// Returns the notice with the latest deletion date for the offline `space`, and its subscription. A
-    /// stranger's notice counts only if no member has one. Returns `None` if the space is hosted, or if no
-    /// notice covers it.
+    /// Returns the notice with the latest deletion date for the offline `space`, and its
+    /// subscription. A stranger's notice counts only if no member has one. Returns `None` if the
+    /// space is hosted, or if no notice covers it.
     pub async fn offline_notice(
         &self,
         space: &ContentId,
@@ -69,16 +70,16 @@ impl Notices<'_> {
         Ok(latest.map(|(holder, notice)| (holder.subscription, notice)))
     }
 
-    /// Returns the subscription that receives a payment for the offline `space`. It has lapsed, and belongs
-    /// to a current member or to the space itself. Among several, the one with the latest deletion date is
-    /// chosen.
+    /// Returns the subscription that receives a payment for the offline `space`. It has lapsed, and
+    /// belongs to a current member or to the space itself. Among several, the one with the latest
+    /// deletion date is chosen.
     pub(crate) async fn payee_for(
         &self,
         space: &ContentId,
     ) -> Result<Option<Subscription>, StoreError> {
         let mut found = self.offline_notices(space).await?;
-        // Whoever holds the invite to a member's carry space, such as another host, can attach it in that
-        // member's name. Only the account's first subscription therefore counts.
+        // Whoever holds the invite to a member's carry space, such as another host, can attach it
+        // in that member's name. Only the account's first subscription therefore counts.
         let mut accounts = HashSet::new();
         found.retain(|(holder, notice)| {
             let carry = holder.subscription.carry.as_ref();
@@ -116,8 +117,8 @@ impl Notices<'_> {
         Ok(found)
     }
 
-    /// Returns which reminders each confirmed address of a subscription has received. An address whose
-    /// row is unreadable counts as having received none.
+    /// Returns which reminders each confirmed address of a subscription has received. An address
+    /// whose row is unreadable counts as having received none.
     pub(crate) async fn progress_of_addresses(
         &self,
         id: &SubscriptionId,

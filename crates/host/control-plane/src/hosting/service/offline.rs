@@ -44,8 +44,8 @@ pub(crate) struct OfflineCharges<'a> {
 
 impl OfflineCharges<'_> {
     /// Returns the offline spaces that `subscription` wants hosted. For a self-funded space's
-    /// subscription, that includes the space itself even before a pass has been submitted. `now` is in
-    /// seconds since 1970.
+    /// subscription, that includes the space itself even before a pass has been submitted. `now` is
+    /// in seconds since 1970.
     pub(crate) async fn offline_spaces_of(
         &self,
         subscription: Option<&Subscription>,
@@ -63,9 +63,9 @@ impl OfflineCharges<'_> {
         if let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref())
             && spaces.iter().any(|offline| offline.is_new)
         {
-            // The store marks a space as new to the account by looking only at the carry spaces that are
-            // attached now. Clear that mark for the spaces that the account hosted through an earlier
-            // carry space.
+            // The store marks a space as new to the account by looking only at the carry spaces
+            // that are attached now. Clear that mark for the spaces that the account hosted through
+            // an earlier carry space.
             let subscriptions = self.store.subscriptions_of(&carry.account).await?;
             let former: BTreeSet<&String> = subscriptions
                 .iter()
@@ -79,9 +79,9 @@ impl OfflineCharges<'_> {
         Ok(spaces)
     }
 
-    /// Returns the offline spaces that go back online as soon as the service of `subscription` resumes.
-    /// `attaching` is a carry space or a self-funded space that a request is about to attach, if any. The
-    /// offline spaces that it would bring online are included.
+    /// Returns the offline spaces that go back online as soon as the service of `subscription`
+    /// resumes. `attaching` is a carry space or a self-funded space that a request is about to
+    /// attach, if any. The offline spaces that it would bring online are included.
     async fn paused_spaces(
         &self,
         subscription: &Subscription,
@@ -98,8 +98,8 @@ impl OfflineCharges<'_> {
         Ok(spaces)
     }
 
-    /// Charges for the time offline of the spaces that go online when the service resumes, or when the
-    /// space `attaching` is attached.
+    /// Charges for the time offline of the spaces that go online when the service resumes, or when
+    /// the space `attaching` is attached.
     pub(crate) async fn settle_service(
         &self,
         subscription: &Subscription,
@@ -126,9 +126,9 @@ impl OfflineCharges<'_> {
             && let (Some(ending), Some(carry_space)) =
                 (subscription.lifecycle.ending(), carry_space)
         {
-            // The balance covers only the spaces without which the service cannot resume. Withhold the
-            // other spaces, and keep their deletion date. Each of them goes online once the balance covers
-            // its time offline.
+            // The balance covers only the spaces without which the service cannot resume. Withhold
+            // the other spaces, and keep their deletion date. Each of them goes online once the
+            // balance covers its time offline.
             let withhold = |offline: &OfflineSpace| {
                 (
                     offline.space,
@@ -146,8 +146,9 @@ impl OfflineCharges<'_> {
         if let Some(new) =
             attaching.filter(|new| is_covered && carry_space.is_some_and(|old| old != **new))
         {
-            // The carry space is being replaced, so do not charge for the old one, which stays offline.
-            // Each of its spaces is charged for only if the new carry space has a pass for that space.
+            // The carry space is being replaced, so do not charge for the old one, which stays
+            // offline. Each of its spaces is charged for only if the new carry space has a pass for
+            // that space.
             spaces = self.store.offline_spaces(new, now).await?;
             spaces.retain(|offline| offline.is_paused);
             if spaces.is_empty() {
@@ -158,9 +159,9 @@ impl OfflineCharges<'_> {
         self.settle(subscription, &measured, &spaces).await
     }
 
-    /// Finds the subscription's spaces that are withheld only because their time offline is unpaid, and
-    /// charges that time for as many of them as the balance covers. `trusted` is the retention clock's
-    /// time, in seconds since 1970.
+    /// Finds the subscription's spaces that are withheld only because their time offline is unpaid,
+    /// and charges that time for as many of them as the balance covers. `trusted` is the retention
+    /// clock's time, in seconds since 1970.
     pub(super) async fn settle_passes(
         &self,
         subscription: &Subscription,
@@ -209,8 +210,8 @@ impl OfflineCharges<'_> {
         let policy = self.policy.get();
         let tariff = OfflineTariff::new(subscription, &policy, usage, limits);
         let postings = tariff.postings(spaces);
-        // After a rollback, the ledger that was restored from the bucket may already contain this charge.
-        // The balance then need not cover the charge a second time.
+        // After a rollback, the ledger that was restored from the bucket may already contain this
+        // charge. The balance then need not cover the charge a second time.
         let is_posted = !postings.is_empty() && self.store.has_postings(id, &postings).await?;
         if !is_posted && !tariff.is_covered(spaces, Money::ZERO) {
             return Ok(Settlement::InsufficientBalance);
@@ -221,8 +222,8 @@ impl OfflineCharges<'_> {
         Ok(Settlement::Changed)
     }
 
-    /// Whether adding `payment` to the balance would cover the time offline that `subscription` must pay
-    /// for before its ended service can resume.
+    /// Whether adding `payment` to the balance would cover the time offline that `subscription`
+    /// must pay for before its ended service can resume.
     pub(crate) async fn would_resume(
         &self,
         subscription: &Subscription,
@@ -237,9 +238,9 @@ impl OfflineCharges<'_> {
         Ok(tariff.is_covered(&spaces, payment))
     }
 
-    /// Returns the amount that someone must pay into the self-funded subscription of `space` to bring the
-    /// space back online. The amount is enough on any day until `notice` comes due. The space need not be
-    /// offline yet. Returns `None` if no payment is needed.
+    /// Returns the amount that someone must pay into the self-funded subscription of `space` to
+    /// bring the space back online. The amount is enough on any day until `notice` comes due. The
+    /// space need not be offline yet. Returns `None` if no payment is needed.
     pub(crate) async fn quote_own_payment(
         &self,
         space: &ContentId,
@@ -263,8 +264,8 @@ impl OfflineCharges<'_> {
         Ok(quote.amount_due)
     }
 
-    /// Quotes the payments that bring the offline spaces of `subscription` back online, including the
-    /// spaces that attaching the space `attaching` would add.
+    /// Quotes the payments that bring the offline spaces of `subscription` back online, including
+    /// the spaces that attaching the space `attaching` would add.
     pub(crate) async fn quote(
         &self,
         subscription: &Subscription,
@@ -277,8 +278,8 @@ impl OfflineCharges<'_> {
         Ok(tariff.quote(&spaces))
     }
 
-    /// Returns the offline spaces that a payment can bring back, and the measurement that prices them.
-    /// The measurement is empty if there are no offline spaces.
+    /// Returns the offline spaces that a payment can bring back, and the measurement that prices
+    /// them. The measurement is empty if there are no offline spaces.
     async fn quoted_spaces(
         &self,
         subscription: &Subscription,
@@ -303,9 +304,9 @@ impl OfflineCharges<'_> {
         Ok((spaces, measured))
     }
 
-    /// Returns one forecast for each of the alternative `payments`, as if that payment settled at `now`,
-    /// in seconds since 1970. A forecast is `None` if the payment does not cover the debt and the time
-    /// offline. `quote` is the subscription's current quote. Nothing is written.
+    /// Returns one forecast for each of the alternative `payments`, as if that payment settled at
+    /// `now`, in seconds since 1970. A forecast is `None` if the payment does not cover the debt
+    /// and the time offline. `quote` is the subscription's current quote. Nothing is written.
     ///
     /// A forecast reveals the subscription's balance and size.
     pub(crate) async fn forecast(

@@ -1,5 +1,5 @@
-//! Adds the payments that webhooks failed to deliver, pauses or cancels the monthly payments that pay for
-//! nothing, and records the payments that the host could not take (08 §18).
+//! Adds the payments that webhooks failed to deliver, pauses or cancels the monthly payments that
+//! pay for nothing, and records the payments that the host could not take (08 §18).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,9 +18,10 @@ use super::notices::MAX_RETAINING_PASSES;
 use super::{BillingClock, BillingMetrics, Ledgers, Notices, OfflineCharges, PAGE_SIZE};
 use crate::payments::{PaymentAttempts, PaymentProvider};
 
-/// How many seconds before the previous reconciliation the listing of the payment provider's records
-/// starts. The provider lists objects by their creation time, and an invoice may be paid two months after
-/// its creation. A newly paid invoice may therefore be much older than the previous reconciliation.
+/// How many seconds before the previous reconciliation the listing of the payment provider's
+/// records starts. The provider lists objects by their creation time, and an invoice may be paid
+/// two months after its creation. A newly paid invoice may therefore be much older than the
+/// previous reconciliation.
 const LOOK_BACK_SECONDS: u64 = 90 * 24 * 60 * 60;
 
 /// Which of the provider's records are compared.
@@ -84,9 +85,9 @@ impl Payments<'_> {
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
 
-        // Find the subscriptions that have a monthly payment in the database before listing the provider's
-        // records. A monthly payment that the provider's list lacks is removed, so the other order would
-        // wrongly remove one that started during the listing.
+        // Find the subscriptions that have a monthly payment in the database before listing the
+        // provider's records. A monthly payment that the provider's list lacks is removed, so the
+        // other order would wrongly remove one that started during the listing.
         let mut renewals = BTreeMap::new();
         let mut page = store.subscriptions_with_renewal(None, PAGE_SIZE).await?;
         while let Some(last) = page.last().map(|subscription| subscription.id) {
@@ -142,10 +143,11 @@ impl Payments<'_> {
         Ok((report, records.attempts))
     }
 
-    /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A monthly
-    /// payment is cancelled if the subscriber has left the host or has replaced the payment with a newer
-    /// one. A monthly payment that buys no service for any other reason is only paused, because that
-    /// reason may be a mistake. The host resumes a payment that it has paused once the reason is gone.
+    /// Cancels, pauses or resumes the subscription's monthly payments at the payment provider. A
+    /// monthly payment is cancelled if the subscriber has left the host or has replaced the payment
+    /// with a newer one. A monthly payment that buys no service for any other reason is only
+    /// paused, because that reason may be a mistake. The host resumes a payment that it has paused
+    /// once the reason is gone.
     pub(crate) async fn adjust_renewals(&self, subscription: &Subscription) -> Result<(), Error> {
         let id = &subscription.id;
         let lifecycle = &subscription.lifecycle;
@@ -155,8 +157,8 @@ impl Payments<'_> {
 
         let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
-            // For an account, a newer monthly payment replaces an older one. For a self-funded space it
-            // does not, because several people may pay for one space.
+            // For an account, a newer monthly payment replaces an older one. For a self-funded
+            // space it does not, because several people may pay for one space.
             let is_replaced = matches!(id, SubscriptionId::Account(_)) && Some(position) < newest;
             let is_paused = subscription.must_pause(renewal);
             let is_own_pause = lifecycle.paused_renewals.contains(&renewal.id);
@@ -164,9 +166,9 @@ impl Payments<'_> {
             if is_replaced || lifecycle.left_at.is_some_and(|at| renewal.started_at <= at) {
                 self.cancel_renewal(id, &renewal.id).await?;
             } else if (is_paused && !renewal.is_paused) || (!is_paused && is_own_pause) {
-                // Record that the host is pausing this monthly payment before asking the provider to do
-                // so. The host resumes only the payments that it has paused itself, so with the other
-                // order a crash in between would leave the payment paused forever.
+                // Record that the host is pausing this monthly payment before asking the provider
+                // to do so. The host resumes only the payments that it has paused itself, so with
+                // the other order a crash in between would leave the payment paused forever.
                 if !is_own_pause {
                     let add = |lifecycle: &mut Lifecycle| {
                         lifecycle.paused_renewals.push(renewal.id.clone())
@@ -205,8 +207,8 @@ impl Payments<'_> {
         Ok(())
     }
 
-    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription, so
-    /// that the caller can still detect a concurrent change by its revision.
+    /// Cancels a subscription's monthly payments at the provider. Does not write the subscription,
+    /// so that the caller can still detect a concurrent change by its revision.
     pub(crate) async fn cancel_all_renewals(
         &self,
         subscription: &Subscription,
@@ -219,10 +221,11 @@ impl Payments<'_> {
         Ok(())
     }
 
-    /// Records that the host could not take a valid payment for the subscription `id`, which need not
-    /// exist. Marks that subscription's notices, and other subscriptions' notices about the offline spaces
-    /// that the payment would have brought back. The sweep waits for a marked notice, because the provider
-    /// has no record of a checkout page that was never opened. A mark ends with its notice.
+    /// Records that the host could not take a valid payment for the subscription `id`, which need
+    /// not exist. Marks that subscription's notices, and other subscriptions' notices about the
+    /// offline spaces that the payment would have brought back. The sweep waits for a marked
+    /// notice, because the provider has no record of a checkout page that was never opened. A mark
+    /// ends with its notice.
     pub(crate) async fn record_failed_checkout(
         &self,
         id: &SubscriptionId,
@@ -272,8 +275,8 @@ impl Payments<'_> {
             .await
     }
 
-    /// When the host last used a payment provider that its settings now lack, in seconds since 1970.
-    /// `None` if the host has a provider, or never had one.
+    /// When the host last used a payment provider that its settings now lack, in seconds
+    /// since 1970. `None` if the host has a provider, or never had one.
     pub(crate) async fn payments_ended_at(&self) -> Result<Option<u64>, StoreError> {
         if self.provider.is_some() {
             return Ok(None);

@@ -38,8 +38,8 @@ enum Evidence {
 pub(crate) struct ReviewOutcome {
     pub(crate) subscription: Subscription,
     pub(crate) usage: Usage,
-    /// The time at which the sweep may delete the subscription, in seconds since 1970. It is set only for
-    /// a subscription that references no data.
+    /// The time at which the sweep may delete the subscription, in seconds since 1970. It is set
+    /// only for a subscription that references no data.
     pub(crate) expires_at: Option<u64>,
     /// When the subscription must be reviewed again even if nothing changes. In seconds since 1970.
     pub(crate) next_at: Option<u64>,
@@ -60,18 +60,20 @@ pub struct Reviewer<'a> {
 }
 
 impl Reviewer<'_> {
-    /// Reviews a subscription immediately in this process, without waiting for a billing round. Call this
-    /// after changing the subscription, so that the change takes effect before a response reports it.
+    /// Reviews a subscription immediately in this process, without waiting for a billing round.
+    /// Call this after changing the subscription, so that the change takes effect before a response
+    /// reports it.
     pub async fn review_now(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         self.review(id, self.time.read_clocks().await?).await?;
         self.control.notify().await;
-        // Queue another review. The review above may have run concurrently with a queued review that saw
-        // newer data, and may have overwritten that review's result.
+        // Queue another review. The review above may have run concurrently with a queued review
+        // that saw newer data, and may have overwritten that review's result.
         self.store.request_review(id).await
     }
 
-    /// Postpones the time at which an account counts as idle, which would lead to its deletion. Call this
-    /// when the account has signed a request. Writes to the database at most once a day for each account.
+    /// Postpones the time at which an account counts as idle, which would lead to its deletion.
+    /// Call this when the account has signed a request. Writes to the database at most once a day
+    /// for each account.
     pub(crate) async fn record_activity(&self, id: &SubscriptionId) -> Result<(), StoreError> {
         if let Some(idle_at) = self.idle_deadline_from((self.clock)())
             && self
@@ -90,8 +92,8 @@ impl Reviewer<'_> {
         Some(idle_deadline(self.policy.get().idle_seconds()?, now))
     }
 
-    /// Reviews a subscription, retrying if it changes concurrently. Returns `None` if the subscription
-    /// does not exist.
+    /// Reviews a subscription, retrying if it changes concurrently. Returns `None` if the
+    /// subscription does not exist.
     pub(crate) async fn review(
         &self,
         id: &SubscriptionId,
@@ -121,11 +123,11 @@ impl Reviewer<'_> {
         Err(StoreError::Unavailable(message.to_owned()))
     }
 
-    /// Makes one attempt at a review. Returns `None` if the subscription has changed, concurrently, by a
-    /// charge or by a merge of its backup, and must be read again.
+    /// Makes one attempt at a review. Returns `None` if the subscription has changed, concurrently,
+    /// by a charge or by a merge of its backup, and must be read again.
     ///
-    /// During a restore, this review neither withholds or resumes passes nor updates notices. The end of
-    /// the restore requests another review, which does both.
+    /// During a restore, this review neither withholds or resumes passes nor updates notices. The
+    /// end of the restore requests another review, which does both.
     async fn try_review(
         &self,
         mut subscription: Subscription,
@@ -175,9 +177,9 @@ impl Reviewer<'_> {
             .await?
             {
                 Settlement::Settled if subscription.lifecycle.accepted_charge > Money::ZERO => {
-                    // No space is waiting for a payment any more. Clear the amount that the subscriber
-                    // agreed to pay for the time offline of new spaces, so that this consent does not
-                    // extend to spaces that need a payment later.
+                    // No space is waiting for a payment any more. Clear the amount that the
+                    // subscriber agreed to pay for the time offline of new spaces, so that this
+                    // consent does not extend to spaces that need a payment later.
                     subscription.lifecycle.accepted_charge = Money::ZERO;
                     return self
                         .ledgers
@@ -187,9 +189,9 @@ impl Reviewer<'_> {
                 }
                 Settlement::Settled => {}
                 Settlement::Changed => return Ok(None),
-                // A space stays offline because the balance does not cover its time offline. Schedule
-                // another review, because none is requested if another subscriber pays for that space or
-                // its data is deleted.
+                // A space stays offline because the balance does not cover its time offline.
+                // Schedule another review, because none is requested if another subscriber pays for
+                // that space or its data is deleted.
                 Settlement::InsufficientBalance => deadlines.push(clocks.now + UNPAID_POLL_SECONDS),
             }
             let applied = self.apply_quota(&subscription, &mut measured, clocks, is_restoring);
@@ -229,9 +231,9 @@ impl Reviewer<'_> {
             .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
             .await?;
         if let SubscriptionId::Space(space) = &id {
-            // Also request reviews of the accounts that host this self-funded space. The space counts
-            // toward their usage only while its own subscription does not pay for it, so their usage may
-            // have changed.
+            // Also request reviews of the accounts that host this self-funded space. The space
+            // counts toward their usage only while its own subscription does not pay for it, so
+            // their usage may have changed.
             store.request_reviews_for_space(space).await?;
         }
         Ok(Some(ReviewOutcome {
@@ -252,9 +254,10 @@ impl Reviewer<'_> {
         }
     }
 
-    /// Applies the subscription's quota to its passes: starts hosting the spaces that fit, withholds those
-    /// that do not, and resumes withheld spaces that fit again. Updates `measured` to match. Returns when
-    /// the quota must be applied again, in seconds since 1970, or `None` if no such time is known.
+    /// Applies the subscription's quota to its passes: starts hosting the spaces that fit,
+    /// withholds those that do not, and resumes withheld spaces that fit again. Updates `measured`
+    /// to match. Returns when the quota must be applied again, in seconds since 1970, or `None` if
+    /// no such time is known.
     async fn apply_quota(
         &self,
         subscription: &Subscription,
@@ -268,9 +271,10 @@ impl Reviewer<'_> {
             return Ok(None);
         };
         let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
-        // Anyone with an invite to a space can attach that space as a carry space in its founder's name. To
-        // keep a stranger from causing a quota notice for the founder's account in this way, give the
-        // notice only if the carry space contains a pass, which shows that the account really uses it.
+        // Anyone with an invite to a space can attach that space as a carry space in its founder's
+        // name. To keep a stranger from causing a quota notice for the founder's account in this
+        // way, give the notice only if the carry space contains a pass, which shows that the
+        // account really uses it.
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
             && !measured.usage.passed.is_empty()
         {
@@ -289,8 +293,9 @@ impl Reviewer<'_> {
         Ok(review.next_at)
     }
 
-    /// Opens, postpones and withdraws the notices in `subscription`, without saving it. Returns when the
-    /// notices must be updated again, in seconds since 1970, or `None` if no such time is known.
+    /// Opens, postpones and withdraws the notices in `subscription`, without saving it. Returns
+    /// when the notices must be updated again, in seconds since 1970, or `None` if no such time is
+    /// known.
     async fn update_notices(
         &self,
         subscription: &mut Subscription,

@@ -9,8 +9,8 @@ use store::{SharedSpaceStatus, StoreError};
 use super::SubscriptionService;
 
 impl SubscriptionService {
-    /// Returns a space's recent activity and its state under the shared-space limit. Returns `None` if
-    /// the host has no free tier.
+    /// Returns a space's recent activity and its state under the shared-space limit. Returns `None`
+    /// if the host has no free tier.
     pub async fn shared_space_status(
         &self,
         space: ContentId,
@@ -26,9 +26,9 @@ impl SubscriptionService {
             .pop())
     }
 
-    /// Fills in the fields of `status` that concern the shared-space limit. `over` lists the spaces that
-    /// exceed the limit. `usage` has a space's writers, readers and size, and is set only in a space's
-    /// status. `subscription` is `None` if the subscription does not exist.
+    /// Fills in the fields of `status` that concern the shared-space limit. `over` lists the spaces
+    /// that exceed the limit. `usage` has a space's writers, readers and size, and is set only in a
+    /// space's status. `subscription` is `None` if the subscription does not exist.
     pub(crate) async fn report_shared_space_limits(
         &self,
         status: &mut Status,
@@ -57,8 +57,8 @@ impl SubscriptionService {
         let Some(carry) = subscription.and_then(|subscription| subscription.carry.as_ref()) else {
             return Ok(());
         };
-        // Leave a space out of `over` only if the space's own subscription is active and also has a pass.
-        // Without a pass, that subscription hosts nothing, however large its balance is.
+        // Leave a space out of `over` only if the space's own subscription is active and also has a
+        // pass. Without a pass, that subscription hosts nothing, however large its balance is.
         let is_funded = |own: Subscription| {
             own.pass.is_some() && own.state(&self.policy(), status.at) == State::Active
         };

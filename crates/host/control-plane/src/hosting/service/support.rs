@@ -9,14 +9,14 @@ use store::{ErasurePlan, StoreError};
 
 use super::{PAGE_SIZE, SubscriptionService};
 
-/// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at the
-/// payment provider, the key of an operator's credit, or the id of a wallet transfer.
+/// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at
+/// the payment provider, the key of an operator's credit, or the id of a wallet transfer.
 const PAYMENT_PREFIXES: [&str; 5] = ["card:", "refund:", "dispute:", "credit:", "wallet:"];
 
 impl SubscriptionService {
-    /// Finds subscriptions by `text`, which is a reminder address or a payment id, and returns their
-    /// sorted ids. The result may include deleted subscriptions. It is empty if `text` matches no address
-    /// and no payment.
+    /// Finds subscriptions by `text`, which is a reminder address or a payment id, and returns
+    /// their sorted ids. The result may include deleted subscriptions. It is empty if `text`
+    /// matches no address and no payment.
     pub async fn find_subscriptions(&self, text: &str) -> Result<Vec<SubscriptionId>, Error> {
         let mut ids = Vec::new();
         if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
@@ -44,7 +44,8 @@ impl SubscriptionService {
         Ok(ids)
     }
 
-    /// Returns a subscription's confirmed reminder addresses, without those whose rows are unreadable.
+    /// Returns a subscription's confirmed reminder addresses, without those whose rows are
+    /// unreadable.
     pub async fn addresses_of(&self, id: &SubscriptionId) -> Result<Vec<String>, StoreError> {
         let rows = self.store.recipients_of(id).await?;
         let recipients = rows
@@ -88,8 +89,8 @@ impl SubscriptionService {
         };
         self.backups().back_up_decision(&key).await;
         for id in &plan.ids {
-            // Review the erased subscription now, which stops charging its balance. Ignore a failure,
-            // because the erasure has also queued a review.
+            // Review the erased subscription now, which stops charging its balance. Ignore a
+            // failure, because the erasure has also queued a review.
             let _ = self.reviewer().review_now(id).await;
             let _ = self.backups().back_up(id).await;
         }

@@ -35,8 +35,8 @@ impl Invoices<'_> {
         }
     }
 
-    /// Returns a recent invoice for the same request, if there is one. Sharing it keeps the requests for
-    /// one subscription from using up the amounts.
+    /// Returns a recent invoice for the same request, if there is one. Sharing it keeps the
+    /// requests for one subscription from using up the amounts.
     pub(in crate::hosting) async fn find(
         &self,
         payee: Payee,

@@ -25,7 +25,8 @@ pub use transfers::Transfers;
 /// The smallest unmatched transfer that raises an alert. Anyone can send less at almost no cost.
 pub const ALERT_AMOUNT: Money = crate::chain::SMALL_AMOUNT;
 
-/// The values of the label `cause`: those of [`WalletError::to_failure`], and one for skipped blocks.
+/// The values of the label `cause`: those of [`WalletError::to_failure`], and one for skipped
+/// blocks.
 pub(super) const FAULT_CAUSES: &[&str] = &[
     "rate_limit",
     "node_unavailable",

@@ -15,7 +15,8 @@ use super::{ALERT_AMOUNT, WalletError};
 use crate::chain::Block;
 use crate::hosting::service::{BillingClock, PAGE_SIZE, SubscriptionService};
 
-/// A receiver's first checkpoint lies this far in the past, because the processes' clocks may differ.
+/// A receiver's first checkpoint lies this far in the past, because the processes' clocks may
+/// differ.
 const START_MARGIN_SECONDS: u64 = 5 * 60;
 
 /// A checkpoint stays at least this far behind both reads, so that it precedes any reorganisation.
@@ -35,8 +36,8 @@ pub(super) struct Position {
 /// The state of the scan for one receiver.
 #[derive(Clone, Debug)]
 pub struct ScanStatus {
-    /// The block time up to which new transfers are recorded, in seconds since 1970. `None` until the first read
-    /// has a cursor.
+    /// The block time up to which new transfers are recorded, in seconds since 1970. `None` until
+    /// the first read has a cursor.
     pub read_until: Option<u64>,
     /// The time of the receiver's checkpoint, in seconds since 1970.
     pub checkpoint_time: u64,
@@ -92,7 +93,8 @@ impl Position {
         }
     }
 
-    /// The time at which `read` starts if it has no cursor, or if the node lacks the cursor's block.
+    /// The time at which `read` starts if it has no cursor, or if the node lacks the cursor's
+    /// block.
     pub(super) fn restart_time(&self, read: ChainRead) -> u64 {
         match self.cursor(read) {
             Some(cursor) => cursor.read_until.min(self.checkpoint_time),
@@ -115,7 +117,8 @@ impl Position {
         }
     }
 
-    /// The blocks that the first read has skipped and the second has not reached, and those that the second has skipped.
+    /// The blocks that the first read has skipped and the second has not reached, and those that
+    /// the second has skipped.
     fn skipped(&self) -> Option<SkippedBlocks> {
         let first =
             (self.skipped_by(ChainRead::First)).filter(|blocks| self.awaits_second_read(blocks));
@@ -180,9 +183,9 @@ impl ScanProgress<'_> {
         }
     }
 
-    /// Makes the second read of the transfers to `receiver` start again at `since`, in seconds since 1970. This replaces
-    /// an unfinished rescan. If it `gives_up_skipped`, the host forgets the skipped blocks before that time. No transfer
-    /// counts twice.
+    /// Makes the second read of the transfers to `receiver` start again at `since`, in seconds
+    /// since 1970. This replaces an unfinished rescan. If it `gives_up_skipped`, the host forgets
+    /// the skipped blocks before that time. No transfer counts twice.
     ///
     /// # Errors
     /// The database or the bucket failed.
@@ -203,7 +206,8 @@ impl ScanProgress<'_> {
         Ok(self.store.set_rescan(&receiver, &rescan).await?)
     }
 
-    /// When the host last read a chain, in seconds since 1970. `None` if it never took wallet payments.
+    /// When the host last read a chain, in seconds since 1970. `None` if it never took wallet
+    /// payments.
     pub(in crate::hosting) async fn last_read_at(&self) -> Result<Option<u64>, StoreError> {
         Ok(self
             .positions()
@@ -213,8 +217,9 @@ impl ScanProgress<'_> {
             .max())
     }
 
-    /// Returns the subscriptions that may have a wallet payment which their ledgers lack, each with the
-    /// earliest time of such a payment, in seconds since 1970. The time is 0 if the money has arrived.
+    /// Returns the subscriptions that may have a wallet payment which their ledgers lack, each with
+    /// the earliest time of such a payment, in seconds since 1970. The time is 0 if the money has
+    /// arrived.
     pub(in crate::hosting) async fn unread_payments(
         &self,
     ) -> Result<BTreeMap<SubscriptionId, u64>, StoreError> {
@@ -232,8 +237,8 @@ impl ScanProgress<'_> {
             }
         }
 
-        // A transfer is first unread, then unmatched or assigned, and then credited. Reading in the same
-        // order misses none that advances meanwhile.
+        // A transfer is first unread, then unmatched or assigned, and then credited. Reading in the
+        // same order misses none that advances meanwhile.
         let mut after = None;
         loop {
             let mut page = self
@@ -306,7 +311,8 @@ impl ScanProgress<'_> {
         Ok(positions)
     }
 
-    /// Stores the progress of `read`. Returns false, and stores nothing, if a rescan has replaced the cursor.
+    /// Stores the progress of `read`. Returns false, and stores nothing, if a rescan has replaced
+    /// the cursor.
     pub(super) async fn save(
         &self,
         receiver: Receiver,
@@ -324,7 +330,8 @@ impl ScanProgress<'_> {
         Ok(true)
     }
 
-    /// Records that the first read has reached the `safe` block from `position`. Moves the checkpoint about once a day.
+    /// Records that the first read has reached the `safe` block from `position`. Moves the
+    /// checkpoint about once a day.
     pub(super) async fn finish_first(
         &self,
         position: &Position,
@@ -357,7 +364,8 @@ impl ScanProgress<'_> {
         Ok(())
     }
 
-    /// Records that the second read has reached `cursor` from `position`, and frees the amounts of old invoices.
+    /// Records that the second read has reached `cursor` from `position`, and frees the amounts of
+    /// old invoices.
     pub(super) async fn finish_second(
         &self,
         position: &Position,
@@ -372,7 +380,8 @@ impl ScanProgress<'_> {
             ..*position
         };
         let mut kept_seconds = Invoice::RESERVED_SECONDS;
-        // An invoice keeps its payer's data for as long as a transfer that is close to it is unmatched.
+        // An invoice keeps its payer's data for as long as a transfer that is close to it is
+        // unmatched.
         if self.store.count_unmatched_transfers(ALERT_AMOUNT).await? > 0 {
             kept_seconds += MAX_PAYMENT_WAIT_DAYS * units::DAY;
         }

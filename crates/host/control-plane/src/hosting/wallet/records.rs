@@ -5,8 +5,9 @@ use store::{BackupState, RecordKey, Store, WalletContent, WalletKey, WalletRecor
 use super::WalletError;
 use crate::hosting::service::{RecordBackups, SubscriptionService};
 
-/// The wallet records. Each write returns the record as it stands once the bucket has it. That record
-/// differs from the written one if another process or the bucket was ahead, so callers must act on it.
+/// The wallet records. Each write returns the record as it stands once the bucket has it. That
+/// record differs from the written one if another process or the bucket was ahead, so callers must
+/// act on it.
 pub(super) struct DurableRecords<'a> {
     store: &'a Store,
     backups: RecordBackups<'a>,
@@ -20,7 +21,8 @@ impl DurableRecords<'_> {
         }
     }
 
-    /// Returns the later of a record's row and its backup. A restored database may be older than the bucket.
+    /// Returns the later of a record's row and its backup. A restored database may be older than
+    /// the bucket.
     pub(super) async fn latest(&self, key: WalletKey) -> Result<Option<WalletRecord>, WalletError> {
         let id = key.id();
         self.backups

@@ -1,7 +1,8 @@
 //! Reads the chain, and records the transfers to the host.
 //!
-//! The first read follows the safe block. The second read follows it at a distance of some hours, because a provider's
-//! server that lags behind its others reports no logs for the blocks that it lacks, and no error.
+//! The first read follows the safe block. The second read follows it at a distance of some hours,
+//! because a provider's server that lags behind its others reports no logs for the blocks that it
+//! lacks, and no error.
 
 use std::ops::RangeInclusive;
 
@@ -23,15 +24,17 @@ const SECOND_READ_DELAY_SECONDS: u64 = 3 * 60 * 60;
 /// The second read advances in steps of at least this length, which saves requests.
 const SECOND_READ_STEP_SECONDS: u64 = 15 * 60;
 
-/// The first read leaves further transfers under a dollar in one request's blocks to the second read. Anyone can
-/// send many of them, and each takes several requests to the bucket.
+/// The first read leaves further transfers under a dollar in one request's blocks to the second
+/// read. Anyone can send many of them, and each takes several requests to the bucket.
 const MAX_SMALL_TRANSFERS: usize = 20;
 
-/// A read that has skipped `n` consecutive discarded blocks skips `n / SKIP_GROWTH` more at once. It thus passes days
-/// of history, and overtakes a node that keeps discarding. A crowded block never counts, because anyone can make one.
+/// A read that has skipped `n` consecutive discarded blocks skips `n / SKIP_GROWTH` more at once.
+/// It thus passes days of history, and overtakes a node that keeps discarding. A crowded block
+/// never counts, because anyone can make one.
 const SKIP_GROWTH: u64 = 8;
 
-/// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any point.
+/// Finds and credits wallet payments. Several scans may run at once, and a scan may stop at any
+/// point.
 pub struct ChainScan<'a> {
     store: &'a Store,
     chain: &'a Chain,
@@ -50,8 +53,8 @@ impl ChainScan<'_> {
         })
     }
 
-    /// Reads all blocks that are due for `read`, and credits the transfers that have a payee. The first read does
-    /// not depend on the second, so the two can run concurrently.
+    /// Reads all blocks that are due for `read`, and credits the transfers that have a payee. The
+    /// first read does not depend on the second, so the two can run concurrently.
     ///
     /// # Errors
     /// The node, the database or the bucket failed. The next call continues where this one stopped.
@@ -69,7 +72,8 @@ impl ChainScan<'_> {
 
     async fn read_all(&self, read: ChainRead) -> Result<(), WalletError> {
         let current = self.chain.receiver();
-        // This comes first, so that a node which is unreachable at the first start hides no transfer.
+        // This comes first, so that a node which is unreachable at the first start hides no
+        // transfer.
         self.progress.ensure_checkpoint(current).await?;
         let mut result = Ok(());
         for position in self.progress.positions().await? {
@@ -118,7 +122,8 @@ impl ChainScan<'_> {
         }
 
         let (last, _) = self.chain.last_block_before(until, safe).await?;
-        // An operator may be looking for a recent payment. The cursor then returns, so the delay still holds.
+        // An operator may be looking for a recent payment. The cursor then returns, so the delay
+        // still holds.
         let end = if position.is_rescanning() { safe } else { last };
         if let Some(cursor) = Box::pin(self.advance(position, read, end, safe)).await? {
             let mut skipped = cursor.skipped;
@@ -137,7 +142,8 @@ impl ChainScan<'_> {
         Ok(())
     }
 
-    /// Reads a skipped `period` up to the first block that is still unreadable, and returns the rest.
+    /// Reads a skipped `period` up to the first block that is still unreadable, and returns the
+    /// rest.
     async fn retry(
         &self,
         receiver: Receiver,
@@ -170,8 +176,8 @@ impl ChainScan<'_> {
         Ok(None)
     }
 
-    /// Moves the cursor of `read` to the block `end`. Returns `None` if the node is behind the cursor, or if a rescan
-    /// has replaced the cursor.
+    /// Moves the cursor of `read` to the block `end`. Returns `None` if the node is behind the
+    /// cursor, or if a rescan has replaced the cursor.
     async fn advance(
         &self,
         position: &Position,
@@ -182,7 +188,8 @@ impl ChainScan<'_> {
         let receiver = position.receiver();
         self.check_settings(receiver).await?;
 
-        // A lower block with a later time shows that the cursor is from another chain, such as a test fork.
+        // A lower block with a later time shows that the cursor is from another chain, such as a
+        // test fork.
         let is_ahead =
             |cursor: ScanCursor| cursor.block > safe.number && cursor.read_until >= safe.timestamp;
         if position.cursor(read).is_some_and(is_ahead) {
@@ -197,7 +204,8 @@ impl ChainScan<'_> {
             let remaining = end.number - cursor.block;
             let blocks = max_blocks.min(remaining);
 
-            // Read the hash before the logs, so that the next scan detects a reorganisation in between.
+            // Read the hash before the logs, so that the next scan detects a reorganisation in
+            // between.
             let mut last = self.chain.block(cursor.block + blocks).await?;
             let range = first..=last.number;
             if Box::pin(self.read_blocks(receiver, read, range, safe)).await? {
@@ -230,8 +238,9 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Records the transfers in `blocks`, and returns `false` if the node may have withheld some. The node refuses a
-    /// single block only if it does so twice, and answers for the `safe` block in between.
+    /// Records the transfers in `blocks`, and returns `false` if the node may have withheld some.
+    /// The node refuses a single block only if it does so twice, and answers for the `safe` block
+    /// in between.
     async fn read_blocks(
         &self,
         receiver: Receiver,
@@ -256,7 +265,8 @@ impl ChainScan<'_> {
         Box::pin(self.record(found)).await
     }
 
-    /// Records the transfers that the node has shown, and returns `false` if it refused the request or may have more.
+    /// Records the transfers that the node has shown, and returns `false` if it refused the request
+    /// or may have more.
     async fn record(
         &self,
         found: Result<Listing<TokenTransfer>, ChainError>,
@@ -269,7 +279,8 @@ impl ChainScan<'_> {
         Ok(listing.is_complete)
     }
 
-    /// Checks the chain id and the token, and tells the front-ends whether the node contradicts them.
+    /// Checks the chain id and the token, and tells the front-ends whether the node contradicts
+    /// them.
     async fn check_settings(&self, receiver: Receiver) -> Result<(), WalletError> {
         let checked = self.chain.check().await;
         let is_refuted = match checked {

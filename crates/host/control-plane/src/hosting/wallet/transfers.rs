@@ -1,8 +1,8 @@
 //! Gives each transfer one payee, and credits that payee once.
 //!
-//! The transfer's record names the payee, and reaches the bucket before the ledger changes. No restore
-//! can therefore give a credited transfer to another payee. Within one ledger, the posting's key makes a
-//! repetition harmless.
+//! The transfer's record names the payee, and reaches the bucket before the ledger changes. No
+//! restore can therefore give a credited transfer to another payee. Within one ledger, the
+//! posting's key makes a repetition harmless.
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_hosting::wallet::{Invoice, Payee, TokenTransfer, TransferId, TransferState};
@@ -40,11 +40,12 @@ impl Transfers<'_> {
         }
     }
 
-    /// Credits an unmatched or dismissed transfer to `subscription`. Succeeds without a second credit if
-    /// the transfer already belongs to that subscription.
+    /// Credits an unmatched or dismissed transfer to `subscription`. Succeeds without a second
+    /// credit if the transfer already belongs to that subscription.
     ///
     /// # Errors
-    /// The transfer is unknown or belongs to another subscription, or the database or the bucket failed.
+    /// The transfer is unknown or belongs to another subscription, or the database or the bucket
+    /// failed.
     pub async fn assign(
         &self,
         id: TransferId,
@@ -79,7 +80,8 @@ impl Transfers<'_> {
         }
     }
 
-    /// Stores and backs up the transfers that are not known yet. `found` has transfers of some safe blocks.
+    /// Stores and backs up the transfers that are not known yet. `found` has transfers of some safe
+    /// blocks.
     pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<(), WalletError> {
         for transfer in found {
             match self
@@ -111,7 +113,8 @@ impl Transfers<'_> {
         transfer: TokenTransfer,
         found: &[TokenTransfer],
     ) -> Result<(), WalletError> {
-        // A known transfer can return with another log index, so count the transfers that resemble it.
+        // A known transfer can return with another log index, so count the transfers that resemble
+        // it.
         let records = self.store.transfers_in(&transfer.transaction).await?;
         let recorded = records
             .iter()

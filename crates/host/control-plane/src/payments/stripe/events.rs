@@ -21,8 +21,8 @@ pub(super) enum Change {
     Payment,
     /// The event's object is a refund or dispute.
     Reversal(Reversal),
-    /// The event is about a monthly payment. Its object is either the monthly payment, which Stripe calls
-    /// a subscription, or an invoice that the monthly payment failed to pay.
+    /// The event is about a monthly payment. Its object is either the monthly payment, which Stripe
+    /// calls a subscription, or an invoice that the monthly payment failed to pay.
     Renewal,
 }
 
@@ -30,8 +30,8 @@ pub(super) enum Change {
 pub(super) struct Reversal {
     /// The prefix of the reversal's ledger keys: `refund` or `dispute`.
     kind: &'static str,
-    /// Whether the reversal was undone, so that the host has the money again: the refund failed or was
-    /// cancelled, or the host won the dispute.
+    /// Whether the reversal was undone, so that the host has the money again: the refund failed or
+    /// was cancelled, or the host won the dispute.
     is_reinstated: bool,
 }
 
@@ -62,9 +62,9 @@ impl Change {
     }
 }
 
-/// Whether the money for `object`, a Checkout session or an invoice, has arrived. A completed session can
-/// still be unpaid, if its payment method is slow. A session that starts a monthly payment always yields
-/// `false`, because its first payment is credited through its invoice.
+/// Whether the money for `object`, a Checkout session or an invoice, has arrived. A completed
+/// session can still be unpaid, if its payment method is slow. A session that starts a monthly
+/// payment always yields `false`, because its first payment is credited through its invoice.
 pub(super) fn is_settled(object: &Value) -> bool {
     if object["mode"].is_null() {
         let is_paid = object["status"]
@@ -76,8 +76,8 @@ pub(super) fn is_settled(object: &Value) -> bool {
     }
 }
 
-/// Returns the part of an invoice's `amount_paid` that Stripe collected. The operator must credit money
-/// that was paid outside Stripe by hand.
+/// Returns the part of an invoice's `amount_paid` that Stripe collected. The operator must credit
+/// money that was paid outside Stripe by hand.
 fn collected_cents(invoice: &Value) -> Option<i64> {
     // Older API versions have this flag instead of `amount_paid_off_stripe`.
     if invoice["paid_out_of_band"] == true {
@@ -114,16 +114,16 @@ impl Reversal {
         })
     }
 
-    /// Appends the postings for the refund or dispute `object` to `payment`, which is the transfer that
-    /// `object` reverses, and returns the combined transfer.
+    /// Appends the postings for the refund or dispute `object` to `payment`, which is the transfer
+    /// that `object` reverses, and returns the combined transfer.
     pub(super) fn append_to(
         &self,
         mut payment: Transfer,
         object: &Value,
     ) -> Result<Transfer, WebhookError> {
         let key = key(self.kind, object)?;
-        // Cap the reversed amount at the amount that was paid, because exchange rates can make a dispute
-        // exceed its payment.
+        // Cap the reversed amount at the amount that was paid, because exchange rates can make a
+        // dispute exceed its payment.
         let amounts = payment.postings.iter().map(|paid| paid.event.amount());
         let amount = amounts.fold(amount(object, object["amount"].as_i64())?, Money::min);
         let reinstatement = self.is_reinstated.then(|| Posting {
@@ -138,8 +138,8 @@ impl Reversal {
     }
 }
 
-/// Returns the transfer that credits a paid session or invoice. Returns `None` if the payment belongs
-/// to another product or host.
+/// Returns the transfer that credits a paid session or invoice. Returns `None` if the payment
+/// belongs to another product or host.
 pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, WebhookError> {
     let (metadata, cents) = if object["mode"] == "payment" {
         (&object["metadata"], object["amount_total"].as_i64())
@@ -170,8 +170,8 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
     }))
 }
 
-/// Returns the id of the monthly payment that `object` concerns. `object` is either an invoice or the
-/// monthly payment itself. Returns `None` if there is no such payment for `host`.
+/// Returns the id of the monthly payment that `object` concerns. `object` is either an invoice or
+/// the monthly payment itself. Returns `None` if there is no such payment for `host`.
 pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, WebhookError> {
     let details = subscription_details(object);
     let (id, metadata) = match (details["subscription"].as_str())
@@ -184,9 +184,9 @@ pub(super) fn renewal_id(object: &Value, host: Did) -> Result<Option<String>, We
     payee(metadata, host)?.map(|_| valid_id(id)).transpose()
 }
 
-/// Returns the subscription that an unpaid Checkout session is for. The subscription's id comes from the
-/// session's metadata. A session for a monthly payment has no metadata, so the id then comes from the
-/// session's `client_reference_id`.
+/// Returns the subscription that an unpaid Checkout session is for. The subscription's id comes
+/// from the session's metadata. A session for a monthly payment has no metadata, so the id then
+/// comes from the session's `client_reference_id`.
 pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
     let id = (session["metadata"][FUND_KEY].as_str()).or(session["client_reference_id"].as_str());
     SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()
@@ -225,8 +225,8 @@ pub(super) fn renewal(
 
 fn subscription_details(invoice: &Value) -> &Value {
     match &invoice["parent"]["subscription_details"] {
-        // Before Stripe's API version 2025-03-31, `subscription_details` was at the top level of the
-        // invoice.
+        // Before Stripe's API version 2025-03-31, `subscription_details` was at the top level of
+        // the invoice.
         Value::Null => &invoice["subscription_details"],
         details => details,
     }
@@ -253,8 +253,8 @@ fn valid_id(id: Option<&str>) -> Result<String, WebhookError> {
     id.ok_or(WebhookError::Invalid("its object has no valid id"))
 }
 
-/// Converts `cents`, which was read from the Stripe object `object`, to `Money`. Fails if the amount is
-/// missing or out of range, or if the object's currency is not US dollars.
+/// Converts `cents`, which was read from the Stripe object `object`, to `Money`. Fails if the
+/// amount is missing or out of range, or if the object's currency is not US dollars.
 fn amount(object: &Value, cents: Option<i64>) -> Result<Money, WebhookError> {
     if !object["currency"].is_null() && object["currency"] != "usd" {
         return Err(WebhookError::Invalid("its currency is not US dollars"));

@@ -1,6 +1,6 @@
-//! Takes payments through Stripe Checkout. The Stripe metadata and the ledger keys are the same as in the
-//! protocol's reference implementation of a host. Monthly payments and past payments therefore carry over
-//! when an operator migrates from that implementation.
+//! Takes payments through Stripe Checkout. The Stripe metadata and the ledger keys are the same as
+//! in the protocol's reference implementation of a host. Monthly payments and past payments
+//! therefore carry over when an operator migrates from that implementation.
 
 mod events;
 mod records;
@@ -23,23 +23,23 @@ use super::{
 };
 use events::{Change, Reversal};
 
-/// The Stripe API version of the host's requests. Webhooks have the version of their endpoint, which
-/// may be older.
+/// The Stripe API version of the host's requests. Webhooks have the version of their endpoint,
+/// which may be older.
 const API_VERSION: &str = "2026-12-16.endive";
 
 /// The metadata key for the subscription id.
 const FUND_KEY: &str = "minca_fund";
 
-/// The Stripe metadata key for the host's DID. Payments that the protocol's reference implementation of a
-/// host created lack this key.
+/// The Stripe metadata key for the host's DID. Payments that the protocol's reference
+/// implementation of a host created lack this key.
 const HOST_KEY: &str = "minca_host";
 
-/// The Stripe metadata key for the part of a payment, in dollars, that may pay for the time offline of
-/// spaces that the subscription did not host before.
+/// The Stripe metadata key for the part of a payment, in dollars, that may pay for the time offline
+/// of spaces that the subscription did not host before.
 const OFFER_KEY: &str = "minca_offer";
 
-/// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request waits
-/// for Stripe, and clients abandon that request after 15 s.
+/// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request
+/// waits for Stripe, and clients abandon that request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The limit on the size of a response. A page of 100 invoices fits.
@@ -88,8 +88,8 @@ impl Stripe {
     }
 
     /// Returns the postings of a refund or dispute, preceded by the postings of the payment that it
-    /// reverses. Returns `None` if that payment has not settled yet; a later reconciliation then adds
-    /// both.
+    /// reverses. Returns `None` if that payment has not settled yet; a later reconciliation then
+    /// adds both.
     async fn read_reversal(
         &self,
         reversal: &Reversal,
@@ -108,8 +108,8 @@ impl Stripe {
             .transpose()
     }
 
-    /// Fetches the current state of the monthly payment that an event's object concerns. The state in
-    /// the event itself may be days old.
+    /// Fetches the current state of the monthly payment that an event's object concerns. The state
+    /// in the event itself may be days old.
     async fn read_renewal(
         &self,
         object: &Value,
@@ -206,8 +206,8 @@ impl PaymentProvider for Stripe {
         let host = checkout.host.to_string();
         let cents = checkout.request.amount.cents().to_string();
 
-        // For a monthly payment, put the metadata on Stripe's subscription object. The monthly invoices
-        // inherit their metadata from that object, and not from the Checkout session.
+        // For a monthly payment, put the metadata on Stripe's subscription object. The monthly
+        // invoices inherit their metadata from that object, and not from the Checkout session.
         let (mode, metadata) = if checkout.request.is_monthly {
             ("subscription", "subscription_data[metadata]")
         } else {
@@ -221,8 +221,9 @@ impl PaymentProvider for Stripe {
             ("client_reference_id", &id),
             ("success_url", &checkout.success_url),
             ("cancel_url", &checkout.cancel_url),
-            // Turn off Stripe's Managed Payments feature, which some new Stripe accounts enable by default.
-            // That feature refuses a product without a tax code, and this request sets none.
+            // Turn off Stripe's Managed Payments feature, which some new Stripe accounts enable by
+            // default. That feature refuses a product without a tax code, and this request sets
+            // none.
             ("managed_payments[enabled]", "false"),
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
@@ -238,8 +239,9 @@ impl PaymentProvider for Stripe {
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
         } else {
-            // Ask Stripe to issue an invoice for this single payment. That invoice has no metadata, so the
-            // host ignores it and credits the payment only once, through the Checkout session.
+            // Ask Stripe to issue an invoice for this single payment. That invoice has no metadata,
+            // so the host ignores it and credits the payment only once, through the Checkout
+            // session.
             form.push(("invoice_creation[enabled]", "true"));
         }
 
@@ -275,8 +277,8 @@ impl PaymentProvider for Stripe {
             }
             Some(Change::Payment) => {
                 let payment = events::payment(object, host)?;
-                // Ignore a failure to read the monthly payment, which must not delay the credit. The
-                // next reconciliation updates the monthly payment.
+                // Ignore a failure to read the monthly payment, which must not delay the credit.
+                // The next reconciliation updates the monthly payment.
                 let renewal = self.read_renewal(object, host).await.ok().flatten();
                 let renewal = renewal.map(|(_, change)| change);
                 return Ok(payment.map(|payment| Transfer { renewal, ..payment }));
@@ -313,8 +315,8 @@ impl PaymentProvider for Stripe {
         let Err(error) = self.send(self.client.delete(&url)).await else {
             return Ok(());
         };
-        // The cancellation failed. Stripe also returns an error for a monthly payment that is already
-        // cancelled, so fetch the payment's status and treat that case as a success.
+        // The cancellation failed. Stripe also returns an error for a monthly payment that is
+        // already cancelled, so fetch the payment's status and treat that case as a success.
         match self.send(self.client.get(&url)).await {
             Ok(current) if current["status"] == "canceled" => Ok(()),
             _ => Err(error),

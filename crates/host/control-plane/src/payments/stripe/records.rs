@@ -15,13 +15,13 @@ const PAGE_SIZE: &str = "100";
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many seconds further back disputes are listed than payments. Stripe lists a dispute by the time at
-/// which it was opened, and it can be decided months later.
+/// How many seconds further back disputes are listed than payments. Stripe lists a dispute by the
+/// time at which it was opened, and it can be decided months later.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 
-/// For how many seconds a completed but unpaid Checkout session counts as a payment under way. A time
-/// limit is needed because the session does not show when its bank debit has failed. A bank debit settles
-/// or fails within 14 business days.
+/// For how many seconds a completed but unpaid Checkout session counts as a payment under way. A
+/// time limit is needed because the session does not show when its bank debit has failed. A bank
+/// debit settles or fails within 14 business days.
 const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
 
 /// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
@@ -46,8 +46,8 @@ impl Stripe {
         let mut records = Records::default();
 
         // List the unpaid Checkout sessions before the paid ones, so that a payment that settles in
-        // between appears in at least one list. If a subscription has both an open session and a completed
-        // but unpaid one, the completed session is recorded, because it is listed second.
+        // between appears in at least one list. If a subscription has both an open session and a
+        // completed but unpaid one, the completed session is recorded, because it is listed second.
         let unpaid = |session: Value| events::unpaid_payee(&session);
         for (status, seconds, attempt) in [
             ("open", CHECKOUT_SECONDS, PaymentAttempt::Checkout),
@@ -112,9 +112,9 @@ impl Stripe {
         Ok(records)
     }
 
-    /// Lists the Stripe objects at the endpoint `path` that were created at or after `since`, in seconds
-    /// since 1970. If `status` is given, lists only the objects with that status. Applies `read` to each
-    /// object, and returns the results other than `None`, oldest first.
+    /// Lists the Stripe objects at the endpoint `path` that were created at or after `since`, in
+    /// seconds since 1970. If `status` is given, lists only the objects with that status. Applies
+    /// `read` to each object, and returns the results other than `None`, oldest first.
     async fn list<T>(
         &self,
         path: &str,

@@ -1,6 +1,7 @@
 //! Deletions while the host cannot take a payment.
 //!
-//! The lapsed customer's data is due for deletion on day 92. A pending payment keeps it until day 140.
+//! The lapsed customer's data is due for deletion on day 92. A pending payment keeps it until
+//! day 140.
 
 use serde_json::json;
 use testkit::stripe_server::SECRET_KEY;

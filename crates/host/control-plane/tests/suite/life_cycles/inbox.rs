@@ -86,7 +86,8 @@ impl Inbox {
         self.state.lock().is_down = is_down;
     }
 
-    /// Starts or stops rejecting `address`. Returns how many mails have bounced since the last call.
+    /// Starts or stops rejecting `address`. Returns how many mails have bounced since the last
+    /// call.
     pub(super) fn set_bouncing(&self, address: &str, is_bouncing: bool) -> usize {
         let bouncing = &mut self.state.lock().bouncing;
         let count = bouncing.remove(address).unwrap_or(0);

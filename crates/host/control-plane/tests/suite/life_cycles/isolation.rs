@@ -6,8 +6,8 @@ use super::user::User;
 use super::world::{MB, World, free_tier, priced};
 use crate::settings;
 
-/// An abuser, a victim, and the abuser's second subscription. That has the abuser's account key, and
-/// has attached a space that the victim founded and shared.
+/// An abuser, a victim, and the abuser's second subscription. That has the abuser's account key,
+/// and has attached a space that the victim founded and shared.
 async fn attach_in_a_victims_name(world: &mut World) -> [User; 3] {
     let abuser = User::sign_up(world, 1, 0, MB / 10).await;
     let victim = User::sign_up(world, 2, 0, MB / 10).await;

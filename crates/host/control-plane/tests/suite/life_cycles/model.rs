@@ -274,7 +274,8 @@ impl Simulation {
         per_gb * (bytes as f64 / 1e9) * (seconds as f64 / MONTH as f64)
     }
 
-    /// Stripe settles a debit and charges the monthly payment if they are due, and may decide a dispute.
+    /// Stripe settles a debit and charges the monthly payment if they are due, and may decide a
+    /// dispute.
     async fn run_stripe(&mut self, life: &mut Life) {
         if let Some((debit, _)) = life.debit.take_if(|(_, at)| *at <= now()) {
             life.has_collection_ended = true;
@@ -435,7 +436,8 @@ impl Simulation {
                 spaces.retain(|space| paragraph.contains(&space.to_string()[..8]));
                 if spaces.is_empty() {
                     spaces = self.spaces_in_service(life).await;
-                    // A final warning about the whole account also covers its withheld spaces, from its date.
+                    // A final warning about the whole account also covers its withheld spaces, from
+                    // its date.
                     let withheld = life
                         .spaces
                         .into_iter()

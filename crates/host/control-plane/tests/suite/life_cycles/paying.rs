@@ -1,7 +1,7 @@
 //! Payments that are under way, monthly payments that pause, and the mails that end each story.
 //!
-//! A customer who pays five dollars on day 0 lapses on day 60, and is told that the data is kept until
-//! day 91. That day has ended everywhere at noon on day 92.
+//! A customer who pays five dollars on day 0 lapses on day 60, and is told that the data is kept
+//! until day 91. That day has ended everywhere at noon on day 92.
 
 use std::collections::BTreeSet;
 

@@ -399,7 +399,8 @@ async fn a_strangers_space_stays_new_whoever_replaces_a_carry_space() {
         let (mut world, stranger) = customer(100).await;
         let mut bob = User::sign_up(&mut world, 2, 100, 0).await;
         if is_by_stranger {
-            // The stranger's subscription then names Bob's account, by an invite that Bob has shared.
+            // The stranger's subscription then names Bob's account, by an invite that Bob has
+            // shared.
             let stranger = replace_carry_space(&world, &stranger, 1, 8).await;
             replace_carry_space(&world, &stranger, 2, 9).await;
             world.run_until(20).await;

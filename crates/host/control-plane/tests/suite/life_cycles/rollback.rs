@@ -346,8 +346,8 @@ async fn random_rollbacks_end_as_after_a_merge_that_reads_everything() {
     }
 }
 
-/// Returns the number of bucket requests with which a host recovers one lost payment, if each of its
-/// ledgers has an entry for each of `days`.
+/// Returns the number of bucket requests with which a host recovers one lost payment, if each of
+/// its ledgers has an entry for each of `days`.
 async fn requests_before_service(days: u64) -> u64 {
     let mut world = World::start(priced()).await;
     let mut users = Vec::new();

@@ -12,8 +12,8 @@ use super::deletion::lapsed_customer;
 use super::user::{User, own_space, own_space_key};
 use super::world::{MB, World, day, priced};
 
-/// Pays $40 on the page of `space`, and returns by how many cents each user's payments grew. Returns the
-/// status if the page refuses.
+/// Pays $40 on the page of `space`, and returns by how many cents each user's payments grew.
+/// Returns the status if the page refuses.
 async fn pay_for(world: &World, space: ContentId, users: &[&User]) -> Result<Vec<i64>, u16> {
     let mut before = Vec::new();
     for user in users {
@@ -64,7 +64,8 @@ async fn a_payment_for_a_space_goes_only_to_a_current_member() {
         world.run_until(2).await;
         subscribe_for(&mut world, &other, founder.space).await;
         if other.account.did() == founder.account.did() {
-            // An account pays once for a space, so only another space makes this subscription lapse.
+            // An account pays once for a space, so only another space makes this subscription
+            // lapse.
             let space = world.found(&own_space(2));
             world.set_pass(other.carry_space, space, true).await;
             world.resize(space, MB).await;

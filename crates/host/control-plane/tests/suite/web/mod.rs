@@ -171,7 +171,8 @@ impl AdminPort {
         Reply::to(self.post(&path).bearer_auth(TOKEN).json(&body)).await
     }
 
-    /// Creates the subscription `did(number)`, with a carry space of the account `did(255 - number)`.
+    /// Creates the subscription `did(number)`, with a carry space of the account
+    /// `did(255 - number)`.
     async fn subscribe(&self, number: u8, created_at: u64) -> SubscriptionId {
         let space = new_space(&format!("carry space {number}"));
         let subscription = Subscription {

@@ -445,7 +445,8 @@ impl Host {
         self.restart_with_policy(IngestPolicy::default(), node, config);
     }
 
-    /// Restarts the engine as on a host with subscriptions, where a ceiling may apply at any moment.
+    /// Restarts the engine as on a host with subscriptions, where a ceiling may apply at any
+    /// moment.
     pub fn restart_expecting_discards(&mut self, config: EngineConfig) {
         self.options.expects_discards = true;
         self.restart(self.node, config);

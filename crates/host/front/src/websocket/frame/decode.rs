@@ -220,9 +220,9 @@ impl Decoder {
     }
 
     /// Consumes `input` up to the end of one message or control frame, unmasking in place and
-    /// advancing `used`. It also returns after each step of inflating, and must be called again while
-    /// [`is_inflating`](Self::is_inflating). Errors are final, except that a discarding decoder can
-    /// continue after [`FrameError::TooBig`].
+    /// advancing `used`. It also returns after each step of inflating, and must be called again
+    /// while [`is_inflating`](Self::is_inflating). Errors are final, except that a discarding
+    /// decoder can continue after [`FrameError::TooBig`].
     pub(crate) fn feed(
         &mut self,
         input: &mut [u8],

@@ -1,5 +1,6 @@
-//! Measures the client library with a small and a large space. Each step runs in a new child process, so that
-//! it has its own CPU time and peak memory. This module needs only the library and a host's URL.
+//! Measures the client library with a small and a large space. Each step runs in a new child
+//! process, so that it has its own CPU time and peak memory. This module needs only the library and
+//! a host's URL.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -47,8 +48,8 @@ struct Costs {
     write: Usage,
 }
 
-/// Compares spaces of `small` and `large` records. The running program must pass the values of its option
-/// `--library-step` to [`run_step`].
+/// Compares spaces of `small` and `large` records. The running program must pass the values of its
+/// option `--library-step` to [`run_step`].
 pub(crate) fn compare(url: &str, small: usize, large: usize) -> Result<Vec<Measurement>> {
     let mut results = Vec::new();
     let mut add = |name: &str, value: f64, limit: Option<f64>| {
@@ -112,7 +113,8 @@ fn measure(url: &str, count: usize) -> Result<Costs> {
     })
 }
 
-/// Runs one step in this process, and prints its [`Usage`]. Each step's function returns CPU milliseconds.
+/// Runs one step in this process, and prints its [`Usage`]. Each step's function returns CPU
+/// milliseconds.
 pub(crate) async fn run_step(arguments: &[String]) -> Result<()> {
     let [step, url, count, directory] = arguments else {
         bail!("expected a step, a URL, a number of records and a directory");

@@ -77,7 +77,8 @@ enum AdminCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Raise a subscription's download and upload allowances, on any plan, without changing its quota
+    /// Raise a subscription's download and upload allowances, on any plan, without changing its
+    /// quota
     Allowances {
         /// The subscription's DID, or the id of a space that pays for itself
         id: String,

@@ -43,7 +43,8 @@ pub(super) enum TransferCommand {
         /// How far to go back, up to 30
         #[arg(value_parser = units::days(1..=30))]
         days: u32,
-        /// Stop retrying the earlier blocks that the node has refused. Payments in them are never credited
+        /// Stop retrying the earlier blocks that the node has refused. Payments in them are never
+        /// credited
         #[arg(long)]
         give_up_skipped: bool,
         #[command(flatten)]

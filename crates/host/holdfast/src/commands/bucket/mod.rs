@@ -23,18 +23,20 @@ pub enum BucketCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Back up all changes, and pause compaction, deletion and scrubbing, so that the bucket can be copied
+    /// Back up all changes, and pause compaction, deletion and scrubbing, so that the bucket can be
+    /// copied
     ///
     /// The command fails unless the bucket has everything that was committed before it. New data is
-    /// still backed up. The pause survives restarts and lasts until `holdfast bucket resume`, even if
-    /// the backup failed.
+    /// still backed up. The pause survives restarts and lasts until `holdfast bucket resume`, even
+    /// if the backup failed.
     Pause(ConfigArgs),
     /// Resume compaction, deletion and scrubbing in the bucket
     Resume(ConfigArgs),
-    /// Make the configured database the owner of the bucket, after a move or the loss of the database
+    /// Make the configured database the owner of the bucket, after a move or the loss of the
+    /// database
     ///
-    /// Stop the previous host first: it can no longer use the bucket afterwards. Never run this on a copy
-    /// of a database that is still in use.
+    /// Stop the previous host first: it can no longer use the bucket afterwards. Never run this on
+    /// a copy of a database that is still in use.
     TakeOver(ConfigArgs),
 }
 

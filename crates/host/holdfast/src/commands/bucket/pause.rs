@@ -10,8 +10,9 @@ use crate::admin_client::{AdminClient, CallError};
 use crate::commands::offline::open_existing_database;
 use server::config::Config;
 
-/// Pauses or resumes bucket maintenance on all current and future workers. After a successful pause,
-/// the bucket has everything that was committed before it. Returns whether a host is running.
+/// Pauses or resumes bucket maintenance on all current and future workers. After a successful
+/// pause, the bucket has everything that was committed before it. Returns whether a host is
+/// running.
 ///
 /// # Errors
 /// The admin API or the database failed, a worker did not confirm the change in time, or the flush

@@ -24,8 +24,8 @@ pub struct ExplainArgs {
     #[arg(long, value_name = "ID", conflicts_with = "constitution")]
     pub space: Option<String>,
 
-    /// JSON file with a space's id and constitution. Versions are then read from SEGMENTS instead of
-    /// the database
+    /// JSON file with a space's id and constitution. Versions are then read from SEGMENTS instead
+    /// of the database
     #[arg(long, value_name = "FILE")]
     pub constitution: Option<PathBuf>,
 

@@ -1,5 +1,5 @@
-//! Compares the host records with their backups, and checks that the reference host's billing records
-//! are imported. Only reads.
+//! Compares the host records with their backups, and checks that the reference host's billing
+//! records are imported. Only reads.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +55,8 @@ impl RecordReport {
 /// Compares every host record with its backup. A host may be running.
 ///
 /// # Errors
-/// The database is unavailable, the bucket cannot be listed, or there are records and the host key is
-/// missing or is another host's.
+/// The database is unavailable, the bucket cannot be listed, or there are records and the host key
+/// is missing or is another host's.
 pub(super) async fn verify(
     config: &Config,
     database: &Database,

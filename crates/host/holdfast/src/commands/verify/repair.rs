@@ -1,5 +1,5 @@
-//! `holdfast verify --repair`: requests a scrub, and waits for the workers to finish it. If no host is
-//! running, the command runs a worker itself.
+//! `holdfast verify --repair`: requests a scrub, and waits for the workers to finish it. If no host
+//! is running, the command runs a worker itself.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -46,8 +46,8 @@ pub struct Report {
     pub rolled_back: bool,
     /// Whether `--repair` began a recovery from such a rollback.
     pub recovered: bool,
-    /// The results of `--repair` for the host records. The workers then count no versions, segments or
-    /// files.
+    /// The results of `--repair` for the host records. The workers then count no versions, segments
+    /// or files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repair: Option<RecordRepairs>,
     /// Spaces with at least one difference.

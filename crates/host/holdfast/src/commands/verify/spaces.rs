@@ -66,9 +66,11 @@ impl<'a> SpaceVerifier<'a> {
         self.progress.into_inner().report
     }
 
-    /// Verifies `spaces`, and reports them in that order. Returns those that the host does not keep.
+    /// Verifies `spaces`, and reports them in that order. Returns those that the host does not
+    /// keep.
     pub(super) async fn verify_all(&self, spaces: &[ContentId]) -> Result<Vec<ContentId>> {
-        // Sort afterwards, because an ordered stream would make the other spaces wait for a slow one.
+        // Sort afterwards, because an ordered stream would make the other spaces wait for a slow
+        // one.
         let checks = stream::iter(spaces.iter().enumerate()).map(|(index, space)| async move {
             self.verify(space).await.map(|findings| (index, findings))
         });

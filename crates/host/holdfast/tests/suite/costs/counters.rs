@@ -31,8 +31,8 @@ static FILLER_WAS_POLLED: AtomicBool = AtomicBool::new(false);
 /// How often the runtime has slept because no task was ready.
 static IDLE_SLEEPS: AtomicU64 = AtomicU64::new(0);
 
-/// The consecutive polls of the filler task after which the runtime sleeps. A socket that has become
-/// readable needs up to three of them before its task is polled.
+/// The consecutive polls of the filler task after which the runtime sleeps. A socket that has
+/// become readable needs up to three of them before its task is polled.
 const IDLE_POLLS_PER_SLEEP: u64 = 4;
 /// The consecutive idle sleeps after which the host counts as quiet.
 const SLEEPS_UNTIL_QUIET: u64 = 4;
@@ -139,8 +139,9 @@ impl tracing::field::Visit for RowCounter {
 /// A single-threaded runtime that counts the polls of its tasks.
 ///
 /// Tokio reports poll counts only with `tokio_unstable`. With an event interval of 1, however, the
-/// scheduler polls at most one task between two polls of the future in `block_on`. A filler task that
-/// is always ready makes that exactly one task, so the future can count the other tasks' polls.
+/// scheduler polls at most one task between two polls of the future in `block_on`. A filler task
+/// that is always ready makes that exactly one task, so the future can count the other tasks'
+/// polls.
 pub struct CountingRuntime(Runtime);
 
 impl CountingRuntime {

@@ -11,7 +11,8 @@ use std::fmt::Write;
 use counters::{COUNTER_NAMES, Counts};
 
 /// The upper bounds per operation. Lower a bound when its operation becomes cheaper. The statements
-/// and rows of a download have a wide margin, because the periodic jobs are subtracted only approximately.
+/// and rows of a download have a wide margin, because the periodic jobs are subtracted only
+/// approximately.
 #[rustfmt::skip]
 const BOUNDS: [(Operation, Counts); 6] = [
     //                                        allocations  polls  statements  rows
@@ -68,7 +69,8 @@ fn each_operation_stays_within_its_bounds() {
                     "{label}: {value:.3} {name} exceed the bound of {bound}"
                 ));
             } else if operation == Operation::Write && value < bound / 2.0 {
-                // A write uses every counter, so this check detects a counter that has stopped working.
+                // A write uses every counter, so this check detects a counter that has stopped
+                // working.
                 violations.push(format!(
                     "{label}: {value:.3} {name} are below half of the bound of {bound}; \
                      check that the counter still works, and then lower the bound"

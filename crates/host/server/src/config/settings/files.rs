@@ -7,9 +7,9 @@ table! {
     /// Budgets and quotas for files.
     #[derive(Eq)]
     FilesConfig in "files." {
-        /// Memory budget for file uploads to the bucket. Each device that uploads a large file takes
-        /// 5MiB, and further uploads wait. An eighth is kept for files of up to 256KiB. The cache of
-        /// small files takes at most a quarter as much again
+        /// Memory budget for file uploads to the bucket. Each device that uploads a large file
+        /// takes 5MiB, and further uploads wait. An eighth is kept for files of up to 256KiB. The
+        /// cache of small files takes at most a quarter as much again
         #[arg(
             value_name = "SIZE",
             default_value = format_size(WorkerConfig::default().file_memory as u64),

@@ -62,8 +62,8 @@ table! {
         pub contact: Option<String>,
 
         /// Treat every subscription as paid. Requires `hosting.approval` or `hosting.accounts` if
-        /// other machines can reach the host [default: true if `hosting.enabled` is unset and defaults to true, and no
-        /// price is set]
+        /// other machines can reach the host [default: true if `hosting.enabled` is unset and
+        /// defaults to true, and no price is set]
         #[arg(
             value_name = "BOOL",
             default_value = "false",
@@ -72,8 +72,9 @@ table! {
         )]
         pub free: bool,
 
-        /// Make the host private: an account that asks to subscribe waits until an operator admits it
-        /// in the console or with `holdfast admin allow` [default: true if `tls.domain` makes the host free]
+        /// Make the host private: an account that asks to subscribe waits until an operator admits
+        /// it in the console or with `holdfast admin allow` [default: true if `tls.domain` makes
+        /// the host free]
         #[arg(value_name = "BOOL", default_value = "false", hide_default_value = true, action = clap::ArgAction::Set)]
         pub approval: bool,
 

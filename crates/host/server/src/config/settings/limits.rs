@@ -104,8 +104,8 @@ table! {
         )]
         pub ping_interval: Duration,
 
-        /// Timeout for closing client connections at shutdown. A process with the role `front` closes
-        /// its sockets gradually, over up to three quarters of this time
+        /// Timeout for closing client connections at shutdown. A process with the role `front`
+        /// closes its sockets gradually, over up to three quarters of this time
         #[arg(
             value_name = "DURATION",
             default_value = format_duration(Timeouts::default().drain),

@@ -76,8 +76,8 @@ table! {
         #[arg(value_name = "URL", value_parser = parse_admin_url)]
         pub admin_url: Option<String>,
 
-        /// File with a token for the admin API: the bootstrap token on a server, or also an operator's
-        /// token for a command [default: derived from the host key]
+        /// File with a token for the admin API: the bootstrap token on a server, or also an
+        /// operator's token for a command [default: derived from the host key]
         #[arg(value_name = "FILE")]
         pub admin_token_file: Option<String>,
 
@@ -92,8 +92,8 @@ table! {
         #[arg(value_name = "BOOL", default_value = "true", action = clap::ArgAction::Set)]
         pub challenge_read_key: bool,
 
-        /// How long a space must be quiet before its sockets are parked, and how long it then stays open
-        /// without peers
+        /// How long a space must be quiet before its sockets are parked, and how long it then stays
+        /// open without peers
         #[arg(
             value_name = "DURATION",
             default_value = format_duration(WorkerConfig::default().idle_timeout),
@@ -239,8 +239,8 @@ impl Config {
         self.verify_threads.unwrap_or_else(cores)
     }
 
-    /// The files with secrets that a host reads only when it starts. It reads those of Postgres, the
-    /// bucket and the public port again by itself.
+    /// The files with secrets that a host reads only when it starts. It reads those of Postgres,
+    /// the bucket and the public port again by itself.
     pub(crate) fn start_up_secrets(&self) -> impl Iterator<Item = &Path> {
         let mail = &self.mail;
         let stripe = &self.stripe;

@@ -13,7 +13,8 @@ table! {
     #[derive(Eq)]
     StripeConfig in "stripe." {
         /// Stripe API key, which enables payments. A restricted key must be able to write Checkout
-        /// Sessions and Subscriptions, and read Invoices, Charges and Disputes. Accepted only as HOLDFAST_STRIPE_SECRET_KEY [default: none]
+        /// Sessions and Subscriptions, and read Invoices, Charges and Disputes. Accepted only as
+        /// HOLDFAST_STRIPE_SECRET_KEY [default: none]
         #[arg(value_name = "SECRET")]
         secret_key: Option<SecretString>,
 

@@ -10,8 +10,8 @@ table! {
     /// Limits per device, account and space.
     #[derive(Eq)]
     SyncConfig in "sync." {
-        /// Maximum devices connected to one space. Above it, a non-member of the address with the most
-        /// is disconnected, or else a device of the member with the most
+        /// Maximum devices connected to one space. Above it, a non-member of the address with the
+        /// most is disconnected, or else a device of the member with the most
         #[arg(
             value_name = "COUNT",
             default_value = WorkerConfig::default().peers_per_space.to_string(),

@@ -16,8 +16,8 @@ table! {
     /// TLS on the public port, for a domain or from two files.
     #[derive(Eq)]
     TlsConfig in "tls." {
-        /// Domain name for which the host obtains and renews a certificate by ACME. Its port 443 must
-        /// reach `listen`. Setting it accepts the certificate authority's terms, and makes the
+        /// Domain name for which the host obtains and renews a certificate by ACME. Its port 443
+        /// must reach `listen`. Setting it accepts the certificate authority's terms, and makes the
         /// default a private host on port 443 [default: none]
         #[arg(value_name = "NAME", value_parser = domain_name)]
         domain: Option<String>,

@@ -26,8 +26,8 @@ table! {
         #[arg(value_name = "ADDRESS", value_parser = address)]
         address: Option<Address>,
 
-        /// JSON-RPC URL of a node of the chain, which the host trusts. If it contains an API key, set
-        /// it as HOLDFAST_WALLET_RPC_URL or use `wallet.rpc-url-file` [default: none]
+        /// JSON-RPC URL of a node of the chain, which the host trusts. If it contains an API key,
+        /// set it as HOLDFAST_WALLET_RPC_URL or use `wallet.rpc-url-file` [default: none]
         #[arg(value_name = "URL")]
         rpc_url: Option<SecretString>,
 

@@ -1,5 +1,5 @@
-//! A common interface for logging in with sqlx's `PgConnection` and `PgListener`. The interface is needed
-//! because sqlx cannot turn an existing `PgConnection` into a `PgListener`.
+//! A common interface for logging in with sqlx's `PgConnection` and `PgListener`. The interface is
+//! needed because sqlx cannot turn an existing `PgConnection` into a `PgListener`.
 
 use std::time::Duration;
 
@@ -33,13 +33,13 @@ impl Client for PgListener {
             .max_lifetime(None)
             .idle_timeout(None)
             .acquire_slow_threshold(Duration::MAX)
-            // Close the connection when it is released. Otherwise sqlx would ping a broken connection and
-            // log a warning.
+            // Close the connection when it is released. Otherwise sqlx would ping a broken
+            // connection and log a warning.
             .after_release(|_, _| Box::pin(async { Ok(false) }))
             .connect_lazy_with(options.clone());
         let mut listener = PgListener::connect_with(&pool).await?;
-        // Keep sqlx from reconnecting by itself, because it would reuse `options`, which are valid for only
-        // one login. Instead, `Connector` opens each new connection with fresh options.
+        // Keep sqlx from reconnecting by itself, because it would reuse `options`, which are valid
+        // for only one login. Instead, `Connector` opens each new connection with fresh options.
         listener.eager_reconnect(false);
         Ok(listener)
     }

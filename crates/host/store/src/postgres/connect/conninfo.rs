@@ -1,7 +1,7 @@
 //! libpq's connection strings (URLs and `keyword=value` pairs) and its `PG*` variables.
 //!
-//! A libpq URL is not a WHATWG URL: it can list several hosts, and `+` and `#` are literal. An error names
-//! the parameter at fault, but never quotes its value, which may be a secret.
+//! A libpq URL is not a WHATWG URL: it can list several hosts, and `+` and `#` are literal. An
+//! error names the parameter at fault, but never quotes its value, which may be a secret.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ const PARAMETERS: &[(&str, &str, Support)] = &[
     ("oauth_scope", "", Never),
 ];
 
-/// The parameters of a libpq connection string, by name. Parsing has rejected any parameter or value that
-/// Holdfast does not support.
+/// The parameters of a libpq connection string, by name. Parsing has rejected any parameter or
+/// value that Holdfast does not support.
 pub(super) struct ConnInfo(BTreeMap<String, String>);
 
 impl ConnInfo {
@@ -83,9 +83,9 @@ impl ConnInfo {
         let mut values = pairs(text).ok_or(OpenError::Url)?;
         for (name, value) in &values {
             if PARAMETERS.iter().all(|(known, ..)| known != name) {
-                // The error for an unknown parameter quotes its name. If the pair does not look like a
-                // plain parameter, it may be part of a password that was not percent-encoded, so report a
-                // malformed URL instead.
+                // The error for an unknown parameter quotes its name. If the pair does not look
+                // like a plain parameter, it may be part of a password that was not
+                // percent-encoded, so report a malformed URL instead.
                 let is_name = |c: char| c.is_ascii_alphabetic() || "_-[]".contains(c);
                 if !name.chars().all(is_name) || value.contains('@') {
                     return Err(OpenError::Url);
@@ -94,8 +94,8 @@ impl ConnInfo {
                 return Err(invalid(name, problem));
             }
         }
-        // Refuse the combination of `options` and PGOPTIONS, because libpq's behavior cannot be reproduced:
-        // libpq would ignore PGOPTIONS, but sqlx always sends that variable's value.
+        // Refuse the combination of `options` and PGOPTIONS, because libpq's behavior cannot be
+        // reproduced: libpq would ignore PGOPTIONS, but sqlx always sends that variable's value.
         if values.contains_key("options") && variable("PGOPTIONS")?.is_some() {
             return Err(invalid("options", "conflicts with PGOPTIONS; set only one"));
         }
@@ -144,8 +144,8 @@ pub(super) fn variable(name: &str) -> Result<Option<String>, OpenError> {
         .map_err(|_| invalid(name, "must be UTF-8"))
 }
 
-/// Fails if `value` is not supported for the parameter `name`. The error names `source`, which is the
-/// parameter or environment variable that supplied the value.
+/// Fails if `value` is not supported for the parameter `name`. The error names `source`, which is
+/// the parameter or environment variable that supplied the value.
 fn check(name: &str, source: &str, value: &str, support: &Support) -> Result<(), OpenError> {
     let problem = match support {
         Only(values) if !values.contains(&value) => {
@@ -197,8 +197,8 @@ fn url_pairs(url: &str) -> Option<BTreeMap<String, String>> {
             },
             None => server.split_once(':').unwrap_or((server, "")),
         };
-        // An `@` in the host or a non-digit in the port usually means that the password contains an `@` or
-        // a `/` that was not percent-encoded.
+        // An `@` in the host or a non-digit in the port usually means that the password contains an
+        // `@` or a `/` that was not percent-encoded.
         if host.contains('@') || !port.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }

@@ -16,9 +16,9 @@ use super::{combine, relay, tls};
 use crate::postgres::OpenError;
 use crate::postgres::error::login_failed;
 
-/// The number of statements that each connection keeps prepared. The cache must hold the store's roughly
-/// 150 fixed statements. It also needs room for the statements that recent commits have built by combining
-/// several writes into one.
+/// The number of statements that each connection keeps prepared. The cache must hold the store's
+/// roughly 150 fixed statements. It also needs room for the statements that recent commits have
+/// built by combining several writes into one.
 const PREPARED_STATEMENTS: usize = 256;
 const NO_TLS: &str =
     "`sslmode` requires TLS, but the server does not offer it; enable `ssl` on the server";
@@ -28,8 +28,8 @@ pub(super) struct Endpoint {
     /// A host name, an IP address or a socket directory.
     address: String,
     tls_name: Option<ServerName<'static>>,
-    /// The ways to connect, in the order in which they are tried. `Some` connects with TLS, and `None`
-    /// connects in plaintext.
+    /// The ways to connect, in the order in which they are tried. `Some` connects with TLS, and
+    /// `None` connects in plaintext.
     transports: Vec<Option<TlsConnector>>,
     driver: PgConnectOptions,
 }
@@ -144,8 +144,8 @@ impl Endpoint {
     }
 }
 
-/// Returns the directory of the server's Unix socket when no host is given. libpq's default is set at
-/// build time: distributions use `/var/run/postgresql`, and upstream uses `/tmp`.
+/// Returns the directory of the server's Unix socket when no host is given. libpq's default is set
+/// at build time: distributions use `/var/run/postgresql`, and upstream uses `/tmp`.
 fn default_socket_directory() -> &'static str {
     let directory = "/var/run/postgresql";
     if Path::new(directory).is_dir() {
@@ -155,11 +155,12 @@ fn default_socket_directory() -> &'static str {
     }
 }
 
-/// Builds sqlx's options for logging in to one server. They override every value that sqlx would take from
-/// an environment variable, except `PGOPTIONS`.
+/// Builds sqlx's options for logging in to one server. They override every value that sqlx would
+/// take from an environment variable, except `PGOPTIONS`.
 fn driver_options(info: &ConnInfo, host: &str, port: &str) -> Result<PgConnectOptions, OpenError> {
-    // Start from a URL, because sqlx has no other way to pass the `options` parameter verbatim. The URL's
-    // empty password stops sqlx from reading `~/.pgpass`, whose malformed lines sqlx would log.
+    // Start from a URL, because sqlx has no other way to pass the `options` parameter verbatim. The
+    // URL's empty password stops sqlx from reading `~/.pgpass`, whose malformed lines sqlx would
+    // log.
     let mut url = "postgres://localhost?password=".to_owned();
     if let (Some(options), None) = (info.get("options"), std::env::var_os("PGOPTIONS")) {
         url += &format!(

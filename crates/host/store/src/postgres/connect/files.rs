@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::conninfo::{ConnInfo, invalid};
 use crate::postgres::OpenError;
 
-/// Returns the path that the connection parameter `parameter` gives. If the parameter is not set, returns
-/// the path `default` under the home directory, or `None` if that file does not exist.
+/// Returns the path that the connection parameter `parameter` gives. If the parameter is not set,
+/// returns the path `default` under the home directory, or `None` if that file does not exist.
 pub(super) fn locate(info: &ConnInfo, parameter: &str, default: &str) -> Option<PathBuf> {
     match info.get(parameter) {
         Some(path) => Some(path.into()),
@@ -23,9 +23,9 @@ pub(super) fn read(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     })
 }
 
-/// Reads a file that holds a secret. Fails if the file is accessible to all users. Unlike libpq, this
-/// function accepts a file that its group can access, because Kubernetes grants group access to every
-/// mounted secret.
+/// Reads a file that holds a secret. Fails if the file is accessible to all users. Unlike libpq,
+/// this function accepts a file that its group can access, because Kubernetes grants group access
+/// to every mounted secret.
 pub(super) fn read_secret(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenError> {
     if path
         .metadata()
@@ -38,16 +38,16 @@ pub(super) fn read_secret(parameter: &str, path: &Path) -> Result<Vec<u8>, OpenE
     read(parameter, path)
 }
 
-/// Searches `file`, the contents of a `.pgpass` file, and returns the password on the first line that
-/// matches `wanted`. `wanted` has the host, the port, the database and the user.
+/// Searches `file`, the contents of a `.pgpass` file, and returns the password on the first line
+/// that matches `wanted`. `wanted` has the host, the port, the database and the user.
 pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<String> {
     file.lines()
         .filter(|line| !line.starts_with('#'))
         .find_map(|mut line| {
             for value in wanted {
                 let is_wildcard = line.starts_with("*:");
-                // libpq also matches a field that has unescaped colons, such as the host `::1`, if the line
-                // continues with exactly the wanted value.
+                // libpq also matches a field that has unescaped colons, such as the host `::1`, if
+                // the line continues with exactly the wanted value.
                 let literal = line
                     .strip_prefix(value)
                     .and_then(|rest| rest.strip_prefix(':'));
@@ -58,8 +58,8 @@ pub(super) fn find_password(file: &str, wanted: [&str; 4]) -> Option<String> {
         })
 }
 
-/// Splits a line of a `.pgpass` file at its first unescaped colon. Returns the unescaped first field, and
-/// the rest of the line, which is `None` if there is no such colon.
+/// Splits a line of a `.pgpass` file at its first unescaped colon. Returns the unescaped first
+/// field, and the rest of the line, which is `None` if there is no such colon.
 fn next_field(line: &str) -> (String, Option<&str>) {
     let mut field = String::new();
     let mut chars = line.chars();

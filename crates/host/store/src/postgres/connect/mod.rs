@@ -24,13 +24,14 @@ pub use conninfo::has_password;
 use conninfo::{ConnInfo, invalid, variable};
 use endpoint::Endpoint;
 
-/// The time allowed for connecting to one address, unless `connect_timeout` is set. libpq's default is to
-/// wait forever.
+/// The time allowed for connecting to one address, unless `connect_timeout` is set. libpq's default
+/// is to wait forever.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMED_OUT: &str = "connecting to Postgres timed out; check that it is running, the \
     firewall and any pooler's pool size, or raise `connect_timeout`";
 const UNRESOLVED: &str = "the Postgres host name does not resolve; check `host` and DNS";
-/// The environment variables that libpq turns into session settings, each with the name of its setting.
+/// The environment variables that libpq turns into session settings, each with the name of its
+/// setting.
 const SETTING_VARIABLES: [(&str, &str); 3] = [
     ("PGTZ", "timezone"),
     ("PGDATESTYLE", "datestyle"),
@@ -60,8 +61,8 @@ impl Source {
 /// Requirements for a new connection.
 #[derive(Clone)]
 pub(super) struct Session {
-    /// The session's settings. They are applied with `SET` after the login. They are not sent as startup
-    /// parameters, because connection poolers reject or drop those.
+    /// The session's settings. They are applied with `SET` after the login. They are not sent as
+    /// startup parameters, because connection poolers reject or drop those.
     pub(super) settings: Vec<(&'static str, String)>,
     /// Whether to skip standbys and read-only servers.
     pub(super) writable: bool,
@@ -73,8 +74,8 @@ pub(super) struct Session {
 #[derive(Clone)]
 pub(super) struct Connector {
     source: Source,
-    /// The index of the host that last worked. That host is tried first, so that a dead host does not
-    /// delay every connection.
+    /// The index of the host that last worked. That host is tried first, so that a dead host does
+    /// not delay every connection.
     first_host: Arc<AtomicUsize>,
 }
 
@@ -96,8 +97,8 @@ impl Connector {
         Ok(parts.join(" "))
     }
 
-    /// Opens a connection by trying each address of each host once. As in libpq, the attempt fails at the
-    /// first server that rejects the login, and the remaining servers are not tried.
+    /// Opens a connection by trying each address of each host once. As in libpq, the attempt fails
+    /// at the first server that rejects the login, and the remaining servers are not tried.
     pub(super) async fn connect(&self, session: Session) -> Result<PgConnection, OpenError> {
         self.connect_as(session).await
     }
@@ -107,10 +108,10 @@ impl Connector {
         self.connect_with(&self.plan(session).await?).await
     }
 
-    /// Like [`Connector::connect`], but tries all hosts instead of stopping at the first writable one. That
-    /// host could be a former primary, which may still accept writes after a failover. This connection and
-    /// later ones go to the host with the highest Postgres timeline, which is the most recently promoted
-    /// one.
+    /// Like [`Connector::connect`], but tries all hosts instead of stopping at the first writable
+    /// one. That host could be a former primary, which may still accept writes after a failover.
+    /// This connection and later ones go to the host with the highest Postgres timeline, which is
+    /// the most recently promoted one.
     pub(super) async fn connect_to_latest(
         &self,
         session: Session,
@@ -159,8 +160,8 @@ fn unresolved() -> OpenError {
     OpenError::NotReady(UNRESOLVED.to_owned())
 }
 
-/// Returns the server's WAL timeline id, as eight hexadecimal digits. Each promotion of a standby to
-/// primary starts a timeline with a higher id.
+/// Returns the server's WAL timeline id, as eight hexadecimal digits. Each promotion of a standby
+/// to primary starts a timeline with a higher id.
 async fn timeline(connection: &mut PgConnection) -> Result<String, OpenError> {
     query_text(
         connection,
@@ -228,8 +229,8 @@ impl Plan {
     }
 
     /// Tries each address of the host at `index`, and returns the first connection that opens. Each
-    /// transient error is added to `failures`, and the result is `None` if all addresses fail in that way.
-    /// Any other error is returned at once.
+    /// transient error is added to `failures`, and the result is `None` if all addresses fail in
+    /// that way. Any other error is returned at once.
     async fn open_host<C: Client>(
         &self,
         index: usize,
@@ -259,8 +260,8 @@ impl Plan {
     ) -> Result<C, OpenError> {
         let mut client: C = endpoint.login(address).await?;
         let connection = client.as_connection().await.map_err(connect_failed)?;
-        // Check for a pooler in transaction mode before applying the session settings, so that the settings
-        // never reach a Postgres backend that other clients share.
+        // Check for a pooler in transaction mode before applying the session settings, so that the
+        // settings never reach a Postgres backend that other clients share.
         if self.session.check_pooler {
             let mut other: PgConnection = endpoint.login(address).await?;
             let is_shared = shares_backends(connection, &mut other).await?;
@@ -282,14 +283,14 @@ impl Plan {
     }
 }
 
-/// Returns whether two client connections go through a pooler in transaction mode. That is the case if both
-/// reach the same Postgres backend process, or if one of them reaches several.
+/// Returns whether two client connections go through a pooler in transaction mode. That is the case
+/// if both reach the same Postgres backend process, or if one of them reaches several.
 async fn shares_backends(
     one: &mut PgConnection,
     other: &mut PgConnection,
 ) -> Result<bool, OpenError> {
-    // Run a SET before reading the process id. Some proxies stop sharing a client's backend after its first
-    // SET, and such a proxy is safe to use.
+    // Run a SET before reading the process id. Some proxies stop sharing a client's backend after
+    // its first SET, and such a proxy is safe to use.
     const BACKEND: &str = "SET holdfast.session = on; SELECT pg_backend_pid()::text";
     let backend = query_text(one, BACKEND).await?;
     Ok(query_text(one, BACKEND).await? != backend
@@ -305,8 +306,9 @@ async fn query_text(connection: &mut PgConnection, sql: &str) -> Result<String, 
     row.and_then(|row| row.try_get(0)).map_err(connect_failed)
 }
 
-/// Merges the errors of several connection attempts into one error, or returns `None` if there are none.
-/// Each attempt has a label, such as `host 2`. The message includes the labels only if the errors differ.
+/// Merges the errors of several connection attempts into one error, or returns `None` if there are
+/// none. Each attempt has a label, such as `host 2`. The message includes the labels only if the
+/// errors differ.
 fn combine(mut failures: Vec<(String, OpenError)>) -> Option<OpenError> {
     failures.dedup_by_key(|(_, error)| error.to_string());
     if failures.len() < 2 {

@@ -1,8 +1,8 @@
 //! Runs a sqlx connection over an established TLS stream, through a private Unix socket.
 //!
-//! This detour lets Holdfast do the TLS handshake itself. sqlx accepts neither an open stream nor a TLS
-//! configuration, and its own TLS always trusts the system's certificate authorities in addition to
-//! `sslrootcert` (decision 0005).
+//! This detour lets Holdfast do the TLS handshake itself. sqlx accepts neither an open stream nor a
+//! TLS configuration, and its own TLS always trusts the system's certificate authorities in
+//! addition to `sslrootcert` (decision 0005).
 
 use std::io;
 use std::path::PathBuf;
@@ -13,8 +13,8 @@ use tokio_rustls::client::TlsStream;
 
 use super::client::Client;
 
-/// Logs in to Postgres over the TLS stream `server`. sqlx connects to a private Unix socket, and a task
-/// copies the bytes between that socket and `server` until either one closes.
+/// Logs in to Postgres over the TLS stream `server`. sqlx connects to a private Unix socket, and a
+/// task copies the bytes between that socket and `server` until either one closes.
 pub(super) async fn connect<C: Client>(
     options: &PgConnectOptions,
     server: TlsStream<TcpStream>,
@@ -41,16 +41,17 @@ pub(super) async fn connect<C: Client>(
             Ok(connection)
         }
         ended = &mut relay => match (login.await, ended) {
-            // sqlx reports only that its socket closed. Return the error of the forwarding task instead,
-            // because it has the cause, such as a TLS alert.
+            // sqlx reports only that its socket closed. Return the error of the forwarding task
+            // instead, because it has the cause, such as a TLS alert.
             (Err(sqlx::Error::Io(_)), Err(cause)) => Err(cause.into()),
             (result, _) => result,
         },
     }
 }
 
-/// Accepts one connection from this process. Connections from other processes are rejected, because the
-/// accepted connection is forwarded to Postgres over a TLS session that this process has authenticated.
+/// Accepts one connection from this process. Connections from other processes are rejected, because
+/// the accepted connection is forwarded to Postgres over a TLS session that this process has
+/// authenticated.
 async fn accept(listener: UnixListener) -> io::Result<UnixStream> {
     loop {
         let (stream, _) = listener.accept().await?;
@@ -68,8 +69,8 @@ async fn forward(mut driver: UnixStream, server: TlsStream<TcpStream>) -> io::Re
     tokio::select! {
         result = &mut downstream => result,
         result = tokio::io::copy(&mut from_driver, &mut to_server) => match result {
-            // The server has closed the connection. Keep forwarding its data to sqlx, because its last
-            // message gives the reason.
+            // The server has closed the connection. Keep forwarding its data to sqlx, because its
+            // last message gives the reason.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => downstream.await,
             result => result,
         },

@@ -38,8 +38,8 @@ pub(super) fn mode(info: &ConnInfo) -> Result<&str, OpenError> {
     }
 }
 
-/// Builds the TLS connector for the parameters in `info`. Reads the certificates and the client key with
-/// blocking I/O.
+/// Builds the TLS connector for the parameters in `info`. Reads the certificates and the client key
+/// with blocking I/O.
 pub(super) fn connector(info: &ConnInfo) -> Result<TlsConnector, OpenError> {
     let provider = Arc::new(crypto::aws_lc_rs::default_provider());
     let verifier = Verifier::load(info, provider.signature_verification_algorithms)?;
@@ -104,8 +104,8 @@ fn client_identity(
         .and_then(|key| provider.key_provider.load_private_key(key).ok())
         .ok_or_else(|| invalid("sslkey", "must name an unencrypted PEM private key"))?;
     let identity = CertifiedKey::new(chain, key);
-    // Fail only if the key is known not to match the certificate. `keys_match` also fails for a certificate
-    // that rustls cannot parse, but Postgres may accept such a certificate.
+    // Fail only if the key is known not to match the certificate. `keys_match` also fails for a
+    // certificate that rustls cannot parse, but Postgres may accept such a certificate.
     if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
         return Err(invalid(
             "sslkey",
@@ -117,8 +117,8 @@ fn client_identity(
 
 #[derive(Debug)]
 struct Verifier {
-    /// The trusted root certificates. With `None`, the connection is encrypted but the server is not
-    /// authenticated.
+    /// The trusted root certificates. With `None`, the connection is encrypted but the server is
+    /// not authenticated.
     trusted: Option<Vec<CertificateDer<'static>>>,
     checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
@@ -179,9 +179,9 @@ impl ServerCertVerifier for Verifier {
             algorithms,
         ) {
             // `openssl req -x509` marks a self-signed certificate as a CA, and webpki rejects a CA
-            // certificate as a server's certificate. libpq accepts it if it is itself a trusted root, so do
-            // the same. An expired certificate cannot get here, because webpki checks the validity period
-            // first.
+            // certificate as a server's certificate. libpq accepts it if it is itself a trusted
+            // root, so do the same. An expired certificate cannot get here, because webpki checks
+            // the validity period first.
             Err(Error::InvalidCertificate(CertificateError::Other(error)))
                 if error.to_string() == "CaUsedAsEndEntity" =>
             {
@@ -204,9 +204,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        // Without trusted roots, the server's certificate is not verified, so a handshake signature by that
-        // certificate's key proves nothing. Skip the signature check, because it would needlessly reject a
-        // server that has an X.509 v1 certificate.
+        // Without trusted roots, the server's certificate is not verified, so a handshake signature
+        // by that certificate's key proves nothing. Skip the signature check, because it would
+        // needlessly reject a server that has an X.509 v1 certificate.
         if self.trusted.is_none() {
             return Ok(HandshakeSignatureValid::assertion());
         }

@@ -37,8 +37,8 @@ pub(super) fn conflict(reason: &str) -> BatchError {
     BatchError::Conflict(reason.to_owned())
 }
 
-/// Whether a batch has data that did not come from the bucket: a new version, or a body for a stub. The
-/// bucket lacks that data, so the batch needs a flush even while its space is being restored.
+/// Whether a batch has data that did not come from the bucket: a new version, or a body for a stub.
+/// The bucket lacks that data, so the batch needs a flush even while its space is being restored.
 pub(super) fn needs_flush(batch: &Batch) -> bool {
     batch.inserts.len() > batch.in_bucket.len() || !batch.add_bodies.is_empty()
 }
@@ -102,9 +102,10 @@ fn validate_files(batch: &Batch) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// Returns how a batch changes the sums of each collection, item by item. `locate` returns the collection
-/// and item of a stored version whose body the batch adds or drops. It returns `None` for a version that is
-/// in the shallow set with or without its body, because such a change affects no sum.
+/// Returns how a batch changes the sums of each collection, item by item. `locate` returns the
+/// collection and item of a stored version whose body the batch adds or drops. It returns `None`
+/// for a version that is in the shallow set with or without its body, because such a change affects
+/// no sum.
 pub(super) fn changes_by_collection<'a>(
     batch: &'a Batch,
     locate: impl Fn(&ContentId) -> Option<&'a (String, Item)>,

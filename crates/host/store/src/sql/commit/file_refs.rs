@@ -15,17 +15,17 @@ use crate::sql::row::Row;
 use crate::sql::states::file_is;
 use crate::sql::transaction::Transaction;
 
-/// The file references that a group commit adds or removes, collected so that one statement can read the
-/// affected files.
+/// The file references that a group commit adds or removes, collected so that one statement can
+/// read the affected files.
 #[derive(Default)]
 pub(super) struct FileLookup {
-    /// Each entry has a space's number, and either the number of a version whose body is dropped or a
-    /// newly referenced file.
+    /// Each entry has a space's number, and either the number of a version whose body is dropped or
+    /// a newly referenced file.
     changes: Vec<(i64, Option<i64>, Option<FileRef>)>,
 }
 
-/// For each added or removed file reference, selects the file's id and size, its row in `files`, and
-/// whether a file with the same id but a different size is stored.
+/// For each added or removed file reference, selects the file's id and size, its row in `files`,
+/// and whether a file with the same id but a different size is stored.
 const AFFECTED_FILES: &str = concat!(
     "WITH touched AS MATERIALIZED (
         SELECT requested.space, coalesce(n.id, requested.id) AS id,
@@ -44,9 +44,9 @@ const AFFECTED_FILES: &str = concat!(
 );
 
 impl FileLookup {
-    /// Adds the file references that a batch creates. Also adds the versions whose bodies the batch drops,
-    /// because they lose their file references. If the space has no file references, those versions have
-    /// none to lose and are skipped.
+    /// Adds the file references that a batch creates. Also adds the versions whose bodies the batch
+    /// drops, because they lose their file references. If the space has no file references, those
+    /// versions have none to lose and are skipped.
     pub(super) fn add(&mut self, locked: &LockedSpace, batch: &Batch, stored: &StoredState) {
         let space = locked.space;
         let added = stored.new_file_references(space, batch);
@@ -116,15 +116,17 @@ fn decode_file(row: &Row) -> StoreResult<TouchedFile> {
 /// The file-related writes of a group of batches.
 #[derive(Default)]
 pub(super) struct FileWrites {
-    /// The new rows of `file_refs`. Each has a space's number, a version's number, and the file that the
-    /// version references.
+    /// The new rows of `file_refs`. Each has a space's number, a version's number, and the file
+    /// that the version references.
     references: Vec<(i64, i64, FileRef)>,
-    /// The versions whose file references are removed, as pairs of a space's number and a version's number.
+    /// The versions whose file references are removed, as pairs of a space's number and a version's
+    /// number.
     dropped: Vec<(i64, i64)>,
     /// Files with their new reference counts and stages.
     written: Vec<(i64, FileRef, i64, Stage)>,
     deleted: Vec<(i64, FileRef)>,
-    /// For each space: its number, the change in its `file_bytes`, and the change in its `file_refs`.
+    /// For each space: its number, the change in its `file_bytes`, and the change in its
+    /// `file_refs`.
     spaces: Vec<(i64, i64, i64)>,
 }
 

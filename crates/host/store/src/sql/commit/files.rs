@@ -4,12 +4,13 @@ use minca_record::files::FileRef;
 
 use crate::error::{StoreResult, corrupt};
 
-/// Returns the bytes that a file adds to its space's `file_bytes`. A stored file counts with its size and
-/// its chunk list. A file that is still being fetched counts with `part_bytes`, the size of the parts
-/// uploaded so far. A file in any other stage counts as 0.
+/// Returns the bytes that a file adds to its space's `file_bytes`. A stored file counts with its
+/// size and its chunk list. A file that is still being fetched counts with `part_bytes`, the size
+/// of the parts uploaded so far. A file in any other stage counts as 0.
 pub(crate) fn counted_bytes(file: &FileRef, stage: Stage, part_bytes: i64) -> i64 {
     match stage {
-        // The conversion cannot fail: a file has at most 2^31 bytes, and its chunk list is much smaller.
+        // The conversion cannot fail: a file has at most 2^31 bytes, and its chunk list is much
+        // smaller.
         Stage::Stored => i64::try_from(file.size_with_list()).unwrap_or(i64::MAX),
         Stage::ToFetch => part_bytes,
         Stage::WrongSize | Stage::Dropped | Stage::Deleting => 0,
@@ -19,8 +20,8 @@ pub(crate) fn counted_bytes(file: &FileRef, stage: Stage, part_bytes: i64) -> i6
 /// A file's lifecycle stage. The discriminants are the values of `files.stage`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// A version references the file, and the file must be fetched: its upload is incomplete, or the stored
-    /// file was lost.
+    /// A version references the file, and the file must be fetched: its upload is incomplete, or
+    /// the stored file was lost.
     ToFetch = 0,
     /// Referenced, and complete in the bucket.
     Stored = 1,
@@ -28,8 +29,8 @@ pub(crate) enum Stage {
     WrongSize = 2,
     /// No version references the file, but the bucket may still have its objects.
     Dropped = 3,
-    /// The file's objects are being deleted from the bucket. The deletion continues even if a version
-    /// references the file again.
+    /// The file's objects are being deleted from the bucket. The deletion continues even if a
+    /// version references the file again.
     Deleting = 4,
 }
 
@@ -93,8 +94,8 @@ pub(crate) struct TouchedFile {
 pub(crate) struct ChangedFiles {
     /// Rows to write, with their new reference counts and stages.
     pub(crate) written: Vec<(FileRef, i64, Stage)>,
-    /// The files whose rows are deleted, because no version references them and the bucket has none of
-    /// their objects.
+    /// The files whose rows are deleted, because no version references them and the bucket has none
+    /// of their objects.
     pub(crate) deleted: Vec<FileRef>,
     /// The change in the space's number of file references.
     pub(crate) refs: i64,
@@ -126,8 +127,8 @@ impl ChangedFiles {
 }
 
 impl TouchedFile {
-    /// Returns the stage that the file enters when its reference count becomes `ref_count`, or `None` if
-    /// its row must be deleted.
+    /// Returns the stage that the file enters when its reference count becomes `ref_count`, or
+    /// `None` if its row must be deleted.
     fn next_stage(&self, ref_count: i64) -> Option<Stage> {
         let Some(row) = self.row else {
             return Some(if self.is_wrong_size {
@@ -139,10 +140,10 @@ impl TouchedFile {
         match row.stage {
             Stage::Deleting => Some(Stage::Deleting),
             _ if ref_count == 0 => row.is_upload_started.then_some(Stage::Dropped),
-            // A dropped file is referenced again. Its deletion has not started, so a complete file is still
-            // intact in the bucket. The exception is a file that is marked complete but also has parts of
-            // an unfinished upload. Those parts show that the file was lost and was being replaced, so it
-            // must be fetched again.
+            // A dropped file is referenced again. Its deletion has not started, so a complete file
+            // is still intact in the bucket. The exception is a file that is marked complete but
+            // also has parts of an unfinished upload. Those parts show that the file was lost and
+            // was being replaced, so it must be fetched again.
             Stage::Dropped if row.is_complete && row.part_bytes == 0 => Some(Stage::Stored),
             Stage::Dropped => Some(Stage::ToFetch),
             stage => Some(stage),

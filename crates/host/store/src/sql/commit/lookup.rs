@@ -23,9 +23,9 @@ use crate::version_codec::decode_note;
 /// A note's SHA-256, by which notes are deduplicated.
 pub(super) type NoteHash = [u8; 32];
 
-/// One input row of the [`LOOKUP`] statement. It names at most one collection, one account, one note and
-/// one version of a space. These four keys are unrelated to each other. They share a row so that a batch
-/// with one version needs only one row.
+/// One input row of the [`LOOKUP`] statement. It names at most one collection, one account, one
+/// note and one version of a space. These four keys are unrelated to each other. They share a row
+/// so that a batch with one version needs only one row.
 struct Keys<'a> {
     space: i64,
     collection: Option<&'a str>,
@@ -62,16 +62,16 @@ pub(super) struct VersionState {
     pub(super) deleted: bool,
     /// The length of the body, if there is one.
     pub(super) body: Option<u64>,
-    /// The version's collection and item, which identify the sums to update when the version gains or loses
-    /// its body. `None` if the version is in the shallow set with or without its body, because no sum then
-    /// needs an update.
+    /// The version's collection and item, which identify the sums to update when the version gains
+    /// or loses its body. `None` if the version is in the shallow set with or without its body,
+    /// because no sum then needs an update.
     pub(super) location: Option<(String, Item)>,
     pub(super) is_embargoed: bool,
 }
 
-/// For each row of [`Keys`], selects the account, the note, the collection with its last run, and the
-/// version with its collection. Postgres finds a collection by the SHA-256 of its name, because its index
-/// is on that hash. SQLite compares the name itself.
+/// For each row of [`Keys`], selects the account, the note, the collection with its last run, and
+/// the version with its collection. Postgres finds a collection by the SHA-256 of its name, because
+/// its index is on that hash. SQLite compares the name itself.
 const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
         c.collection, c.items, c.sum, c.shallow, r.first, r.items, r.sum, r.shallow,
         v.no, v.key, v.deleted, CASE WHEN v.body IS NOT NULL THEN v.body_bytes END,
@@ -90,8 +90,9 @@ const LOOKUP: &str = "SELECT requested.position, a.account, n.note,
     LEFT JOIN collections vc ON vc.space = v.space AND vc.collection = v.collection";
 
 impl<'a> Lookup<'a> {
-    /// Adds the collections, accounts, notes and stored versions that a batch refers to. The versions that
-    /// the batch inserts are not looked up, because a unique constraint rejects any that already exist.
+    /// Adds the collections, accounts, notes and stored versions that a batch refers to. The
+    /// versions that the batch inserts are not looked up, because a unique constraint rejects any
+    /// that already exist.
     pub(super) fn add(&mut self, space: i64, entry: &'a SpaceBatch) {
         let SpaceBatch { batch, encoded, .. } = entry;
         let inserts = || batch.inserts.iter();
@@ -186,8 +187,8 @@ impl StoredState {
         Ok(())
     }
 
-    /// Returns the row number of the version `id` if the version is stored and its files are embargoed, and
-    /// `None` otherwise.
+    /// Returns the row number of the version `id` if the version is stored and its files are
+    /// embargoed, and `None` otherwise.
     pub(super) fn embargoed(&self, space: i64, id: ContentId) -> Option<i64> {
         let version = self.versions.get(&(space, id))?;
         version.is_embargoed.then_some(version.no)

@@ -30,9 +30,9 @@ use crate::model::{Lease, SpaceBatch};
 
 type BatchResult = Result<(), BatchError>;
 
-/// The most bytes of batches that one statement writes, unless a single batch is larger. The limit exists
-/// because neither SQLite nor Postgres accepts a value over 1 GiB, and both allocate several times the size
-/// of a statement's input.
+/// The most bytes of batches that one statement writes, unless a single batch is larger. The limit
+/// exists because neither SQLite nor Postgres accepts a value over 1 GiB, and both allocate several
+/// times the size of a statement's input.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
 /// Implements [`Store::commit`](crate::Store::commit) and `try_commit`.
@@ -47,8 +47,8 @@ pub(super) async fn commit(
         spaces: &column(batches, |batch| batch.space),
         lock_policy,
     };
-    // A batch that only deletes records and frees their bodies may use the disk space that is reserved
-    // for deletions.
+    // A batch that only deletes records and frees their bodies may use the disk space that is
+    // reserved for deletions.
     let only_deletes = |batch: &Batch| {
         let is_paired = batch.inserts.len() <= batch.drop_bodies.len();
         is_paired && !batch.inserts.is_empty() && batch.inserts.iter().all(|row| row.deleted)
@@ -97,8 +97,8 @@ async fn commit_with_savepoints(
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(reason)) => {
                 tx.execute("ROLLBACK TO SAVEPOINT one", &[]).await?;
-                // The batch was rolled back. Restore the space's counters in memory too, which frees the
-                // row numbers that were allocated to the batch.
+                // The batch was rolled back. Restore the space's counters in memory too, which
+                // frees the row numbers that were allocated to the batch.
                 locked.extend(before.map(|before| (batch.space, before)));
                 results.push(Err(batch::conflict(reason)));
             }
@@ -110,9 +110,9 @@ async fn commit_with_savepoints(
     Ok(results)
 }
 
-/// Writes a batch to `space` within `tx`. The transaction's fence must name the space, and the transaction
-/// must not have changed the space's row yet. If the batch conflicts with the stored state, the error is
-/// `StoreError::Corrupt`.
+/// Writes a batch to `space` within `tx`. The transaction's fence must name the space, and the
+/// transaction must not have changed the space's row yet. If the batch conflicts with the stored
+/// state, the error is `StoreError::Corrupt`.
 pub(super) async fn write_batch(
     tx: &mut Transaction<'_>,
     lease: &Lease,
@@ -134,8 +134,9 @@ pub(super) async fn write_batch(
     rejection.map_or(Ok(()), |error| Err(StoreError::Corrupt(error.to_string())))
 }
 
-/// Splits `batches` into consecutive ranges, called waves, whose batches are written together. A wave has a
-/// bounded size in bytes. It has at most one batch per space, so its batches are independent.
+/// Splits `batches` into consecutive ranges, called waves, whose batches are written together. A
+/// wave has a bounded size in bytes. It has at most one batch per space, so its batches are
+/// independent.
 fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     let mut waves = Vec::new();
     let mut start = 0;
@@ -158,8 +159,8 @@ fn waves(batches: &[SpaceBatch]) -> Vec<Range<usize>> {
     waves
 }
 
-/// Writes `batches`, which must be for distinct spaces, and returns a result for each. A batch that is
-/// invalid or conflicts with the stored state gets an error and is not written.
+/// Writes `batches`, which must be for distinct spaces, and returns a result for each. A batch that
+/// is invalid or conflicts with the stored state gets an error and is not written.
 async fn write_wave(
     tx: &mut Transaction<'_>,
     fence: Fence<'_>,
@@ -219,8 +220,8 @@ fn check(fence: Fence<'_>, space: Option<&LockedSpace>, batch: &SpaceBatch) -> B
     batch::validate(&batch.batch)
 }
 
-/// Applies `map` to every statement that a commit can run, and returns the results. The tests of query
-/// plans use this function.
+/// Applies `map` to every statement that a commit can run, and returns the results. The tests of
+/// query plans use this function.
 #[cfg(test)]
 pub(crate) fn map_statements<T>(map: fn(&super::list::ListStatement<'_>) -> T) -> Vec<T> {
     let lookup = lookup::Lookup::default();

@@ -21,25 +21,25 @@ use crate::model::SpaceBatch;
 use crate::sql::backend::LockedSpace;
 use crate::version_codec::EncodedBatch;
 
-/// The rows to write for one wave, which is a group of batches for distinct spaces. In the fields, each
-/// tuple starts with the number of a space's row. An `(i64, i64)` pair identifies a version: it has the
-/// space's number and the version's number.
+/// The rows to write for one wave, which is a group of batches for distinct spaces. In the fields,
+/// each tuple starts with the number of a space's row. An `(i64, i64)` pair identifies a version:
+/// it has the space's number and the version's number.
 #[derive(Default)]
 pub(super) struct Writes<'a> {
-    /// The last version number allocated. All spaces share this counter, because SQLite numbers versions
-    /// across spaces.
+    /// The last version number allocated. All spaces share this counter, because SQLite numbers
+    /// versions across spaces.
     pub(super) last_version: i64,
     pub(super) new_collections: Vec<CollectionWrite<'a>>,
     pub(super) changed_collections: Vec<CollectionWrite<'a>>,
     pub(super) accounts: Vec<(i64, i32, Did)>,
     pub(super) notes: Vec<(i64, i32, NoteHash, &'a [u8])>,
-    /// Notes whose stored copy is damaged, and that a new version carries too. Each entry has the space's
-    /// number, the note's hash, and the correct contents from the new version.
+    /// Notes whose stored copy is damaged, and that a new version carries too. Each entry has the
+    /// space's number, the note's hash, and the correct contents from the new version.
     pub(super) repaired_notes: Vec<(i64, NoteHash, &'a [u8])>,
     pub(super) versions: Vec<VersionWrite<'a>>,
     pub(super) runs: RunWrites,
-    /// The new body of each version whose body changes: `Some` for a stub in `fills`, which gains a body,
-    /// and `None` for a version in `drops`, which loses its body.
+    /// The new body of each version whose body changes: `Some` for a stub in `fills`, which gains a
+    /// body, and `None` for a version in `drops`, which loses its body.
     pub(super) bodies: Vec<(i64, i64, Option<Body<'a>>)>,
     pub(super) fills: Vec<(i64, i64)>,
     pub(super) drops: Vec<(i64, i64)>,
@@ -50,11 +50,12 @@ pub(super) struct Writes<'a> {
     pub(super) files: FileWrites,
     pub(super) put_waiting: Vec<(i64, &'a WaitingRow, Option<&'a [u8]>)>,
     pub(super) deleted_waiting: Vec<(i64, ContentId)>,
-    /// The records of carry spaces that may be changed passes, by space number and record key. A record is
-    /// listed if the batch sets its current version or adds a body to one of its versions.
+    /// The records of carry spaces that may be changed passes, by space number and record key. A
+    /// record is listed if the batch sets its current version or adds a body to one of its
+    /// versions.
     pub(super) changed_passes: Vec<(i64, &'a str)>,
-    /// The carry spaces whose batch has an access change. All of their passes must be processed again,
-    /// because an access change can make any pass valid or invalid.
+    /// The carry spaces whose batch has an access change. All of their passes must be processed
+    /// again, because an access change can make any pass valid or invalid.
     pub(super) changed_carry_spaces: Vec<ContentId>,
     pub(super) spaces: Vec<SpaceWrite>,
 }
@@ -75,7 +76,8 @@ pub(super) struct VersionWrite<'a> {
     pub(super) account: i32,
     pub(super) note: Option<i32>,
     pub(super) row: &'a VersionRow,
-    /// The envelope in its stored form: packed, and with a checksum. `body` is in its stored form too.
+    /// The envelope in its stored form: packed, and with a checksum. `body` is in its stored form
+    /// too.
     pub(super) envelope: &'a [u8],
     pub(super) body: Option<&'a [u8]>,
     pub(super) checksum: i32,
@@ -94,9 +96,9 @@ pub(super) struct SpaceWrite {
     pub(super) space: LockedSpace,
     pub(super) changes: CounterChanges,
     pub(super) needs_flush: bool,
-    /// Whether the batch inserts versions that a restore read from the bucket. These versions are not
-    /// flushed while the restore is in progress. If the restore has ended, they make the space due for a
-    /// flush.
+    /// Whether the batch inserts versions that a restore read from the bucket. These versions are
+    /// not flushed while the restore is in progress. If the restore has ended, they make the space
+    /// due for a flush.
     pub(super) in_bucket: bool,
     /// Whether the batch drops a body.
     pub(super) drops: bool,
@@ -166,8 +168,9 @@ pub(super) fn add<'a>(
 /// The versions to insert, with their allocated numbers.
 type InsertedVersions<'a> = HashMap<ContentId, (i64, &'a VersionRow)>;
 
-/// Returns the row number and the new body of each stub to which `batch` adds a body, and counts the added
-/// bytes in `changes`. Fails if one of these versions is not a stored stub, or is a delete.
+/// Returns the row number and the new body of each stub to which `batch` adds a body, and counts
+/// the added bytes in `changes`. Fails if one of these versions is not a stored stub, or is a
+/// delete.
 fn stubs_to_fill<'a>(
     space: i64,
     batch: &'a Batch,
@@ -207,9 +210,9 @@ fn bodies_to_drop(
     Ok(drops)
 }
 
-/// Returns the rows to write to `records`, which point to each record's current and first version. Fails
-/// unless each of those versions has its record's key, and is either stored or in this batch. If the batch
-/// lists a record twice, the later entry wins.
+/// Returns the rows to write to `records`, which point to each record's current and first version.
+/// Fails unless each of those versions has its record's key, and is either stored or in this batch.
+/// If the batch lists a record twice, the later entry wins.
 fn new_heads<'a>(
     space: i64,
     batch: &'a Batch,
@@ -247,8 +250,8 @@ fn new_heads<'a>(
     Ok(heads.into_values().collect())
 }
 
-/// Returns the row number of the version `id`, which the batch inserts or the commit's lookup has found.
-/// Returns `None` for any other version.
+/// Returns the row number of the version `id`, which the batch inserts or the commit's lookup has
+/// found. Returns `None` for any other version.
 fn version_number(
     space: i64,
     id: ContentId,
@@ -259,9 +262,9 @@ fn version_number(
     inserted.get(&id).map(|(no, _)| *no).or_else(existing)
 }
 
-/// Adds the batch's changes to `withheld_versions`, the table of versions whose files are not fetched. A
-/// version enters the table if the batch embargoes its files. It leaves the table if the batch releases its
-/// files for fetching or drops its body.
+/// Adds the batch's changes to `withheld_versions`, the table of versions whose files are not
+/// fetched. A version enters the table if the batch embargoes its files. It leaves the table if the
+/// batch releases its files for fetching or drops its body.
 fn add_embargoed_changes(
     writes: &mut Writes<'_>,
     space: i64,
@@ -301,8 +304,8 @@ fn add_file_changes(
     space.file_refs += changed.refs;
 }
 
-/// Appends to `writes` the waiting versions that `batch` stores or deletes. If the batch both stores and
-/// deletes a waiting version, the deletion wins.
+/// Appends to `writes` the waiting versions that `batch` stores or deletes. If the batch both
+/// stores and deletes a waiting version, the deletion wins.
 fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch) {
     let deleted: HashSet<_> = batch.waiting.delete.iter().collect();
     let put = batch.waiting.put.iter();
@@ -315,9 +318,9 @@ fn add_waiting_changes<'a>(writes: &mut Writes<'a>, space: i64, batch: &'a Batch
         .extend(deleted.iter().map(|id| (space, **id)));
 }
 
-/// Adds the records of a carry space that the batch changes, because each may be a pass that must be
-/// processed again. If the batch has an access change, which can affect every pass, adds the whole carry
-/// space instead.
+/// Adds the records of a carry space that the batch changes, because each may be a pass that must
+/// be processed again. If the batch has an access change, which can affect every pass, adds the
+/// whole carry space instead.
 fn add_changed_passes<'a>(
     writes: &mut Writes<'a>,
     space: &LockedSpace,
@@ -330,7 +333,8 @@ fn add_changed_passes<'a>(
     let filled = batch.add_bodies.iter();
     let filled = filled.filter_map(|(id, _)| Some(&stored.versions.get(&(space.space, *id))?.key));
     let keys = batch.records.iter().map(|record| &record.key);
-    // A version that is not current decides what a pass means if the account did not write the current one.
+    // A version that is not current decides what a pass means if the account did not write the
+    // current one.
     let passes = batch.inserts.iter().filter(|row| row.collection == PASSES);
     let passes = passes.map(|row| &row.key);
     let keys: BTreeSet<_> = keys.chain(filled).chain(passes).collect();
@@ -428,8 +432,8 @@ fn insert_versions<'a>(
     }
 }
 
-/// Increments the counter `last` and returns its new value. The counter stops at 2^31 − 1. That number is
-/// then allocated twice, and the database rejects the second row as a duplicate.
+/// Increments the counter `last` and returns its new value. The counter stops at 2^31 − 1. That
+/// number is then allocated twice, and the database rejects the second row as a duplicate.
 fn allocate_number(last: &mut i32) -> i32 {
     *last = last.saturating_add(1);
     *last

@@ -19,12 +19,12 @@ use crate::sql::transaction::Transaction;
 /// A space number and a collection number.
 pub(super) type CollectionNumber = (i64, i32);
 
-/// A map from each item to what it adds to its collection's full and shallow sums. For a stored item whose
-/// body is added or dropped, the value is the change in those sums.
+/// A map from each item to what it adds to its collection's full and shallow sums. For a stored
+/// item whose body is added or dropped, the value is the change in those sums.
 pub(super) type ItemSums = BTreeMap<Item, Sums>;
 
-/// A row of `runs`. A collection is divided into runs by its full set of items. The shallow set uses the
-/// same boundaries, so one row has the sums of both sets.
+/// A row of `runs`. A collection is divided into runs by its full set of items. The shallow set
+/// uses the same boundaries, so one row has the sums of both sets.
 #[derive(Clone, Copy)]
 pub(super) struct StoredRun {
     first: Item,
@@ -41,8 +41,8 @@ impl StoredRun {
     }
 }
 
-/// Selects the runs that contain the requested items. The last two columns say whether the run is its
-/// collection's first, and where the next run starts.
+/// Selects the runs that contain the requested items. The last two columns say whether the run is
+/// its collection's first, and where the next run starts.
 const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r.sum, r.shallow,
         (SELECT b.first FROM runs b
          WHERE b.space = r.space AND b.collection = r.collection AND b.first < r.first
@@ -65,8 +65,8 @@ const CONTAINING_RUNS: &str = "SELECT r.space, r.collection, r.first, r.items, r
     INNER JOIN runs r
         ON r.space = selected.space AND r.collection = selected.collection AND r.first = selected.first";
 
-/// Selects the items in each requested span (a range of a collection's items), and whether each item is in
-/// the shallow set.
+/// Selects the items in each requested span (a range of a collection's items), and whether each
+/// item is in the shallow set.
 const SPAN_ITEMS: Sql = Sql::PerDatabase {
     postgres: concat!(
         "SELECT requested.position, v.timestamp, v.id, v.is_shallow FROM $rows ",
@@ -99,10 +99,10 @@ pub(super) struct RunWrites {
 
 struct PendingCollection {
     items: ItemSums,
-    /// The runs that contain the changed items, keyed by each run's first item. Each value has the run's
-    /// sums and its span, the range of items that the run covers. The span is needed only to split a run
-    /// that has grown beyond [`MAX_RUN_ITEMS`], so it may be `None` for a run that cannot grow that long in
-    /// this commit.
+    /// The runs that contain the changed items, keyed by each run's first item. Each value has the
+    /// run's sums and its span, the range of items that the run covers. The span is needed only to
+    /// split a run that has grown beyond [`MAX_RUN_ITEMS`], so it may be `None` for a run that
+    /// cannot grow that long in this commit.
     runs: BTreeMap<Item, (Sums, Option<Span>)>,
 }
 
@@ -143,9 +143,9 @@ impl RunWrites {
             .insert(collection, PendingCollection { items, runs });
     }
 
-    /// Reads the affected runs that the commit's lookup has not read, applies the pending changes to their
-    /// sums, and splits each run that has grown too long. Call this method before the commit writes to
-    /// `versions`, because a split reads the run's old items from that table.
+    /// Reads the affected runs that the commit's lookup has not read, applies the pending changes
+    /// to their sums, and splits each run that has grown too long. Call this method before the
+    /// commit writes to `versions`, because a split reads the run's old items from that table.
     pub(super) async fn resolve(&mut self, tx: &mut Transaction<'_>) -> StoreResult<()> {
         let mut pending = std::mem::take(&mut self.pending);
         for row in tx.fetch_rows(&locate(&self.to_locate)).await? {

@@ -45,8 +45,8 @@ const PUT_WAITING: &str = "INSERT INTO waiting (space, id, is_behind_refusal, me
     SET is_behind_refusal = excluded.is_behind_refusal, metadata = excluded.metadata,
         version = coalesce(excluded.version, waiting.version)";
 
-/// Updates the counters of each space after a commit. The column `spaces.last_version` exists only in
-/// Postgres. SQLite finds the last version number in `versions` instead.
+/// Updates the counters of each space after a commit. The column `spaces.last_version` exists only
+/// in Postgres. SQLite finds the last version number in `versions` instead.
 const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         bytes = s.bytes + requested.added - requested.removed,
         versions = s.versions + requested.versions,
@@ -68,9 +68,10 @@ const UPDATE_SPACES: &str = "UPDATE spaces AS s SET
         read_key = coalesce(requested.read_key, s.read_key)
     FROM $rows WHERE s.space = requested.space";
 
-/// Adds the current version of each listed record of a carry space to `changed_passes`. A record is added
-/// only if that version is in the collection of passes, or if the record has the key of a pass or a hosted
-/// link. The key suffices because any writer can take it with a version in another collection.
+/// Adds the current version of each listed record of a carry space to `changed_passes`. A record is
+/// added only if that version is in the collection of passes, or if the record has the key of a
+/// pass or a hosted link. The key suffices because any writer can take it with a version in another
+/// collection.
 const QUEUE_PASSES: Sql = Sql::PerDatabase {
     postgres:
         "INSERT INTO changed_passes AS queued (shard, carry_space, key, version)
@@ -94,8 +95,8 @@ const QUEUE_PASSES: Sql = Sql::PerDatabase {
 };
 
 impl Writes<'_> {
-    /// Returns the statements that can run together, because none reads a row that another writes. A
-    /// table is written after the tables that it refers to.
+    /// Returns the statements that can run together, because none reads a row that another writes.
+    /// A table is written after the tables that it refers to.
     pub(super) fn statements(&self) -> Vec<ListStatement<'_>> {
         let mut statements = Vec::from(self.numbering_statements());
         statements.extend(self.runs.statements());
@@ -246,8 +247,8 @@ impl Writes<'_> {
     }
 }
 
-/// Returns the length of an unpacked envelope, note or body, or 0 for `None`. No message is large enough
-/// to exceed `i32::MAX`.
+/// Returns the length of an unpacked envelope, note or body, or 0 for `None`. No message is large
+/// enough to exceed `i32::MAX`.
 fn length(piece: Option<&[u8]>) -> i32 {
     i32::try_from(piece.map_or(0, <[u8]>::len)).unwrap_or(i32::MAX)
 }

@@ -165,7 +165,8 @@ pub(crate) async fn a_pass_whose_key_another_collection_took_is_queued(store: &S
 pub(crate) async fn a_displaced_pass_without_a_body_or_a_row_is_queued_again(store: &Store) {
     let lease = attach_and_lease(store, 1, 2).await;
     let carry_space = space(2);
-    // Commits a pass without a body, supersedes it with `current`, and processes it without adding a row.
+    // Commits a pass without a body, supersedes it with `current`, and processes it without adding
+    // a row.
     let supersede = async |passed: u32, number: u64, current: VersionRow| {
         let stub_pass = VersionRow {
             body: None,

@@ -153,7 +153,8 @@ pub(crate) async fn a_suspension_is_pending_until_the_accounts_passes_are_known(
     assert_eq!(store.pending_suspensions().await.unwrap(), []);
     assert_eq!(hosted_numbers(store).await, [2]);
 
-    // Another subscriber's pass hosts the shared space again, without a charge for its time offline.
+    // Another subscriber's pass hosts the shared space again, without a charge for its time
+    // offline.
     let shared = PassTarget {
         unpaid_at: Some(store.database_clock().await.unwrap() + 60),
         ..pass_target(7)

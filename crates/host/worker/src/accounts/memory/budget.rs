@@ -1,9 +1,10 @@
 //! The eviction policy for open spaces, without I/O or a clock.
 //!
-//! When memory usage exceeds the limit, idle spaces close first, and then active spaces drop their caches.
-//! Both steps go in least recently used order. If memory is still short, the budget finds the payer that
-//! uses the most memory, and closes that payer's largest space to make room for payers that use much less.
-//! If that is not possible, new spaces wait, and open spaces ingest smaller batches.
+//! When memory usage exceeds the limit, idle spaces close first, and then active spaces drop their
+//! caches. Both steps go in least recently used order. If memory is still short, the budget finds
+//! the payer that uses the most memory, and closes that payer's largest space to make room for
+//! payers that use much less. If that is not possible, new spaces wait, and open spaces ingest
+//! smaller batches.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::Hash;
@@ -56,14 +57,14 @@ pub(crate) struct Budget<K> {
     /// `reclaiming` bytes and have not yet done so.
     usage: usize,
     reclaiming: usize,
-    /// The spaces that can be asked to close (`idle`) or to shrink, ordered by last activity. A space
-    /// that has been asked and has not yet responded is in neither set.
+    /// The spaces that can be asked to close (`idle`) or to shrink, ordered by last activity. A
+    /// space that has been asked and has not yet responded is in neither set.
     idle: BTreeSet<(Millis, K)>,
     shrinkable: BTreeSet<(Millis, K)>,
     /// The sum of [`MemoryUsage::resident`] over all open spaces that are not being evicted.
     resident: usize,
-    /// The bytes that each payer's open spaces use, excluding spaces that are being evicted. A payer
-    /// that uses no memory has no entry.
+    /// The bytes that each payer's open spaces use, excluding spaces that are being evicted. A
+    /// payer that uses no memory has no entry.
     payers: HashMap<PayerId, usize>,
     /// The entries of `payers`, ordered by bytes.
     payers_by_bytes: BTreeSet<(usize, PayerId)>,
@@ -71,9 +72,9 @@ pub(crate) struct Budget<K> {
     /// indexed because tens of thousands of spaces may be waiting.
     requests: HashMap<K, Request>,
     waiters: BTreeMap<Request, K>,
-    /// Each payer's smallest waiting request, in the order in which the requests are granted. The key is
-    /// the memory that the payer would use once the request is granted, and then the request's arrival
-    /// number.
+    /// Each payer's smallest waiting request, in the order in which the requests are granted. The
+    /// key is the memory that the payer would use once the request is granted, and then the
+    /// request's arrival number.
     candidates: BTreeMap<(usize, u64), Request>,
     arrivals: u64,
     is_exhausted: bool,
@@ -129,9 +130,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         &self.payers
     }
 
-    /// Chooses which of a space's `payers` is charged for its memory, and returns that payer's index.
-    /// The first payer is chosen, unless it uses over a sixteenth of the budget and another payer
-    /// uses less.
+    /// Chooses which of a space's `payers` is charged for its memory, and returns that payer's
+    /// index. The first payer is chosen, unless it uses over a sixteenth of the budget and another
+    /// payer uses less.
     pub(crate) fn choose_payer(&self, payers: impl Iterator<Item = PayerId>) -> usize {
         let weights = payers.map(|payer| self.bytes_of(payer).max(self.limit / 16));
         weights
@@ -152,8 +153,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         self.change_payer(payer, |budget| budget.waiters.insert(request, space));
     }
 
-    /// Updates a space's memory usage. The report also counts as the space's response to any earlier
-    /// instruction to close or shrink.
+    /// Updates a space's memory usage. The report also counts as the space's response to any
+    /// earlier instruction to close or shrink.
     pub(crate) fn report(&mut self, space: K, usage: MemoryUsage) {
         if self.open.get(&space).is_some_and(|entry| !entry.is_evicted)
             && let Some(payer) = self.untrack(&space)
@@ -177,7 +178,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         let first = self.candidates.first_key_value();
         let first = first.map(|((weight, _), request)| (*weight, *request));
         let needed = first.map_or(0, |(_, request)| request.bytes);
-        // If no space is open, open one even if it exceeds the limit. Otherwise it could never open.
+        // If no space is open, open one even if it exceeds the limit. Otherwise it could never
+        // open.
         if let Some((_, request @ Request { payer, bytes, .. })) = first
             && (self.open.is_empty() || self.usage + needed <= self.limit)
         {
@@ -201,9 +203,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 return Some(Action::Close(space));
             }
 
-            // When deciding whether an active space must drop its caches, count at most `INITIAL_BYTES` of
-            // the memory that the next waiting space needs. Otherwise one large waiting space would keep
-            // emptying the caches of every open space.
+            // When deciding whether an active space must drop its caches, count at most
+            // `INITIAL_BYTES` of the memory that the next waiting space needs. Otherwise one large
+            // waiting space would keep emptying the caches of every open space.
             if remaining + needed.min(INITIAL_BYTES) > self.limit
                 && let Some((_, space)) = self.shrinkable.pop_first()
             {
@@ -211,9 +213,9 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
                 return Some(Action::Shrink(space));
             }
 
-            // Evict a space only if its payer uses over twice the memory that the waiting payer would use,
-            // so that similar payers do not evict each other in turn. This condition is waived if the
-            // memory that only closing spaces can free already exceeds the limit.
+            // Evict a space only if its payer uses over twice the memory that the waiting payer
+            // would use, so that similar payers do not evict each other in turn. This condition is
+            // waived if the memory that only closing spaces can free already exceeds the limit.
             let is_overfull = self.resident > self.limit
                 && self
                     .open
@@ -329,8 +331,8 @@ impl<K: Copy + Eq + Hash + Ord> Budget<K> {
         );
     }
 
-    /// Removes a space from the totals and indexes. Returns the space's payer, or `None` if the space
-    /// was not open.
+    /// Removes a space from the totals and indexes. Returns the space's payer, or `None` if the
+    /// space was not open.
     fn untrack(&mut self, space: &K) -> Option<PayerId> {
         let Entry {
             payer,

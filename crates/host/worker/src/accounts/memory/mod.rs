@@ -1,5 +1,5 @@
-//! The memory budget of open spaces. Each space's task reports its usage here, and [`Budget`] decides
-//! which spaces must wait, shrink or close.
+//! The memory budget of open spaces. Each space's task reports its usage here, and [`Budget`]
+//! decides which spaces must wait, shrink or close.
 
 mod budget;
 
@@ -85,8 +85,9 @@ impl SpaceMemory {
         self.inner.lock().budget.choose_payer(payers)
     }
 
-    /// Requests `bytes` of memory to open a space. The caller must then await [`MemoryShare::granted`]
-    /// before it opens the space. A space must have at most one `MemoryShare` at a time.
+    /// Requests `bytes` of memory to open a space. The caller must then await
+    /// [`MemoryShare::granted`] before it opens the space. A space must have at most one
+    /// `MemoryShare` at a time.
     pub(crate) fn share(
         self: &Arc<Self>,
         space: ContentId,
@@ -192,8 +193,8 @@ impl MemoryShare {
         }
     }
 
-    /// Whether the space must report its memory usage, because it has not done so since the budget's last
-    /// instruction.
+    /// Whether the space must report its memory usage, because it has not done so since the
+    /// budget's last instruction.
     pub(crate) fn is_report_due(&self) -> bool {
         self.is_report_due
     }
@@ -226,8 +227,8 @@ impl Drop for MemoryShare {
     }
 }
 
-/// Whether `usage` differs enough from the last report to be reported. Skipping small changes limits
-/// contention on the budget's lock.
+/// Whether `usage` differs enough from the last report to be reported. Skipping small changes
+/// limits contention on the budget's lock.
 fn is_significant_change(reported: &MemoryUsage, usage: &MemoryUsage) -> bool {
     const MIN_BYTES: usize = 1 << 10;
     const MIN_MILLIS: u64 = 1_000;

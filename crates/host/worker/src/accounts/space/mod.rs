@@ -30,8 +30,9 @@ const PAYERS_TTL: Duration = Duration::from_secs(60);
 /// How often a space that has reached a limit checks whether the limit still applies.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The bytes that a space must have sent since it last read its list of payers, before the list's age alone
-/// causes a background refresh. A space that sends little therefore causes no periodic database reads.
+/// The bytes that a space must have sent since it last read its list of payers, before the list's
+/// age alone causes a background refresh. A space that sends little therefore causes no periodic
+/// database reads.
 const MIN_EGRESS: u64 = 64 << 10;
 
 /// Counts one space's use of resources.
@@ -46,8 +47,8 @@ pub(crate) struct SpaceAccount {
     /// The space's storage reservations. The lock is held while reserving, because each reservation
     /// replaces the previous one.
     storage: tokio::sync::Mutex<Reservations>,
-    /// `ingesting` counts the bytes of the messages that are being ingested. `uploading` counts the bytes
-    /// of the file parts that are being uploaded.
+    /// `ingesting` counts the bytes of the messages that are being ingested. `uploading` counts the
+    /// bytes of the file parts that are being uploaded.
     ingesting: AtomicU64,
     uploading: AtomicU64,
 }
@@ -66,16 +67,16 @@ struct State {
     /// The account of the last member whose write was refused. Cleared together with
     /// `refused_request`.
     refused_account: Option<Did>,
-    /// The payer at whose minimum rate the space's writes must wait, or `None` if they need not wait.
-    /// Writes wait if the last storage reservation fitted under the payer's ceiling only when the payer's
-    /// retained data (stored, but no longer served) was left out of the total.
+    /// The payer at whose minimum rate the space's writes must wait, or `None` if they need not
+    /// wait. Writes wait if the last storage reservation fitted under the payer's ceiling only when
+    /// the payer's retained data (stored, but no longer served) was left out of the total.
     slowed_by_storage: Option<PayerId>,
-    /// Whether some traffic found every payer's allowance used up since `poll_for_storage` last started a
-    /// poll.
+    /// Whether some traffic found every payer's allowance used up since `poll_for_storage` last
+    /// started a poll.
     is_slowed: bool,
     is_polling: bool,
-    /// When the next flush of the space is expected. The bucket writes of that flush have already been
-    /// charged to a payer.
+    /// When the next flush of the space is expected. The bucket writes of that flush have already
+    /// been charged to a payer.
     flush_at: Option<Instant>,
     unflushed: u64,
     /// An upper bound of the space's size, in bytes. `None` unless the space is hosted only as a
@@ -84,7 +85,8 @@ struct State {
 }
 
 impl SpaceAccount {
-    /// Reads the space's payers from the database, and starts counting the space's use of resources.
+    /// Reads the space's payers from the database, and starts counting the space's use of
+    /// resources.
     pub(crate) async fn open(
         accounts: &Arc<Accounts>,
         space: ContentId,
@@ -122,8 +124,8 @@ impl SpaceAccount {
         }))
     }
 
-    /// Records the space's founders. If a payer is not among them, the space's usage counts in that payer's
-    /// `Scope::Joined`.
+    /// Records the space's founders. If a payer is not among them, the space's usage counts in that
+    /// payer's `Scope::Joined`.
     pub(crate) fn set_founders(&self, constitution: &Constitution) {
         let founders = constitution
             .founders()
@@ -141,8 +143,8 @@ impl SpaceAccount {
         self.primary.payer()
     }
 
-    /// Whether the host offers subscriptions, so that a limit may apply to the space now or after its
-    /// payers change.
+    /// Whether the host offers subscriptions, so that a limit may apply to the space now or after
+    /// its payers change.
     pub(crate) fn may_be_limited(&self) -> bool {
         self.accounts.policy.is_some()
     }
@@ -219,10 +221,10 @@ impl SpaceAccount {
             .charge(consumer, micros, payers, now)
     }
 
-    /// Starts a poll: returns a future that waits briefly, reads the space's payers again, and resolves to
-    /// whether a refused storage request now fits. Returns `None` if a poll is already running or none is
-    /// needed. A poll is needed if the space has reached a storage or traffic limit, or if it is sending
-    /// data and its list of payers is outdated.
+    /// Starts a poll: returns a future that waits briefly, reads the space's payers again, and
+    /// resolves to whether a refused storage request now fits. Returns `None` if a poll is already
+    /// running or none is needed. A poll is needed if the space has reached a storage or traffic
+    /// limit, or if it is sending data and its list of payers is outdated.
     pub(crate) fn poll_for_storage(self: &Arc<Self>) -> Option<impl Future<Output = bool> + use<>> {
         let mut state = self.state.lock();
         let is_waiting = state.is_slowed || (state.refused_request.is_some() && state.sockets > 0);

@@ -21,17 +21,18 @@ use crate::scheduling::PayerId;
 /// The delay before a reservation is repeated during a database outage.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum age of the cached list of payers when a write is about to be refused. An older list is read
-/// again first, in case a payer has just paid.
+/// The maximum age of the cached list of payers when a write is about to be refused. An older list
+/// is read again first, in case a payer has just paid.
 const PAYERS_TTL_BEFORE_REFUSAL: Duration = Duration::from_secs(1);
 
-/// The longest that a non-member's versions wait for the minimum rate before they are refused. The wait is
-/// limited because members' versions for the same space can be queued behind the waiting versions.
+/// The longest that a non-member's versions wait for the minimum rate before they are refused. The
+/// wait is limited because members' versions for the same space can be queued behind the waiting
+/// versions.
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// When versions are stored at the minimum rate, each of their bytes counts as this many bytes of egress.
-/// The weight reflects the host's costs: sending that many bytes costs as much as storing one byte of a
-/// version for two months. Files are not weighted.
+/// When versions are stored at the minimum rate, each of their bytes counts as this many bytes of
+/// egress. The weight reflects the host's costs: sending that many bytes costs as much as storing
+/// one byte of a version for two months. Files are not weighted.
 const RECORD_BYTE_WEIGHT: u64 = 4;
 
 /// A fraction of a payer's storage ceiling.
@@ -57,9 +58,9 @@ impl Fraction {
 /// The fraction of a payer's ceiling up to which self-funded spaces and personal spaces may grow. A
 /// personal space is a private space that never had a member other than the payer.
 const PERSONAL_SPACE_STORAGE: Fraction = Fraction::new(30, 32);
-/// The fraction of a payer's ceiling up to which the shared and public spaces that the payer founded may
-/// grow. The fraction is lower than that for the payer's personal spaces, so that other members cannot use
-/// up the storage that the personal spaces need.
+/// The fraction of a payer's ceiling up to which the shared and public spaces that the payer
+/// founded may grow. The fraction is lower than that for the payer's personal spaces, so that other
+/// members cannot use up the storage that the personal spaces need.
 const SHARED_SPACE_STORAGE: Fraction = Fraction::new(26, 32);
 /// The fraction of a payer's ceiling up to which spaces that other accounts founded may grow. It is
 /// the lowest, so that nobody can block the payer's own spaces by inviting the payer to a space and
@@ -88,25 +89,27 @@ enum ReservationPurpose {
 pub(super) struct ReservationRequest {
     purpose: ReservationPurpose,
     bytes: u64,
-    /// Whether the data comes from a member. A non-member may reserve only half of the available storage. A
-    /// non-member's versions may be refused later, and until then their reservation must leave room for the
-    /// members.
+    /// Whether the data comes from a member. A non-member may reserve only half of the available
+    /// storage. A non-member's versions may be refused later, and until then their reservation must
+    /// leave room for the members.
     membership: Membership,
 }
 
 /// The storage that one space has reserved.
 #[derive(Default)]
 pub(super) struct Reservations {
-    /// The bytes of versions and files that the space may still add before it must make another storage
-    /// reservation in the database.
+    /// The bytes of versions and files that the space may still add before it must make another
+    /// storage reservation in the database.
     slack: u64,
-    /// The bytes of the versions for which storage was reserved, and which possibly are not committed yet.
+    /// The bytes of the versions for which storage was reserved, and which possibly are not
+    /// committed yet.
     granted: u64,
-    /// The files for which storage was reserved together with their versions, and which do not count toward
-    /// the space's size yet.
+    /// The files for which storage was reserved together with their versions, and which do not
+    /// count toward the space's size yet.
     granted_files: BTreeSet<FileRef>,
-    /// The payer without a ceiling to which the space's storage was last assigned in the database. `None`
-    /// if there was no such assignment, or if storage has since been reserved under a payer's ceiling.
+    /// The payer without a ceiling to which the space's storage was last assigned in the database.
+    /// `None` if there was no such assignment, or if storage has since been reserved under a
+    /// payer's ceiling.
     taken_over_by: Option<PayerId>,
 }
 
@@ -130,9 +133,9 @@ impl Drop for UploadGuard {
 }
 
 impl SpaceAccount {
-    /// Returns the highest ceiling among the space's payers, in bytes, or `None` if any payer has no
-    /// ceiling. There is one exception to `None`: if the space is hosted only as a carry space and has used
-    /// over half of [`MAX_CARRY_SPACE_BYTES`], that constant is returned.
+    /// Returns the highest ceiling among the space's payers, in bytes, or `None` if any payer has
+    /// no ceiling. There is one exception to `None`: if the space is hosted only as a carry space
+    /// and has used over half of [`MAX_CARRY_SPACE_BYTES`], that constant is returned.
     pub(crate) fn ceiling(&self) -> Option<u64> {
         let state = self.state.lock();
         let is_half_full = state.carry_bytes > Some(MAX_CARRY_SPACE_BYTES / 2);
@@ -143,9 +146,9 @@ impl SpaceAccount {
             .or(is_half_full.then_some(MAX_CARRY_SPACE_BYTES))
     }
 
-    /// Reads the size of a space that is hosted only as a carry space. From this call on, the size limit
-    /// for carry spaces applies to the space's records (08 §10.1). Returns the bytes that are still
-    /// available for records.
+    /// Reads the size of a space that is hosted only as a carry space. From this call on, the size
+    /// limit for carry spaces applies to the space's records (08 §10.1). Returns the bytes that are
+    /// still available for records.
     pub(crate) async fn measure_carry_space(&self) -> Result<u64, StoreError> {
         let bytes = self.accounts.store.bytes_used(&self.space).await?;
         self.set_carry_space_size(bytes);
@@ -157,10 +160,10 @@ impl SpaceAccount {
         self.state.lock().carry_bytes = Some(bytes);
     }
 
-    /// Reserves storage for as many of a message's versions as fit, and returns which versions fit. If
-    /// `with_files` is set, the versions' files must fit too. If the payer's writes are limited to the
-    /// minimum rate, the call also waits for that rate. During a database outage the reservation is
-    /// retried, because an outage must not look like a full account.
+    /// Reserves storage for as many of a message's versions as fit, and returns which versions fit.
+    /// If `with_files` is set, the versions' files must fit too. If the payer's writes are limited
+    /// to the minimum rate, the call also waits for that rate. During a database outage the
+    /// reservation is retried, because an outage must not look like a full account.
     pub(crate) async fn admit(
         &self,
         versions: &[&ValidatedVersion],
@@ -260,8 +263,8 @@ impl SpaceAccount {
         Ok(Some(room).filter(|room| *room < u64::MAX))
     }
 
-    /// Returns whether the smallest storage request that was refused now fits, and forgets the refusal if
-    /// so. Returns false if no request was refused.
+    /// Returns whether the smallest storage request that was refused now fits, and forgets the
+    /// refusal if so. Returns false if no request was refused.
     pub(super) async fn retry_refusal(&self) -> bool {
         let Some(request) = self.state.lock().refused_request else {
             return false;
@@ -279,7 +282,8 @@ impl SpaceAccount {
         false
     }
 
-    /// Reserves storage for the versions that fit. Returns which versions fit, and their total bytes.
+    /// Reserves storage for the versions that fit. Returns which versions fit, and their total
+    /// bytes.
     async fn reserve_versions(
         &self,
         storage: &mut Reservations,
@@ -402,9 +406,9 @@ impl SpaceAccount {
             return Ok(files);
         }
 
-        // Read the payers from the database instead of the cache. With a payer's outdated plan, the host
-        // could acknowledge a version whose files do not fit. The host fetches files only after that
-        // acknowledgement, when it is too late to refuse the version.
+        // Read the payers from the database instead of the cache. With a payer's outdated plan, the
+        // host could acknowledge a version whose files do not fit. The host fetches files only
+        // after that acknowledgement, when it is too late to refuse the version.
         let payers = self.current_payers(Duration::ZERO).await?;
         if payers.iter().any(|payer| payer.ceiling().is_none()) {
             return Ok(BTreeSet::new());
@@ -419,9 +423,10 @@ impl SpaceAccount {
         Ok(&files - &storage.granted_files)
     }
 
-    /// Stops counting reserved bytes that have since been committed, because the database now counts them.
-    /// Only messages that are still being ingested can be uncommitted, so `storage.granted` is capped at
-    /// their total size. That total excludes the caller's own message, whose size is `bytes`.
+    /// Stops counting reserved bytes that have since been committed, because the database now
+    /// counts them. Only messages that are still being ingested can be uncommitted, so
+    /// `storage.granted` is capped at their total size. That total excludes the caller's own
+    /// message, whose size is `bytes`.
     fn forget_committed(&self, storage: &mut Reservations, bytes: u64) {
         let others = self.ingesting.load(Ordering::Relaxed).saturating_sub(bytes);
         storage.granted = storage.granted.min(others);
@@ -436,8 +441,8 @@ impl SpaceAccount {
         bytes
     }
 
-    /// Returns the bytes of versions and files that are reserved but that the database possibly does not
-    /// count yet.
+    /// Returns the bytes of versions and files that are reserved but that the database possibly
+    /// does not count yet.
     fn unstored(&self, storage: &Reservations) -> u64 {
         size_of_files(storage.granted_files.iter())
             .saturating_add(storage.granted + self.uploading.load(Ordering::Relaxed))
@@ -490,8 +495,9 @@ impl SpaceAccount {
         Ok(limit.map_or(room, |limit| limit.min(room)))
     }
 
-    /// Reserves storage with one of the space's payers, and returns whether the request fitted. A payer
-    /// that can take the data at full speed is preferred to one that can take it only at the minimum rate.
+    /// Reserves storage with one of the space's payers, and returns whether the request fitted. A
+    /// payer that can take the data at full speed is preferred to one that can take it only at the
+    /// minimum rate.
     async fn reserve(
         &self,
         storage: &mut Reservations,
@@ -560,9 +566,9 @@ impl SpaceAccount {
             if room.bytes >= unstored {
                 let is_slowed = room.at_full_speed < unstored;
                 self.state.lock().slowed_by_storage = is_slowed.then(|| payer.usage.payer());
-                // After a reservation for deletes and access changes, let no further bytes be added without
-                // a new reservation. Ordinary writes could otherwise use the headroom that is kept for
-                // those changes.
+                // After a reservation for deletes and access changes, let no further bytes be added
+                // without a new reservation. Ordinary writes could otherwise use the headroom that
+                // is kept for those changes.
                 let has_slack = !is_slowed && purpose != ReservationPurpose::Changes;
                 storage.slack = if has_slack { request.slack } else { 0 };
                 storage.taken_over_by = None;
@@ -572,8 +578,8 @@ impl SpaceAccount {
         Ok(false)
     }
 
-    /// Builds the store request that reserves `bytes` under the payer's ceiling. Returns `None` if the
-    /// payer has no ceiling.
+    /// Builds the store request that reserves `bytes` under the payer's ceiling. Returns `None` if
+    /// the payer has no ceiling.
     fn storage_request<'a>(
         &self,
         payer: &'a Payer,
@@ -590,9 +596,9 @@ impl SpaceAccount {
 
         let (headroom, ignores_pending_files_below) = match purpose {
             ReservationPurpose::Changes => (CHANGE_HEADROOM.of(ceiling), u64::MAX),
-            // Files that are still to be fetched count against a write of records only once the stored data
-            // is well over the quota. Otherwise such files could stop an account that is within its quota
-            // from writing records.
+            // Files that are still to be fetched count against a write of records only once the
+            // stored data is well over the quota. Otherwise such files could stop an account that
+            // is within its quota from writing records.
             ReservationPurpose::Records => (0, ceiling / CEILING_FACTOR * 5 / 4),
             ReservationPurpose::Files => (0, 0),
             ReservationPurpose::Parts => (0, u64::MAX),
@@ -611,12 +617,12 @@ impl SpaceAccount {
         })
     }
 
-    /// Records a refused request, so that [`Self::poll_for_storage`] signals when it fits. `account`
-    /// is the member that sent the versions.
+    /// Records a refused request, so that [`Self::poll_for_storage`] signals when it fits.
+    /// `account` is the member that sent the versions.
     ///
     /// The refusal appears in a payer's status only if it concerns the payer's own write, or a file
-    /// in a space that the payer founded. Other people therefore cannot make the payer's account look
-    /// full.
+    /// in a space that the payer founded. Other people therefore cannot make the payer's account
+    /// look full.
     fn record_refusal(&self, request: ReservationRequest, account: Option<Did>) {
         let mut state = self.state.lock();
         state.refused_request = Some(

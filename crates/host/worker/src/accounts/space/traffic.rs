@@ -1,5 +1,5 @@
-//! Counts a space's traffic against its payers' allowances. Once the allowances are used up, traffic
-//! waits for its turn at one payer's minimum rate.
+//! Counts a space's traffic against its payers' allowances. Once the allowances are used up,
+//! traffic waits for its turn at one payer's minimum rate.
 
 use minca_hosting::allowances::{Scope, Traffic};
 use tokio::sync::OwnedMutexGuard;
@@ -9,12 +9,12 @@ use super::{POLL_INTERVAL, Payer, SpaceAccount, State};
 use crate::accounts::Membership;
 use crate::accounts::rate::{MAX_TURN_BYTES, Priority, Urgency};
 
-/// The number of bucket writes that are charged for one segment or file part. The number includes the
-/// accompanying writes of the checkpoint and the metadata backup.
+/// The number of bucket writes that are charged for one segment or file part. The number includes
+/// the accompanying writes of the checkpoint and the metadata backup.
 const WRITES_PER_OBJECT: u64 = 3;
 
-/// At the minimum rate, one write to the bucket counts as this many bytes of egress. The write costs the
-/// host about as much money as sending that many bytes.
+/// At the minimum rate, one write to the bucket counts as this many bytes of egress. The write
+/// costs the host about as much money as sending that many bytes.
 const BYTES_PER_WRITE: u64 = 56_000;
 
 /// Why work must wait for the minimum rate, and whether the work is for a member.
@@ -51,18 +51,19 @@ impl SpaceAccount {
         self.charge(Traffic::Egress, bytes, membership);
     }
 
-    /// Tries to take the slot that lets a file request stay open while it waits for the minimum rate.
-    /// Returns `None` if the slot is taken or the request need not wait. A payer has only two slots: one
-    /// for public traffic and one for all other traffic. The slots are few because the host sends keepalive
-    /// messages for each waiting request, and many such messages would use up the payer's minimum rate.
+    /// Tries to take the slot that lets a file request stay open while it waits for the minimum
+    /// rate. Returns `None` if the slot is taken or the request need not wait. A payer has only two
+    /// slots: one for public traffic and one for all other traffic. The slots are few because the
+    /// host sends keepalive messages for each waiting request, and many such messages would use up
+    /// the payer's minimum rate.
     pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
         let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;
         payer.usage.rate().try_file_slot(scope)
     }
 
-    /// Charges the bucket writes for `objects` objects without waiting. If the allowance is used up,
-    /// the charge delays the payer's later writes instead.
+    /// Charges the bucket writes for `objects` objects without waiting. If the allowance is used
+    /// up, the charge delays the payer's later writes instead.
     pub(crate) fn charge_objects(&self, objects: u64) {
         let traffic = Traffic::BucketWrites;
         let writes = objects * WRITES_PER_OBJECT;
@@ -74,8 +75,8 @@ impl SpaceAccount {
         self.charge(traffic, writes, Membership::Member);
     }
 
-    /// Charges the bucket writes for `objects` objects. If the allowance is used up, first waits for
-    /// the minimum rate, even if `objects` is zero.
+    /// Charges the bucket writes for `objects` objects. If the allowance is used up, first waits
+    /// for the minimum rate, even if `objects` is zero.
     pub(super) async fn wait_to_write(
         &self,
         objects: u64,
@@ -101,8 +102,9 @@ impl SpaceAccount {
         }
     }
 
-    /// Adds `bytes` of versions to the estimate of the space's unflushed data, after their bucket writes
-    /// have been charged. `segments_for` uses the estimate, so that a segment is not charged twice.
+    /// Adds `bytes` of versions to the estimate of the space's unflushed data, after their bucket
+    /// writes have been charged. `segments_for` uses the estimate, so that a segment is not charged
+    /// twice.
     pub(super) fn add_unflushed(&self, bytes: u64) {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -113,8 +115,8 @@ impl SpaceAccount {
         state.unflushed = (state.unflushed + bytes) % self.accounts.segment_bytes;
     }
 
-    /// Waits until a payer's minimum rate has admitted `bytes`, or until `cause` no longer applies. A
-    /// large amount is admitted in several turns, so that other work can go in between.
+    /// Waits until a payer's minimum rate has admitted `bytes`, or until `cause` no longer applies.
+    /// A large amount is admitted in several turns, so that other work can go in between.
     pub(super) async fn wait_for_rate(
         &self,
         cause: SlowdownCause,
@@ -131,8 +133,8 @@ impl SpaceAccount {
                     break;
                 }
                 sleep(delay.min(POLL_INTERVAL)).await;
-                // A failure is ignored: the store's middleware logs it, and the next iteration tries
-                // again.
+                // A failure is ignored: the store's middleware logs it, and the next iteration
+                // tries again.
                 let _ = self.current_payers(POLL_INTERVAL).await;
                 if self.slowing_payer(cause).is_none() {
                     return;
@@ -146,8 +148,8 @@ impl SpaceAccount {
         }
     }
 
-    /// Returns the payer at whose minimum rate the work must wait, and the scope of the work. Returns
-    /// `None` if `cause` does not apply, so the work need not wait.
+    /// Returns the payer at whose minimum rate the work must wait, and the scope of the work.
+    /// Returns `None` if `cause` does not apply, so the work need not wait.
     fn slowing_payer(&self, cause: SlowdownCause) -> Option<(Payer, Scope)> {
         let state = self.state.lock();
         let mut payers = state.payers.iter();

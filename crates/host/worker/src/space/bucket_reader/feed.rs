@@ -1,5 +1,5 @@
-//! Passes a segment's versions to the space's task, and then checks which of them were stored. This code
-//! runs in the separate task that restores the space or pulls its segments.
+//! Passes a segment's versions to the space's task, and then checks which of them were stored. This
+//! code runs in the separate task that restores the space or pulls its segments.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -80,9 +80,10 @@ pub(super) struct SegmentFeed {
 /// ingested.
 #[derive(Debug, Default)]
 pub(super) struct IngestOutcome {
-    /// The versions that are in the store and that the segment backs up. If the store has a version's body
-    /// but the segment has only its stub, the segment is not a full backup of that version, so the version
-    /// is left out. A version that deletes a record is included even in that case.
+    /// The versions that are in the store and that the segment backs up. If the store has a
+    /// version's body but the segment has only its stub, the segment is not a full backup of that
+    /// version, so the version is left out. A version that deletes a record is included even in
+    /// that case.
     pub(super) stored: Vec<ContentId>,
     /// The versions that have a body in the segment, but are stored as stubs.
     pub(super) dropped: Vec<ContentId>,
@@ -107,11 +108,11 @@ impl SegmentFeed {
         (feed, messages)
     }
 
-    /// Sends `versions` to the space's task for ingestion, and returns what the store then holds for each
-    /// of them. Returns `None` if the space's task has ended.
+    /// Sends `versions` to the space's task for ingestion, and returns what the store then holds
+    /// for each of them. Returns `None` if the space's task has ended.
     ///
-    /// Refused versions are left out of the result. The store may have a genuine version with the same
-    /// id, and the refused copy must not count as a backup of that version.
+    /// Refused versions are left out of the result. The store may have a genuine version with the
+    /// same id, and the refused copy must not count as a backup of that version.
     pub(super) async fn ingest(
         &self,
         versions: Vec<Value>,
@@ -143,8 +144,8 @@ impl SegmentFeed {
     }
 
     pub(super) async fn report_access_restored(&self) {
-        // Sending fails only if the space's task has ended. Ignore that here, because the restore gets the
-        // same failure when it sends its next batch, and stops then.
+        // Sending fails only if the space's task has ended. Ignore that here, because the restore
+        // gets the same failure when it sends its next batch, and stops then.
         let _ = self.to_space.send(TaskMessage::AccessRestored).await;
     }
 
@@ -177,9 +178,9 @@ impl SegmentFeed {
         Ok(())
     }
 
-    /// Records a fully ingested segment in the database. A version may be a stub in the segment, and a
-    /// peer may have sent its body since `ingested` was computed. Such a version is queued to be flushed
-    /// again, because the segment lacks its body.
+    /// Records a fully ingested segment in the database. A version may be a stub in the segment,
+    /// and a peer may have sent its body since `ingested` was computed. Such a version is queued to
+    /// be flushed again, because the segment lacks its body.
     pub(super) async fn record_segment(
         &self,
         segment: &ListedSegment,

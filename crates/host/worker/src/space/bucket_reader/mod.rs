@@ -1,8 +1,8 @@
 //! Feeds versions from the bucket to a space's engine.
 //!
-//! A separate task (the subtask) reads the bucket. It first restores the space, if necessary, and then
-//! periodically pulls other writers' segments. It sends the engine one batch of versions at a time, so a
-//! version from a peer waits behind at most one such batch.
+//! A separate task (the subtask) reads the bucket. It first restores the space, if necessary, and
+//! then periodically pulls other writers' segments. It sends the engine one batch of versions at a
+//! time, so a version from a peer waits behind at most one such batch.
 
 mod feed;
 mod pull;
@@ -44,8 +44,8 @@ pub(super) struct BucketReader {
     source: Arc<BucketSource>,
     space: ContentId,
     lease: Lease,
-    /// Which versions the next restore attempt starts with: the access history, or all versions. `None`
-    /// if no restore is needed.
+    /// Which versions the next restore attempt starts with: the access history, or all versions.
+    /// `None` if no restore is needed.
     restore_scope: Option<RestoreScope>,
     /// The time between pulls of other writers' segments. `None` if the host is the bucket's only
     /// writer.
@@ -53,18 +53,18 @@ pub(super) struct BucketReader {
     /// When the next restore attempt or pull starts.
     due: Instant,
     task: Option<ReaderTask>,
-    /// The ids of the versions that the engine is ingesting from the bucket, and the channel on which to
-    /// report which of them were refused. `None` if no batch is being ingested.
+    /// The ids of the versions that the engine is ingesting from the bucket, and the channel on
+    /// which to report which of them were refused. `None` if no batch is being ingested.
     pending_batch: Option<(Vec<ContentId>, oneshot::Sender<HashSet<ContentId>>)>,
-    /// One sender for each caller that waits for the restore. Each caller is sent the outcome when the
-    /// restore ends. If the restore fails, the senders are dropped instead.
+    /// One sender for each caller that waits for the restore. Each caller is sent the outcome when
+    /// the restore ends. If the restore fails, the senders are dropped instead.
     restore_waiters: Vec<oneshot::Sender<RestoreOutcome>>,
 }
 
 struct ReaderTask {
-    /// The task that runs the restore or pull, and returns whether it succeeded. The `JoinSet` aborts the
-    /// task when dropped. The work runs in its own task so that an open database transaction never has to
-    /// wait for the space's task to poll it.
+    /// The task that runs the restore or pull, and returns whether it succeeded. The `JoinSet`
+    /// aborts the task when dropped. The work runs in its own task so that an open database
+    /// transaction never has to wait for the space's task to poll it.
     running: JoinSet<bool>,
     messages: mpsc::Receiver<TaskMessage>,
 }

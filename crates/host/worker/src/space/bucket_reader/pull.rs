@@ -53,9 +53,9 @@ pub(super) async fn pull(feed: &SegmentFeed) -> bool {
 
 async fn pull_all(feed: &SegmentFeed) -> Result<(), BackupError> {
     let SegmentFeed { source, space, .. } = feed;
-    // List the segments before reading the writer markers. The host writes a store writer's marker before
-    // that writer's first segment. In this order, every listed segment of the host has a marker that is
-    // read, so none is mistaken for another writer's segment.
+    // List the segments before reading the writer markers. The host writes a store writer's marker
+    // before that writer's first segment. In this order, every listed segment of the host has a
+    // marker that is read, so none is mistaken for another writer's segment.
     let mut listed = source.bucket.list_segments(space).await?;
     let writers = Writers::read(&source.store, &source.bucket, space).await?;
     let is_foreign = |writer| !writers.own.contains(&writer) && !writers.is_excluded(&writer);
@@ -69,8 +69,8 @@ async fn pull_all(feed: &SegmentFeed) -> Result<(), BackupError> {
         forget_missing_segments(&source.store, &source.bucket, &feed.lease, space, missing).await?;
         source.flush_queue.record_commit(*space, 0);
     }
-    // A store writer numbers its segments with a counter. If two of its segments have the same number,
-    // keep the one that was ingested first and skip the other.
+    // A store writer numbers its segments with a counter. If two of its segments have the same
+    // number, keep the one that was ingested first and skip the other.
     known.retain(|segment| present.contains(segment));
     let mut known: HashSet<_> = known.iter().map(|key| (key.writer, key.counter)).collect();
     sort_by_write_time(&mut listed);
@@ -101,8 +101,8 @@ async fn pull_segment(
         .get_segment(space, &segment.writer, &segment.name);
     let bytes = match read.await {
         Ok(bytes) => bytes,
-        // The segment is incomplete because it is still being written or copied, or it is gone because
-        // its writer has compacted it since the listing.
+        // The segment is incomplete because it is still being written or copied, or it is gone
+        // because its writer has compacted it since the listing.
         Err(BucketError::CorruptSegment | BucketError::NotFound) => {
             return Ok(PullOutcome::Damaged);
         }

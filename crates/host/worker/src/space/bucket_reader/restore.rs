@@ -1,13 +1,13 @@
 //! Restores a space from the bucket after database loss (05 §16.4, 08 §15).
 //!
-//! The engine judges restored versions as it judges those from a peer. The access history is restored
-//! first, and then the other versions. A version may depend on one in a later segment, so the segments
-//! are read repeatedly until a repetition stores nothing new. Fully ingested segments are recorded and
-//! not read again. The space's files are adopted from one listing of the bucket, and a scrub verifies
-//! them after the restore.
+//! The engine judges restored versions as it judges those from a peer. The access history is
+//! restored first, and then the other versions. A version may depend on one in a later segment, so
+//! the segments are read repeatedly until a repetition stores nothing new. Fully ingested segments
+//! are recorded and not read again. The space's files are adopted from one listing of the bucket,
+//! and a scrub verifies them after the restore.
 //!
-//! If the restore is part of a rebuild, the intact versions in the space's quarantined rows are ingested
-//! too.
+//! If the restore is part of a rebuild, the intact versions in the space's quarantined rows are
+//! ingested too.
 //!
 //! Peers are admitted once the access history is restored, while the other versions are still being
 //! restored.
@@ -31,13 +31,13 @@ use tokio::time::Duration;
 use super::feed::{IngestOutcome, SegmentFeed, sort_by_write_time};
 use crate::scheduling::{Submitter, estimate_micros};
 
-/// When a listed segment turns out to be missing, a restore lists the bucket again. This is the most
-/// listings that it uses for the access history, and again for the other versions.
+/// When a listed segment turns out to be missing, a restore lists the bucket again. This is the
+/// most listings that it uses for the access history, and again for the other versions.
 const MAX_LISTINGS: usize = 5;
 const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The most segments that are read at once while the access history is restored. Peers cannot join until
-/// that is done, so the reads run concurrently to hide the latency of each request.
+/// The most segments that are read at once while the access history is restored. Peers cannot join
+/// until that is done, so the reads run concurrently to hide the latency of each request.
 const MAX_CONCURRENT_READS: usize = 8;
 /// Segments are read concurrently only if none is larger than this, which bounds memory.
 const SMALL_SEGMENT_BYTES: u64 = 4 << 20;
@@ -78,8 +78,8 @@ impl From<BackupError> for RestoreError {
 }
 
 /// Restores a space from the bucket. If `restore_scope` is `Access`, the access history is restored
-/// before the other versions; otherwise that phase is skipped. Returns false on failure, in which case a
-/// later call resumes the restore.
+/// before the other versions; otherwise that phase is skipped. Returns false on failure, in which
+/// case a later call resumes the restore.
 pub(super) async fn restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> bool {
     match try_restore(feed, restore_scope).await {
         Ok(()) => true,
@@ -97,9 +97,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
     let mut segments = Segments::list(feed).await?;
     if restore_scope == RestoreScope::Access {
         let UnreadableSegments { missing, damaged } = segments.read(RestoreScope::Access).await?;
-        // Admit peers before the restore ends only if every segment was read. An unreadable segment may
-        // contain a member's removal, and without that removal the host could admit the removed member. The
-        // next phase of the restore tries to read the segment again.
+        // Admit peers before the restore ends only if every segment was read. An unreadable segment
+        // may contain a member's removal, and without that removal the host could admit the removed
+        // member. The next phase of the restore tries to read the segment again.
         if missing + damaged == 0 {
             feed.report_access_restored().await;
         }
@@ -131,9 +131,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
         store.begin_scrub(space, started_at, None, u64::MAX).await?;
     }
 
-    // Marking the space as restored must be the restore's last database write. Once the space is marked,
-    // the restore never runs again, so a later write would be lost for good if this task were cancelled
-    // before making it.
+    // Marking the space as restored must be the restore's last database write. Once the space is
+    // marked, the restore never runs again, so a later write would be lost for good if this task
+    // were cancelled before making it.
     store
         .mark_restored(&feed.lease, space, &segments.unrestorable)
         .await?;
@@ -147,8 +147,8 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
     Ok(())
 }
 
-/// Whether no space in any shard needs a restore. The search starts with the shard `first`, which should
-/// be the likeliest to contain such a space, so that most calls take one query.
+/// Whether no space in any shard needs a restore. The search starts with the shard `first`, which
+/// should be the likeliest to contain such a space, so that most calls take one query.
 async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
         let shard = Shard((first.0 + offset) % store.shards());
@@ -165,11 +165,11 @@ struct Segments<'a> {
     pending: Vec<ListedSegment>,
     /// The store writer and sequence number of each segment that the database records.
     known: HashSet<([u8; 16], u64)>,
-    /// The segments that the database records but the bucket does not list, for example because they
-    /// were compacted after the database was backed up.
+    /// The segments that the database records but the bucket does not list, for example because
+    /// they were compacted after the database was backed up.
     unlisted: HashSet<SegmentKey>,
-    /// The ids of the versions that were stripped from the space. The restore must skip these versions, which
-    /// stay in the bucket's segments until compaction rewrites those segments.
+    /// The ids of the versions that were stripped from the space. The restore must skip these
+    /// versions, which stay in the bucket's segments until compaction rewrites those segments.
     removed: HashSet<ContentId>,
     /// The names of the segments that were read, but whose versions could not all be stored.
     unrestorable: Vec<String>,
@@ -230,8 +230,9 @@ impl<'a> Segments<'a> {
             RestoreScope::Access | RestoreScope::All => 1,
         };
 
-        // Pair each segment with the number of its versions that were in the store after the loop last
-        // read it. A higher number after the next read means that the restore is making progress.
+        // Pair each segment with the number of its versions that were in the store after the loop
+        // last read it. A higher number after the next read means that the restore is making
+        // progress.
         let pending = std::mem::take(&mut self.pending).into_iter();
         let mut incomplete: Vec<(ListedSegment, usize)> =
             pending.map(|segment| (segment, 0)).collect();
@@ -269,9 +270,9 @@ impl<'a> Segments<'a> {
                 let skipped = self.take_removed(&mut versions);
                 let ingested = feed.ingest(versions).await?;
                 let mut ingested = ingested.ok_or(RestoreError::Cancelled)?;
-                // Record in the database that the segment contains the stripped versions, although they were
-                // not stored. Compaction then knows that the segment has data to drop, and rewrites it
-                // without them.
+                // Record in the database that the segment contains the stripped versions, although
+                // they were not stored. Compaction then knows that the segment has data to drop,
+                // and rewrites it without them.
                 ingested.stored.extend(skipped);
 
                 made_progress |= ingested.stored.len() > before;
@@ -297,8 +298,9 @@ impl<'a> Segments<'a> {
         }
     }
 
-    /// Ingests the versions in `scope` that only the space's quarantined copies have. Returns whether
-    /// any version was stored, and sets `missing` to the number of versions that could not be stored.
+    /// Ingests the versions in `scope` that only the space's quarantined copies have. Returns
+    /// whether any version was stored, and sets `missing` to the number of versions that could not
+    /// be stored.
     async fn read_quarantined(
         &self,
         scope: RestoreScope,
@@ -325,8 +327,8 @@ impl<'a> Segments<'a> {
             let versions = source.pool.run(Submitter::host(*space), cost, parse).await;
             let ingested = self.feed.ingest(versions.unwrap_or_default()).await?;
             let ingested = ingested.ok_or(RestoreError::Cancelled)?;
-            // A version that is stored without its body does not count as progress. Every repetition of
-            // the restore's loop would ingest it again, so the loop would never end.
+            // A version that is stored without its body does not count as progress. Every
+            // repetition of the restore's loop would ingest it again, so the loop would never end.
             has_stored |= ingested.stored.len() > ingested.dropped.len();
             *missing += ingested.missing.len();
         }
@@ -347,10 +349,10 @@ impl<'a> Segments<'a> {
         skipped
     }
 
-    /// Records a fully ingested segment in the database, unless a recorded segment has the same store
-    /// writer and sequence number. Such a duplicate arises when a flush uploads a segment but fails to
-    /// record it. The duplicate stays in the bucket unchanged, and the versions that were restored from
-    /// it are flushed again.
+    /// Records a fully ingested segment in the database, unless a recorded segment has the same
+    /// store writer and sequence number. Such a duplicate arises when a flush uploads a segment but
+    /// fails to record it. The duplicate stays in the bucket unchanged, and the versions that were
+    /// restored from it are flushed again.
     async fn record_ingested(
         &mut self,
         segment: &ListedSegment,
@@ -372,8 +374,8 @@ impl<'a> Segments<'a> {
 
 struct SegmentContents {
     versions: Vec<Value>,
-    /// Whether `versions` contains every version of the segment. It is false if some were filtered out
-    /// because only the access history is being restored.
+    /// Whether `versions` contains every version of the segment. It is false if some were filtered
+    /// out because only the access history is being restored.
     is_complete: bool,
 }
 

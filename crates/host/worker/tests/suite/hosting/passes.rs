@@ -258,8 +258,8 @@ async fn another_members_record_is_not_a_pass_of_the_account() {
     assert_eq!(fixture.passes_read("removed"), 2);
 }
 
-/// A pass for `space` that an app writes in the account's carry space, under a note for records only.
-/// `number` selects the app's key.
+/// A pass for `space` that an app writes in the account's carry space, under a note for records
+/// only. `number` selects the app's key.
 fn pass_by_app(
     number: u64,
     account: &Account,

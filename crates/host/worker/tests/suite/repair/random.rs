@@ -1,8 +1,8 @@
-//! Damages objects and rows at random, makes reads fail or lie, and deletes and hosts the space again,
-//! while the worker repairs it.
+//! Damages objects and rows at random, makes reads fail or lie, and deletes and hosts the space
+//! again, while the worker repairs it.
 //!
-//! A fault never destroys the last copy of a version, so every version must stay recoverable throughout.
-//! `REPAIR_SEEDS=100..200` selects the seeds.
+//! A fault never destroys the last copy of a version, so every version must stay recoverable
+//! throughout. `REPAIR_SEEDS=100..200` selects the seeds.
 
 use std::collections::BTreeSet;
 use std::fs;

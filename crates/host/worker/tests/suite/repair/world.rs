@@ -113,7 +113,8 @@ impl World {
         }
     }
 
-    /// Sends a version and its file on a new connection. False if the host closes that or falls silent.
+    /// Sends a version and its file on a new connection. False if the host closes that or falls
+    /// silent.
     pub async fn try_write(&mut self, version: &Object, file: &[u8], patience: Duration) -> bool {
         self.connections += 1;
         let connection = self.connections;

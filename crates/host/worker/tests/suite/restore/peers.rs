@@ -31,7 +31,8 @@ async fn a_peer_waits_for_a_short_restore() {
     let started = Instant::now();
     let mut host = start_restoring(folder, &lost, config()).await;
     host.front.join(1, lost.space.id(), key(2).did()).await;
-    // On a busy machine the restore may take longer, and the worker then admits the peer before its end.
+    // On a busy machine the restore may take longer, and the worker then admits the peer before its
+    // end.
     if started.elapsed() >= SHORT_RESTORE {
         wait_until_restored(&host).await;
     }
@@ -40,7 +41,8 @@ async fn a_peer_waits_for_a_short_restore() {
     assert!(!hello.sums.is_empty());
 }
 
-/// Starts a restore, and waits until it has read the access history and is blocked on the last segment.
+/// Starts a restore, and waits until it has read the access history and is blocked on the last
+/// segment.
 async fn start_blocked(
     folder: tempfile::TempDir,
     lost: &LostData,
@@ -54,8 +56,8 @@ async fn start_blocked(
     host
 }
 
-/// Makes the last step of every restore fail, and waits for the first failure. That attempt has read all
-/// segments, so later attempts are short.
+/// Makes the last step of every restore fail, and waits for the first failure. That attempt has
+/// read all segments, so later attempts are short.
 async fn fail_restores(host: &TestWorker) {
     let faults = &host.store.middleware;
     faults.fails_restores.store(true, Ordering::SeqCst);

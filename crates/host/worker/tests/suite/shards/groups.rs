@@ -25,8 +25,8 @@ async fn start(cluster: &Cluster) -> (TestWorker, Vec<Device>) {
     (host, devices)
 }
 
-/// Blocks the express lane with a write of the first device while the others push, and returns their
-/// versions. Each of those reads the record `shared`.
+/// Blocks the express lane with a write of the first device while the others push, and returns
+/// their versions. Each of those reads the record `shared`.
 async fn push_together(host: &mut TestWorker, devices: &mut [Device]) -> Vec<ContentId> {
     let permits = host.store.middleware.block_commits().await;
     let mut versions = vec![devices[0].push(host).await];

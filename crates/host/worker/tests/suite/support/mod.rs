@@ -230,8 +230,8 @@ pub struct Front {
     end: FrontEnd,
     /// Messages received while waiting on a different connection.
     buffered: BTreeMap<ConnectionId, Vec<ToFront>>,
-    /// The last connection id that [`Front::join_with_redial`] used. These ids start above those that
-    /// tests choose.
+    /// The last connection id that [`Front::join_with_redial`] used. These ids start above those
+    /// that tests choose.
     last_dialed: u64,
     /// The connections whose messages are not credited.
     stalled: BTreeSet<ConnectionId>,
@@ -310,8 +310,8 @@ impl Front {
         assert_eq!(reply, ToFront::Admitted { connection });
     }
 
-    /// Like [`Front::join`], but retries on a new connection whenever the worker asks for that. A worker
-    /// does so if it takes long to restore the space's access history.
+    /// Like [`Front::join`], but retries on a new connection whenever the worker asks for that. A
+    /// worker does so if it takes long to restore the space's access history.
     pub async fn join_with_redial(&mut self, space: ContentId, peer: Did) {
         eventually!(self.dial(space, peer).await);
     }
@@ -360,8 +360,8 @@ impl Front {
         .await;
     }
 
-    /// The next message for a connection. Skips flow-control messages, tickets and offers to park, and
-    /// returns credit at once.
+    /// The next message for a connection. Skips flow-control messages, tickets and offers to park,
+    /// and returns credit at once.
     pub async fn next(&mut self, connection: u64) -> ToFront {
         let next = self.next_within(connection, TIMEOUT).await;
         next.expect("a message before the timeout")
@@ -470,7 +470,8 @@ impl Front {
         }
     }
 
-    /// Skips messages until the connection ends, and returns the close code of a socket without a ticket.
+    /// Skips messages until the connection ends, and returns the close code of a socket without a
+    /// ticket.
     pub async fn next_code(&mut self, connection: u64) -> u16 {
         loop {
             match self.next(connection).await {

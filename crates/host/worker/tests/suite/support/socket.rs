@@ -122,7 +122,8 @@ impl Socket {
         connection
     }
 
-    /// Accepts the worker's offer to park the socket. Skips offers that a later change has outdated.
+    /// Accepts the worker's offer to park the socket. Skips offers that a later change has
+    /// outdated.
     pub async fn park(&mut self, front: &mut Front) {
         let started = Instant::now();
         loop {
@@ -207,8 +208,8 @@ impl Socket {
         .await;
     }
 
-    /// Asserts that the worker has made no offer to park the socket, and makes none until it has sent
-    /// nothing for `wait`.
+    /// Asserts that the worker has made no offer to park the socket, and makes none until it has
+    /// sent nothing for `wait`.
     pub async fn assert_not_offered(&mut self, front: &mut Front, wait: Duration) {
         while self.parking.is_none() && self.next_within(front, wait).await.is_some() {}
         assert_eq!(self.parking, None);

@@ -19,12 +19,13 @@ use crate::storage::files::FileStore;
 /// Maximum concurrent `want-file` requests for one file.
 const MAX_REQUESTS_PER_FILE: usize = 4;
 
-/// Each [`Class`] may have this many requests beyond the [`Window`]. A host serves four at a time, so on a slow
-/// link no request waits there.
+/// Each [`Class`] may have this many requests beyond the [`Window`]. A host serves four at a time,
+/// so on a slow link no request waits there.
 const MIN_REQUESTS_PER_CLASS: usize = 2;
 
 /// Each class has only one such request while the single chunks in flight have this many bytes. A
-/// host interleaves its replies, and a link that drops must carry all of them to complete one chunk.
+/// host interleaves its replies, and a link that drops must carry all of them to complete one
+/// chunk.
 const LARGE_SINGLE_CHUNK_BYTES: u64 = CHUNK_SIZE / 4;
 
 /// The [`Window`] admits no request while this many are in flight. A host sends a keep-alive per
@@ -138,8 +139,8 @@ impl Downloads {
         self.find_request(id, file).is_some()
     }
 
-    /// Starts fetching a file's missing chunks, limited to `chunks` if given. If the file is already being fetched,
-    /// these chunks replace those that are still to be requested.
+    /// Starts fetching a file's missing chunks, limited to `chunks` if given. If the file is
+    /// already being fetched, these chunks replace those that are still to be requested.
     pub(in crate::replica::protocol) fn start(
         &mut self,
         reference: FileRef,

@@ -1,4 +1,5 @@
-//! Checks whether a peer has a file by requesting its chunk list. A host may answer without the list.
+//! Checks whether a peer has a file by requesting its chunk list. A host may answer without the
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -59,7 +59,8 @@ pub(super) fn split_newest_first(
     messages
 }
 
-/// Builds the response to a `want`: as many versions as fit in `max_bytes`, and at least one if any exist.
+/// Builds the response to a `want`: as many versions as fit in `max_bytes`, and at least one if any
+/// exist.
 pub(super) fn want_response(
     requested: impl IntoIterator<Item = Arc<Version>>,
     max_bytes: usize,

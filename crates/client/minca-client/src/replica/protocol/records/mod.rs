@@ -5,7 +5,8 @@
 //! ([`batches`]) and requests those that it lacks itself ([`wants`]).
 //!
 //! If the collections do not fit in one hello, a hello is only one page of them. Neither side can
-//! then rely on the other to see a difference, so this device reconciles in either order of the DIDs.
+//! then rely on the other to see a difference, so this device reconciles in either order of the
+//! DIDs.
 
 mod batches;
 mod refusals;
@@ -38,7 +39,8 @@ use wants::Wants;
 /// the versions sent to it.
 const ACK_TIMEOUT_MS: u64 = 5_000;
 
-/// The memory limit for the collections that only earlier pages have named, which the peer can invent.
+/// The memory limit for the collections that only earlier pages have named, which the peer can
+/// invent.
 const MAX_EARLIER_NAME_BYTES: usize = 4 << 20;
 
 /// The memory that a collection name takes in addition to its bytes.
@@ -53,15 +55,16 @@ pub(super) struct RecordSync {
     not_held: Option<Box<str>>,
     /// Collections that are known to differ.
     differing: BTreeSet<Box<str>>,
-    /// Those of `differing` in which the peer lacks only unacknowledged versions, and has no others.
+    /// Those of `differing` in which the peer lacks only unacknowledged versions, and has no
+    /// others.
     trailing: BTreeSet<Box<str>>,
     /// Collections whose session, or the requests that follow it, have not finished.
     in_progress: BTreeSet<Box<str>>,
     /// Collections whose session or requests failed. They are not level until a hello compares them
     /// again.
     aborted: BTreeSet<Box<str>>,
-    /// Whether a memory limit has dropped some of the peer's versions, or requests for them. The peer is
-    /// not level until a hello compares all collections again.
+    /// Whether a memory limit has dropped some of the peer's versions, or requests for them. The
+    /// peer is not level until a hello compares all collections again.
     has_dropped: bool,
     sessions: Sessions,
     wants: Wants,
@@ -171,7 +174,8 @@ impl RecordSync {
         confirm_own(in_level.chain(in_trailing).collect(), store, cx);
 
         if initiates && is_page && self.holds.is_none() && differing.is_empty() {
-            // More pages may be in transit. The peer's answer to a session arrives after all of them.
+            // More pages may be in transit. The peer's answer to a session arrives after all of
+            // them.
             differing.extend(level.pop_first());
         }
         self.not_held = store
@@ -205,8 +209,9 @@ impl RecordSync {
         }
     }
 
-    /// Returns the collections whose sums match once the unacknowledged versions are left out. The sums of a device
-    /// that writes without pause never match otherwise. `sums` overrides those of the store.
+    /// Returns the collections whose sums match once the unacknowledged versions are left out. The
+    /// sums of a device that writes without pause never match otherwise. `sums` overrides those of
+    /// the store.
     fn trailing_collections<'a>(
         &'a self,
         hello: &Hello,

@@ -25,15 +25,16 @@ const MAX_SESSIONS: usize = 64;
 /// ids.
 const MAX_ROUNDS: u32 = 10_000;
 
-/// A session is aborted once the running sessions have found this many missing versions, which the peer
-/// can invent. The session's result is still requested, and a later session finds the rest.
+/// A session is aborted once the running sessions have found this many missing versions, which the
+/// peer can invent. The session's result is still requested, and a later session finds the rest.
 const MAX_NEEDED_IDS: usize = 400_000;
 
 /// No session starts while the names of the running sessions' collections have this many bytes.
 const MAX_NAME_BYTES: usize = 1 << 20;
 
 /// A host may leave a session open, reconcile in the other direction, and then answer "not held".
-/// It also gives that answer when its own requests time out after 30 s, so a later one proves nothing.
+/// It also gives that answer when its own requests time out after 30 s, so a later one proves
+/// nothing.
 const CONCLUSIVE_NOT_HELD_MS: u64 = 25_000;
 
 /// The differences that a session has found, oldest first.
@@ -44,7 +45,8 @@ pub(super) struct SessionResult {
     pub(super) have: LinkedHashSet<ContentId>,
     /// Versions that this device lacks.
     pub(super) need: LinkedHashSet<ContentId>,
-    /// This device's items, if the whole collection was compared. The peer has all but those in `have`.
+    /// This device's items, if the whole collection was compared. The peer has all but those in
+    /// `have`.
     compared: Option<Arc<SortedItems>>,
     /// Whether the session failed or timed out, so that the differences may be incomplete.
     pub(super) is_aborted: bool,

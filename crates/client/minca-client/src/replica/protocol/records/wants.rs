@@ -23,8 +23,8 @@ const MAX_BYTES: usize = 64 << 20;
 /// An upper estimate of the memory per id.
 const ID_BYTES: usize = 128;
 
-/// The charge per request, without its ids and its collection's name. It exceeds the real memory, to
-/// limit the number of requests that [`Wants::has_collection`] scans.
+/// The charge per request, without its ids and its collection's name. It exceeds the real memory,
+/// to limit the number of requests that [`Wants::has_collection`] scans.
 const REQUEST_BYTES: usize = 4_096;
 
 /// A collection, and versions in it to request.
@@ -70,8 +70,8 @@ impl Wants {
 
     /// Queues versions, except those already wanted, and sends requests up to the in-flight limits.
     ///
-    /// Returns whether the queue overflowed. It then drops its first requests. Those are for the newest
-    /// versions, which may depend on the others.
+    /// Returns whether the queue overflowed. It then drops its first requests. Those are for the
+    /// newest versions, which may depend on the others.
     pub(super) fn request(
         &mut self,
         wanted: impl IntoIterator<Item = Wanted>,

@@ -751,7 +751,8 @@ proptest! {
                     }
                     let Record { key, body, .. } = index.get(&records);
                     let version = match step {
-                        // A stub can arrive before its successor, and hides the links that an edit keeps.
+                        // A stub can arrive before its successor, and hides the links that an edit
+                        // keeps.
                         Step::Edit(..) if *body == OpenedBody::Stub => {
                             pair[side].edit(key, Edit::new().body(text("edited")).links([]), at(second))
                         }

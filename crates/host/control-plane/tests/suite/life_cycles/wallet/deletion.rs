@@ -1,6 +1,7 @@
 //! Deletions while a wallet payment may be under way.
 //!
-//! The lapsed customer's data is due for deletion on day 92, and pending payments count for 42 days.
+//! The lapsed customer's data is due for deletion on day 92, and pending payments count for 42
+//! days.
 
 use testkit::evm_node::NodeFault;
 

@@ -109,7 +109,8 @@ async fn a_crowd_in_its_block_hides_no_payment() {
     }
 }
 
-/// Sends a payment behind a crowd and another in a later block, while the node refuses receipts with `http_status`.
+/// Sends a payment behind a crowd and another in a later block, while the node refuses receipts
+/// with `http_status`.
 async fn check_crowd_without_receipts(fault: NodeFault, http_status: u16, credited: usize) {
     let (mut world, node) = wallet_host().await;
     let user = User::new(1);

@@ -26,7 +26,8 @@ pub enum Step {
     Commit(Commit),
 }
 
-/// A step's place in the agenda. Postponed steps keep their order, because `first_due` is unchanged.
+/// A step's place in the agenda. Postponed steps keep their order, because `first_due` is
+/// unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot {
     due: Millis,

@@ -106,8 +106,8 @@ struct DeviceFacts {
     /// Whether the founder has made the account's removal. An engine may act on a removal shortly
     /// before it commits it.
     was_removed: bool,
-    /// Whether a stall or a freeze made a `who` miss its deadline. The protocol then treats the device as a
-    /// view-only link, with or without a move (04 §6.3).
+    /// Whether a stall or a freeze made a `who` miss its deadline. The protocol then treats the
+    /// device as a view-only link, with or without a move (04 §6.3).
     had_late_who: bool,
 }
 

@@ -147,7 +147,8 @@ impl Fixture {
         changed.or(self.space.read_key().copied())
     }
 
-    /// The number of access changes up to the one that introduces a read key. Zero for the first key.
+    /// The number of access changes up to the one that introduces a read key. Zero for the first
+    /// key.
     pub fn key_position(&self, read_key: Option<Did>) -> usize {
         let mut changes = self.changes.iter();
         let position =

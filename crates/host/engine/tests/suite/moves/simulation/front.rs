@@ -417,7 +417,8 @@ impl Socket {
         context.agenda.at(deadline, timer);
     }
 
-    /// Sends the relay's request to the owner, unless that request is already waiting for an answer.
+    /// Sends the relay's request to the owner, unless that request is already waiting for an
+    /// answer.
     fn request_admission(&mut self, owner: Option<usize>, context: &mut Context<'_>) {
         let request = self.relay.as_ref().and_then(Relay::request);
         if (self.connection.as_ref()).is_some_and(|connection| connection.request == request) {

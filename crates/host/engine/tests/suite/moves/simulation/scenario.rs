@@ -90,8 +90,8 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Schedules a run's actions. They come in bursts, so that failures interrupt exchanges, and with
-    /// pauses in which sockets park.
+    /// Schedules a run's actions. They come in bursts, so that failures interrupt exchanges, and
+    /// with pauses in which sockets park.
     pub fn plan(context: &mut Context<'_>) -> Scenario {
         context.agenda.at(0, Step::Scenario(Action::Assign));
         for device in 0..DEVICES {

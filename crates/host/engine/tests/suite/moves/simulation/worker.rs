@@ -550,7 +550,8 @@ impl Context<'_> {
     }
 }
 
-/// Injects [`Fault::NoAccessCheck`]: the engine's check passes, whatever the history says of the peer.
+/// Injects [`Fault::NoAccessCheck`]: the engine's check passes, whatever the history says of the
+/// peer.
 fn pass_as_founder(peer: &mut Peer, ticket: &mut Bytes, context: &Context<'_>) {
     let accounts = &context.fixture.accounts;
     let own = accounts[device_at(peer.address)].did.to_string();

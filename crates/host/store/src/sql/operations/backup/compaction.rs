@@ -40,10 +40,11 @@ const REPLACED_SEGMENTS: &str = "SELECT g.writer, g.counter, g.name
     FROM spaces s INNER JOIN replaced_segments g ON g.space = s.space
     WHERE s.id = $1 ORDER BY g.writer, g.counter, g.name";
 
-/// Selects whether compaction must list the segments of the space `$1` in the bucket. `$2` is the current
-/// lease's term. The result is true if `needs_listing` is set. A takeover also makes a listing necessary,
-/// but that column is not set until the new term creates its store writer. To cover this gap, the result is
-/// also true until the term has, or may inherit, a store writer whose writer marker is in the bucket.
+/// Selects whether compaction must list the segments of the space `$1` in the bucket. `$2` is the
+/// current lease's term. The result is true if `needs_listing` is set. A takeover also makes a
+/// listing necessary, but that column is not set until the new term creates its store writer. To
+/// cover this gap, the result is also true until the term has, or may inherit, a store writer whose
+/// writer marker is in the bucket.
 const NEEDS_LISTING: &str = concat!(
     "SELECT needs_listing OR NOT coalesce(CASE WHEN w.term = requested.term THEN w.announced ELSE ",
     may_inherit_writer!(),
@@ -54,9 +55,9 @@ const NEEDS_LISTING: &str = concat!(
 
 /// Rewriting segments (05 §16.4).
 impl Store {
-    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest first. A
-    /// space needs compaction after a body was dropped, after many small segments were written, or if an
-    /// earlier owner of its shard may have left unrecorded segments.
+    /// Returns at most `limit` spaces that have needed compaction for at least `min_age`, oldest
+    /// first. A space needs compaction after a body was dropped, after many small segments were
+    /// written, or if an earlier owner of its shard may have left unrecorded segments.
     pub fn spaces_to_compact(
         &self,
         shard: Shard,
@@ -70,8 +71,8 @@ impl Store {
         })
     }
 
-    /// Whether the space's segments in the bucket may differ from their rows in the database. That is the
-    /// case after a takeover or a restore, and when a scrub has found a difference.
+    /// Whether the space's segments in the bucket may differ from their rows in the database. That
+    /// is the case after a takeover or a restore, and when a scrub has found a difference.
     /// [`Self::mark_compacted`] clears this state.
     pub fn needs_listing<'a>(
         &'a self,
@@ -96,7 +97,8 @@ impl Store {
         )
     }
 
-    /// Returns stripped versions ([`Store::strip`](crate::Store::strip)) that a segment may still contain.
+    /// Returns stripped versions ([`Store::strip`](crate::Store::strip)) that a segment may still
+    /// contain.
     pub fn removed_versions<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("removed_versions", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -130,8 +132,9 @@ impl Store {
         })
     }
 
-    /// Records that compaction has deleted the space's replaced segments from the bucket. The space stays
-    /// queued for compaction if more bodies were dropped or versions stripped while the compaction ran.
+    /// Records that compaction has deleted the space's replaced segments from the bucket. The space
+    /// stays queued for compaction if more bodies were dropped or versions stripped while the
+    /// compaction ran.
     pub fn mark_compacted<'a>(
         &'a self,
         lease: &'a Lease,

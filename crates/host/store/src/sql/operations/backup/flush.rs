@@ -20,8 +20,8 @@ use crate::sql::operations::spaces::lifecycle::select_spaces;
 use crate::sql::row::{FromRow, Row, impl_from_row, required};
 use crate::sql::states::file_is;
 
-/// An SQL condition: whether the space `s` must have a metadata backup, because it is hosted or something
-/// references it.
+/// An SQL condition: whether the space `s` must have a metadata backup, because it is hosted or
+/// something references it.
 macro_rules! is_referenced {
     () => {
         concat!(
@@ -50,11 +50,11 @@ pub(crate) const PENDING_METADATA_OF_SHARD: &str = select_pending_metadata!(
 const PENDING_METADATA_OF_SPACE: &str =
     select_pending_metadata!("s.id = $1 AND s.backup_revision <> s.revision");
 
-/// Marks the metadata backup of the space `$1` as out of date, if the space's revision is above `$2`. A
-/// worker runs this statement when it has written the backup at revision `$2` and then finds its lease
-/// lost. That write may have overwritten a newer backup, so the shard's current owner must write the backup
-/// again. With SQLite there is only one worker, so no other worker can have written a newer backup, and the
-/// statement is empty.
+/// Marks the metadata backup of the space `$1` as out of date, if the space's revision is above
+/// `$2`. A worker runs this statement when it has written the backup at revision `$2` and then
+/// finds its lease lost. That write may have overwritten a newer backup, so the shard's current
+/// owner must write the backup again. With SQLite there is only one worker, so no other worker can
+/// have written a newer backup, and the statement is empty.
 const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     postgres: "WITH outdated AS (
             UPDATE spaces SET revision = revision + 1 WHERE id = $1 AND revision > $2
@@ -64,16 +64,16 @@ const INVALIDATE_METADATA: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
-/// Selects the spaces of the shard `$1` that have unflushed versions. Retained spaces are included, because
-/// a restore can recover their versions only if those were flushed to the bucket.
+/// Selects the spaces of the shard `$1` that have unflushed versions. Retained spaces are included,
+/// because a restore can recover their versions only if those were flushed to the bucket.
 pub(crate) const TO_FLUSH: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND deleting_since IS NULL AND unflushed_since IS NOT NULL
     ORDER BY unflushed_since, space LIMIT $2";
 
-/// Selects the [`BackupLag`] of the shards `$1`. For each shard, the statement reads the oldest pending
-/// flush, compaction and file fetch, each as the first entry of an index. It also counts up to `$2` files
-/// to fetch. The `LIMIT` clauses in the subqueries make Postgres use an index for each space's files. On
-/// SQLite, every space is in shard 0.
+/// Selects the [`BackupLag`] of the shards `$1`. For each shard, the statement reads the oldest
+/// pending flush, compaction and file fetch, each as the first entry of an index. It also counts up
+/// to `$2` files to fetch. The `LIMIT` clauses in the subqueries make Postgres use an index for
+/// each space's files. On SQLite, every space is in shard 0.
 pub(crate) const LAG: Sql = Sql::PerDatabase {
     postgres: concat!(
         "WITH requested AS MATERIALIZED (SELECT unnest($1::integer[]) AS shard)
@@ -142,8 +142,8 @@ pub(crate) const LAG: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Selects the [`FlushBacklog`] of the space `$1`. During a restore, versions that were read from the
-/// bucket are not part of the backlog.
+/// Selects the [`FlushBacklog`] of the space `$1`. During a restore, versions that were read from
+/// the bucket are not part of the backlog.
 const BACKLOG: Sql = Sql::PerDatabase {
     postgres: "SELECT v.no AS first,
             (SELECT version FROM flush_queue WHERE space = s.space
@@ -243,8 +243,8 @@ impl Store {
         })
     }
 
-    /// Returns the backup lag of `shards`. The number of files to fetch is counted only up to `max_files`.
-    /// Apart from that count, the query's cost does not grow with the backlog.
+    /// Returns the backup lag of `shards`. The number of files to fetch is counted only up to
+    /// `max_files`. Apart from that count, the query's cost does not grow with the backlog.
     pub fn backup_lag<'a>(
         &'a self,
         shards: &'a [Shard],
@@ -257,9 +257,10 @@ impl Store {
         })
     }
 
-    /// Returns the space's unflushed versions in commit order, up to a total of `max_bytes`. The first
-    /// version is returned even if it is larger. Some versions may be [damaged](StoredVersion::is_damaged),
-    /// so a flush must call [`Store::versions_to_flush`] instead, which leaves those out.
+    /// Returns the space's unflushed versions in commit order, up to a total of `max_bytes`. The
+    /// first version is returned even if it is larger. Some versions may be
+    /// [damaged](StoredVersion::is_damaged), so a flush must call [`Store::versions_to_flush`]
+    /// instead, which leaves those out.
     pub fn unflushed_versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -276,8 +277,8 @@ impl Store {
         })
     }
 
-    /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so that
-    /// they do not block the intact ones. Calls `on_damage` before removing any.
+    /// Like [`Store::unflushed_versions`], but takes damaged versions out of the flush queue, so
+    /// that they do not block the intact ones. Calls `on_damage` before removing any.
     pub fn versions_to_flush<'a>(
         &'a self,
         lease: &'a Lease,
@@ -293,8 +294,8 @@ impl Store {
                     .bulk_reads()
                     .unflushed_versions(space, max_bytes)
                     .await?;
-                // Identify the damaged versions by row number and not by id, because the damage may be in
-                // the id.
+                // Identify the damaged versions by row number and not by id, because the damage may
+                // be in the id.
                 let damaged = numbered.iter().filter(|(_, version)| version.is_damaged());
                 let damaged: Vec<i64> = damaged.map(|(no, _)| *no).collect();
                 if damaged.is_empty() {
@@ -309,8 +310,8 @@ impl Store {
         })
     }
 
-    /// Returns the row numbers of a space's first and last unflushed version, and the size of the first,
-    /// without reading the versions' contents. Returns `None` if every version is flushed.
+    /// Returns the row numbers of a space's first and last unflushed version, and the size of the
+    /// first, without reading the versions' contents. Returns `None` if every version is flushed.
     pub fn flush_backlog<'a>(
         &'a self,
         space: &'a ContentId,
@@ -323,9 +324,9 @@ impl Store {
     }
 
     /// Returns the space's store writer for this lease's term. After a
-    /// [handover](Self::hand_over_leases), the term inherits the previous term's store writer, unless a
-    /// bucket request of that term may still take effect. A term that has no store writer and inherits
-    /// none gets a new one with the id `new_id`.
+    /// [handover](Self::hand_over_leases), the term inherits the previous term's store writer,
+    /// unless a bucket request of that term may still take effect. A term that has no store writer
+    /// and inherits none gets a new one with the id `new_id`.
     pub fn store_writer<'a>(
         &'a self,
         lease: &'a Lease,

@@ -1,6 +1,6 @@
-//! Quarantined copies, which are the former rows of a space that is being rebuilt. The restore of the
-//! space reads these rows as well as the bucket, so a rebuild loses no version that is intact in either
-//! place.
+//! Quarantined copies, which are the former rows of a space that is being rebuilt. The restore of
+//! the space reads these rows as well as the bucket, so a rebuild loses no version that is intact
+//! in either place.
 
 use minca_record::content_id::ContentId;
 use minca_record::hash::sha256;
@@ -31,16 +31,16 @@ const PAGE_VERSIONS: usize = 20_000;
 const BATCH_VERSIONS: usize = 1_000;
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// Turns the space with the number `$1` into a quarantined copy with the id `$2`. Other tables refer to
-/// the space by number, so changing its id moves all of its rows at once.
+/// Turns the space with the number `$1` into a quarantined copy with the id `$2`. Other tables
+/// refer to the space by number, so changing its id moves all of its rows at once.
 const MOVE_TO_QUARANTINE: &str = "UPDATE spaces
     SET id = $2, quarantine_of = id, is_hosted = false, backup_revision = revision,
         unflushed_since = NULL
     WHERE space = $1";
 
-/// Moves the list of stripped versions from the quarantined copy with the number `$1` to the rebuilt space
-/// with the id `$2`. The restore needs the list to skip those versions, because segments that have yet to
-/// be compacted still contain them.
+/// Moves the list of stripped versions from the quarantined copy with the number `$1` to the
+/// rebuilt space with the id `$2`. The restore needs the list to skip those versions, because
+/// segments that have yet to be compacted still contain them.
 const KEEP_REMOVED: &str = "UPDATE removed_versions SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1
         AND (SELECT true FROM versions v WHERE v.space = $1 AND same_id(v.id, removed_versions.id)) IS NULL";
@@ -49,8 +49,8 @@ const REMOVED_BEFORE_REBUILD: &str = "SELECT r.id
     FROM spaces s INNER JOIN removed_versions r ON r.space = s.space
     WHERE s.id = $1 AND EXISTS (SELECT 1 FROM spaces WHERE quarantine_of = $1)";
 
-/// Creates an empty space with the id `$2`, and schedules it for restore. Its settings and constitution are
-/// copied from the row of `spaces` with the number `$1`.
+/// Creates an empty space with the id `$2`, and schedules it for restore. Its settings and
+/// constitution are copied from the row of `spaces` with the number `$1`.
 const RECREATE: Sql = Sql::PerDatabase {
     postgres: "WITH created AS (
             INSERT INTO spaces (id, shard, is_hosted, by_operator, is_unclaimed, is_carry_space,
@@ -73,9 +73,9 @@ const RECREATE: Sql = Sql::PerDatabase {
         FROM spaces WHERE space = $1",
 };
 
-/// Raises the revision of the space with the number `$1` to the revision of its tombstone, which has the
-/// key `$2`. Changes no row if the revision is already that high. The statement also marks the space as
-/// unclaimed, which means that no subscription has referenced it since its restore.
+/// Raises the revision of the space with the number `$1` to the revision of its tombstone, which
+/// has the key `$2`. Changes no row if the revision is already that high. The statement also marks
+/// the space as unclaimed, which means that no subscription has referenced it since its restore.
 const RAISE_TO_TOMBSTONE: &str = "UPDATE spaces
     SET revision = (SELECT t.revision FROM tombstones t WHERE t.digest = $2), is_unclaimed = true
     WHERE space = $1 AND revision < (SELECT t.revision FROM tombstones t WHERE t.digest = $2)";
@@ -85,8 +85,9 @@ const CLEAR_REFERENCES: &str = "UPDATE spaces
         last_payer = NULL
     WHERE space = $1";
 
-/// Moves the store writers from the quarantined copy `$1` to the new space `$2`. The new space needs these
-/// rows to recognize the host's own objects in the bucket if the writer markers are lost.
+/// Moves the store writers from the quarantined copy `$1` to the new space `$2`. The new space
+/// needs these rows to recognize the host's own objects in the bucket if the writer markers are
+/// lost.
 const KEEP_WRITERS: &str =
     "UPDATE store_writers SET space = (SELECT space FROM spaces WHERE id = $2)
     WHERE space = $1";
@@ -98,19 +99,20 @@ pub(crate) const DELETE_COPIES: &str = "UPDATE spaces
 const NEXT_COPY: &str = "SELECT space FROM spaces
     WHERE quarantine_of = $1 AND deleting_since IS NULL AND space > $2 ORDER BY space LIMIT 1";
 
-/// Selects true if a quarantined copy of the space `$1` had more versions than the rebuilt space has stored
-/// or stripped. The copy's number of versions is recorded twice: in `spaces.versions`, and in the item counts
-/// of its collections. The statement uses the lower number, because damage may have raised the other.
+/// Selects true if a quarantined copy of the space `$1` had more versions than the rebuilt space
+/// has stored or stripped. The copy's number of versions is recorded twice: in `spaces.versions`,
+/// and in the item counts of its collections. The statement uses the lower number, because damage
+/// may have raised the other.
 const HAS_FEWER_VERSIONS: &str = "SELECT true FROM spaces s INNER JOIN spaces q ON q.quarantine_of = s.id
     WHERE s.id = $1 AND q.deleting_since IS NULL
         AND least(q.versions, (SELECT coalesce(sum(items), 0) FROM collections WHERE space = q.space))
             > s.versions + (SELECT count(*) FROM removed_versions WHERE space = s.space)
     LIMIT 1";
 
-/// Compares a page of the quarantined copy `$2` with the rebuilt space `$1`. For up to `$4` versions with
-/// numbers above `$3`, selects the number, the size, and whether the rebuilt space has the version. If the
-/// rebuilt space has only a stub, the version counts as present only if it needs no body, or if the copy
-/// has no body either.
+/// Compares a page of the quarantined copy `$2` with the rebuilt space `$1`. For up to `$4`
+/// versions with numbers above `$3`, selects the number, the size, and whether the rebuilt space
+/// has the version. If the rebuilt space has only a stub, the version counts as present only if it
+/// needs no body, or if the copy has no body either.
 const COMPARE: &str = "SELECT q.no, q.stub_bytes + q.body_bytes, coalesce((
         SELECT q.body IS NULL OR v.body IS NOT NULL OR v.deleted OR NOT v.retain AND coalesce(
             (SELECT r.current <> v.no FROM records r WHERE r.space = v.space AND r.key = v.key), true)
@@ -139,8 +141,8 @@ const VERSIONS: Sql = Sql::PerDatabase {
     sqlite: select_versions!("+v.space = $1 AND v.no IN (SELECT value FROM json_each($2))"),
 };
 
-/// Selects the versions that a quarantined copy of the space `$1` has and the space itself lacks. An export
-/// of the space reads them.
+/// Selects the versions that a quarantined copy of the space `$1` has and the space itself lacks.
+/// An export of the space reads them.
 pub(crate) const UNRESTORED: &str =
     "SELECT q.id, c.name, q.key, q.envelope, n.bytes, q.body, q.body_bytes
     FROM spaces s INNER JOIN spaces former ON former.quarantine_of = s.id
@@ -172,9 +174,9 @@ impl Store {
         })
     }
 
-    /// Schedules a full restore of a kept space. The space's current rows become a quarantined copy: they
-    /// move to a made-up space id that is not hosted. They stay there until a scrub finds that the restored
-    /// space has all of their versions.
+    /// Schedules a full restore of a kept space. The space's current rows become a quarantined
+    /// copy: they move to a made-up space id that is not hosted. They stay there until a scrub
+    /// finds that the restored space has all of their versions.
     pub fn quarantine<'a>(&'a self, lease: &'a Lease, space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("quarantine", "maintenance").with_kind(Space);
         self.run(op, async move {
@@ -184,11 +186,11 @@ impl Store {
         })
     }
 
-    /// Replaces the rows of a space that was erased and then hosted again, if the database still has the
-    /// rows from before the erasure. Such rows have a lower revision than the space's tombstone. This
-    /// method quarantines those rows and schedules the space for restore. Deleting a quarantined copy
-    /// deletes nothing in the bucket, so the space's newer objects there are safe. Returns true if the rows
-    /// were from before the erasure, and false if nothing changed.
+    /// Replaces the rows of a space that was erased and then hosted again, if the database still
+    /// has the rows from before the erasure. Such rows have a lower revision than the space's
+    /// tombstone. This method quarantines those rows and schedules the space for restore. Deleting
+    /// a quarantined copy deletes nothing in the bucket, so the space's newer objects there are
+    /// safe. Returns true if the rows were from before the erasure, and false if nothing changed.
     pub fn restore_after_erasure<'a>(
         &'a self,
         lease: &'a Lease,
@@ -218,10 +220,10 @@ impl Store {
         })
     }
 
-    /// Returns the stripped versions that the restore after [`Store::quarantine`] must skip. The result is
-    /// empty if the space has no quarantined copy, as in a restore after a database rollback. Such a
-    /// restore must not skip stripped versions, because a device may have sent them again after they were
-    /// stripped.
+    /// Returns the stripped versions that the restore after [`Store::quarantine`] must skip. The
+    /// result is empty if the space has no quarantined copy, as in a restore after a database
+    /// rollback. Such a restore must not skip stripped versions, because a device may have sent
+    /// them again after they were stripped.
     pub fn removed_before_rebuild<'a>(
         &'a self,
         space: &'a ContentId,
@@ -232,9 +234,10 @@ impl Store {
         })
     }
 
-    /// Returns the next versions, in commit order, that a quarantined copy has and the rebuilt space lacks,
-    /// and advances `cursor`. Damaged versions are left out, so an empty list does not mean that all
-    /// versions have been read. Returns `None` once all quarantined copies have been read.
+    /// Returns the next versions, in commit order, that a quarantined copy has and the rebuilt
+    /// space lacks, and advances `cursor`. Damaged versions are left out, so an empty list does not
+    /// mean that all versions have been read. Returns `None` once all quarantined copies have been
+    /// read.
     pub fn next_quarantined<'a>(
         &'a self,
         space: &'a ContentId,
@@ -262,8 +265,8 @@ impl Store {
         })
     }
 
-    /// Compares the next page of quarantined versions with the space, and queues the missing ones in
-    /// `cursor`. Returns false once all copies are compared.
+    /// Compares the next page of quarantined versions with the space, and queues the missing ones
+    /// in `cursor`. Returns false once all copies are compared.
     async fn compare_page(
         &self,
         space: &ContentId,
@@ -297,8 +300,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Whether a rebuilt space has fewer versions than it had before the rebuild, according to the counters
-    /// of its quarantined copies. Stripped versions do not count as missing.
+    /// Whether a rebuilt space has fewer versions than it had before the rebuild, according to the
+    /// counters of its quarantined copies. Stripped versions do not count as missing.
     pub fn has_fewer_versions_than_before<'a>(
         &'a self,
         space: &'a ContentId,
@@ -334,13 +337,13 @@ async fn move_to_quarantine(
     tx.execute(KEEP_REMOVED, &[&number, space]).await?;
     tx.execute(KEEP_WRITERS, &[&number, space]).await?;
     tx.execute(CLEAR_REFERENCES, &[&number]).await?;
-    // Recompute whether the new row is hosted. It was created as hosted, but the space may have lost its
-    // last reference just before this transaction.
+    // Recompute whether the new row is hosted. It was created as hosted, but the space may have
+    // lost its last reference just before this transaction.
     hosting_state::recompute_locked(tx, &[*space]).await
 }
 
-/// Returns the made-up space id for a quarantined copy of `space`, whose row has the number `number`. The
-/// id belongs to the same shard as `space`, and is not the hash of any constitution.
+/// Returns the made-up space id for a quarantined copy of `space`, whose row has the number
+/// `number`. The id belongs to the same shard as `space`, and is not the hash of any constitution.
 fn quarantine_id(space: &ContentId, number: i64) -> ContentId {
     let input = [&space.digest()[..], &number.to_be_bytes(), b"quarantine"].concat();
     let mut digest = sha256(&input);

@@ -23,10 +23,11 @@ use crate::sql::transaction::Transaction;
 
 const SCRUB_PROPERTY: &str = "record_scrub";
 
-/// Queues the backup of the revision `$2` of the host record `$1`, or the deletion of its backup if `$4` is
-/// true. The column `backup_revision` is the revision that the bucket has, and a new row takes it from
-/// `$3`. An existing row keeps its `backup_revision`, because its backup is still pending and so the bucket
-/// has not changed. If `$3` is NULL, the column is cleared in either case.
+/// Queues the backup of the revision `$2` of the host record `$1`, or the deletion of its backup if
+/// `$4` is true. The column `backup_revision` is the revision that the bucket has, and a new row
+/// takes it from `$3`. An existing row keeps its `backup_revision`, because its backup is still
+/// pending and so the bucket has not changed. If `$3` is NULL, the column is cleared in either
+/// case.
 const QUEUE: &str = "INSERT INTO pending_backups (key, revision, backup_revision, is_deletion)
     VALUES ($1, $2, $3, $4)
     ON CONFLICT (key) DO UPDATE SET revision = excluded.revision, is_deletion = excluded.is_deletion,
@@ -63,8 +64,9 @@ pub(crate) const PENDING_BY_KEYS: &str = "SELECT p.key, p.revision, p.is_deletio
 pub(crate) const TOMBSTONES: &str = "SELECT t.digest, t.revision
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN tombstones t ON t.digest = requested.id";
 
-/// Returns the statement that selects the rows of the records `$1`. The last column, `requested_id`,
-/// holds the requested id. The earlier columns are those that the kind's type decodes.
+/// Returns the statement that selects the rows of the records `$1`. The last column,
+/// `requested_id`, holds the requested id. The earlier columns are those that the kind's type
+/// decodes.
 pub(crate) fn select_rows(kind: RecordKind) -> &'static str {
     match kind {
         RecordKind::Decision => {
@@ -176,7 +178,8 @@ impl Store {
     }
 
     /// Whether the backstop still has to compare host records with their backups. While it has to,
-    /// the database may lack ledger entries, and any record that a stale listing hid from a restore.
+    /// the database may lack ledger entries, and any record that a stale listing hid from a
+    /// restore.
     pub async fn is_backstop_pending(&self) -> StoreResult<bool> {
         Ok(self.host_property(BACKSTOP_PROGRESS).await?.is_some())
     }
@@ -208,8 +211,8 @@ impl Store {
     }
 
     /// Records that the bucket now has `revision` of a host record or, if `kind` is a deletion, the
-    /// tombstone for that revision. If the record has changed again in the meantime, the backup of that
-    /// change stays pending.
+    /// tombstone for that revision. If the record has changed again in the meantime, the backup of
+    /// that change stays pending.
     pub fn mark_backed_up<'a>(
         &'a self,
         key: &'a RecordKey,
@@ -227,8 +230,8 @@ impl Store {
         })
     }
 
-    /// Returns the revision at which this host last deleted a record. The record may exist again, at a
-    /// higher revision.
+    /// Returns the revision at which this host last deleted a record. The record may exist again,
+    /// at a higher revision.
     pub fn deleted_revision<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, Option<u64>> {
         self.run(operation("deleted_revision"), async move {
             self.read_optional(TOMBSTONE, &[&digest(key)]).await
@@ -249,8 +252,8 @@ impl Store {
         })
     }
 
-    /// Returns the ids of at most `limit` records of one kind that follow the id `after`. No record is
-    /// decoded, so a damaged row cannot fail the page.
+    /// Returns the ids of at most `limit` records of one kind that follow the id `after`. No record
+    /// is decoded, so a damaged row cannot fail the page.
     pub fn record_ids<'a>(
         &'a self,
         kind: RecordKind,
@@ -316,8 +319,8 @@ impl Store {
     }
 }
 
-/// Queues the backup of a host record's new `revision`. `replaces` is the record's previous revision, or
-/// `None` for a new record.
+/// Queues the backup of a host record's new `revision`. `replaces` is the record's previous
+/// revision, or `None` for a new record.
 pub(in crate::sql) async fn queue_backup(
     tx: &mut Transaction<'_>,
     key: &RecordKey,
@@ -328,7 +331,8 @@ pub(in crate::sql) async fn queue_backup(
     tx.execute(QUEUE, params).await.map(drop)
 }
 
-/// Leaves a tombstone for a record that was deleted at `revision`, and queues its backup's deletion.
+/// Leaves a tombstone for a record that was deleted at `revision`, and queues its backup's
+/// deletion.
 pub(in crate::sql) async fn queue_deletion(
     tx: &mut Transaction<'_>,
     key: &RecordKey,
@@ -353,8 +357,8 @@ pub(in crate::sql) fn digest(key: &RecordKey) -> [u8; 32] {
     sha256(key.to_string().as_bytes())
 }
 
-/// [`Store::deleted_revision`] for many records, within a transaction. The map's keys are the records'
-/// digests.
+/// [`Store::deleted_revision`] for many records, within a transaction. The map's keys are the
+/// records' digests.
 pub(in crate::sql) async fn deleted_revisions(
     tx: &mut Transaction<'_>,
     keys: &[RecordKey],
@@ -379,8 +383,8 @@ fn decode_row(kind: RecordKind, row: Row) -> StoreResult<RecordRow> {
     })
 }
 
-/// Decodes rows of `pending_backups`. Skips the records of unknown kinds, which a newer release may have
-/// queued.
+/// Decodes rows of `pending_backups`. Skips the records of unknown kinds, which a newer release may
+/// have queued.
 fn parse_pending(rows: Vec<Row>) -> StoreResult<Vec<PendingBackup>> {
     let mut pending = Vec::new();
     for row in rows {

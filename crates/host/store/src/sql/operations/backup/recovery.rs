@@ -1,5 +1,6 @@
-//! Detects a database rollback and recovers from it. The *watermark* is the row that records the database's
-//! position in its history: the checkpoint, and an *epoch* that each recovery increments.
+//! Detects a database rollback and recovers from it. The *watermark* is the row that records the
+//! database's position in its history: the checkpoint, and an *epoch* that each recovery
+//! increments.
 
 use std::collections::HashSet;
 
@@ -27,19 +28,19 @@ pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS
 const ADVANCE: &str =
     "UPDATE watermark SET checkpoint = checkpoint + 1 WHERE one RETURNING checkpoint";
 
-/// Starts a rollback recovery: increments the epoch (the count of recoveries) if it is still `$1`, and
-/// raises the checkpoint to at least `$2`. The statement is an upsert so that it fails without the primary
-/// key, which `pg_restore` creates only after loading the data. While a dump is only half loaded, the key
-/// is missing, so the statement fails and no recovery begins.
+/// Starts a rollback recovery: increments the epoch (the count of recoveries) if it is still `$1`,
+/// and raises the checkpoint to at least `$2`. The statement is an upsert so that it fails without
+/// the primary key, which `pg_restore` creates only after loading the data. While a dump is only
+/// half loaded, the key is missing, so the statement fails and no recovery begins.
 const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
     VALUES (true, $2, $1 + 1, true)
     ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
         checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
     WHERE w.epoch = $1";
 
-/// Revokes all leases. Each shard's next owner gets a new term, and with it new store writers, so it cannot
-/// reuse the name of a segment that was written before the rollback. The condition `shard >= 0` makes
-/// Postgres lock the rows in shard order, as heartbeats do.
+/// Revokes all leases. Each shard's next owner gets a new term, and with it new store writers, so
+/// it cannot reuse the name of a segment that was written before the rollback. The condition
+/// `shard >= 0` makes Postgres lock the rows in shard order, as heartbeats do.
 const REVOKE_LEASES: &str =
     "UPDATE leases SET holder = NULL, writer_term = term + 1 WHERE shard >= 0";
 
@@ -94,14 +95,14 @@ pub(crate) fn update_stale_statement<'a>(backups: &'a [&'a BackedUpSpace]) -> Li
 
 /// The store operations that detect a rollback and recover from it.
 impl Store {
-    /// Returns the rollback detector, which remembers the highest committed counters that this store has
-    /// seen.
+    /// Returns the rollback detector, which remembers the highest committed counters that this
+    /// store has seen.
     pub fn detector(&self) -> &RollbackDetector {
         self.backend.detector()
     }
 
-    /// Reads the database's position in its history: its checkpoint, its count of rollback recoveries (the
-    /// epoch), and whether a recovery is in progress.
+    /// Reads the database's position in its history: its checkpoint, its count of rollback
+    /// recoveries (the epoch), and whether a recovery is in progress.
     pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
         let op = Operation::new("watermark", "recovery");
         self.run(op, async move {
@@ -111,8 +112,8 @@ impl Store {
         })
     }
 
-    /// Compares the database's counters with the highest values that this store has seen. If the database
-    /// was rolled back, the rollback detector records that, and this method fails.
+    /// Compares the database's counters with the highest values that this store has seen. If the
+    /// database was rolled back, the rollback detector records that, and this method fails.
     pub fn check_counters(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("check_counters", "recovery");
         self.run(op, async move {
@@ -132,9 +133,10 @@ impl Store {
         })
     }
 
-    /// Starts the recovery from a rollback: increments the database's epoch (its count of recoveries),
-    /// raises the checkpoint to at least `checkpoint` and revokes all leases. Does nothing if the epoch is
-    /// no longer `epoch`, which means that another process has started the recovery.
+    /// Starts the recovery from a rollback: increments the database's epoch (its count of
+    /// recoveries), raises the checkpoint to at least `checkpoint` and revokes all leases. Does
+    /// nothing if the epoch is no longer `epoch`, which means that another process has started the
+    /// recovery.
     pub fn begin_recovery(&self, epoch: u64, checkpoint: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("begin_recovery", "recovery");
         self.run(op, async move {
@@ -146,8 +148,8 @@ impl Store {
         })
     }
 
-    /// Schedules the next `limit` spaces for restore, and cancels their pending segment deletions. A
-    /// space's priority is the time of its last write. Repeating a page is safe.
+    /// Schedules the next `limit` spaces for restore, and cancels their pending segment deletions.
+    /// A space's priority is the time of its last write. Repeating a page is safe.
     ///
     /// `leases` must have the lease of every shard. `after` is the previous page, if there is one.
     pub fn invalidate_spaces<'a>(
@@ -198,9 +200,9 @@ impl Store {
         })
     }
 
-    /// Updates the rows of those `spaces` whose metadata backup is newer than the row. Returns the updated
-    /// spaces whose rows are marked for deletion. The caller can give such a space a new row with
-    /// [`Store::quarantine`](crate::Store::quarantine).
+    /// Updates the rows of those `spaces` whose metadata backup is newer than the row. Returns the
+    /// updated spaces whose rows are marked for deletion. The caller can give such a space a new
+    /// row with [`Store::quarantine`](crate::Store::quarantine).
     ///
     /// `leases` must have the lease of each space's shard.
     pub fn update_stale_spaces<'a>(
@@ -241,7 +243,8 @@ impl Store {
         leases: &[Lease],
         spaces: &[ContentId],
     ) -> StoreResult<Transaction<'_>> {
-        // Postgres takes a lock for each lease, so leave out the shards that have none of the spaces.
+        // Postgres takes a lock for each lease, so leave out the shards that have none of the
+        // spaces.
         let mut shards: HashSet<_> = spaces.iter().map(|space| self.shard_of(space).0).collect();
         let mut leases = leases.to_vec();
         leases.retain(|lease| shards.remove(&lease.shard.0));
@@ -256,8 +259,8 @@ impl Store {
         Transaction::begin(self, TransactionKind::ChangeReferences, Some(fence)).await
     }
 
-    /// Marks a rollback recovery as finished. `epoch` is the number that the recovery gave the database.
-    /// Does nothing if a later recovery has begun.
+    /// Marks a rollback recovery as finished. `epoch` is the number that the recovery gave the
+    /// database. Does nothing if a later recovery has begun.
     pub fn finish_recovery(&self, epoch: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("finish_recovery", "recovery");
         self.run(op, async move {

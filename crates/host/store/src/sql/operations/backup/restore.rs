@@ -14,9 +14,9 @@ use crate::sql::operations::spaces::tombstones;
 use crate::sql::param::{Params, Repeated, column};
 use crate::sql::transaction::Transaction;
 
-/// Inserts the rows of unknown spaces, and schedules them for restore. If `$2` is true, also schedules
-/// the kept spaces that already have rows. Affects one row per scheduled space. A space that is already
-/// scheduled keeps its priority if that is higher.
+/// Inserts the rows of unknown spaces, and schedules them for restore. If `$2` is true, also
+/// schedules the kept spaces that already have rows. Affects one row per scheduled space. A space
+/// that is already scheduled keeps its priority if that is higher.
 const SCHEDULE: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, is_unclaimed, pass_key,
@@ -66,7 +66,8 @@ pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
     SELECT space, no, clock_timestamp() FROM selected WHERE true
     ON CONFLICT (space, version) DO NOTHING";
 
-/// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease terms.
+/// Marks a space as restored, and queues a compaction to clean up the segments of earlier lease
+/// terms.
 const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_listing = true,
         needs_compaction_since = clock_timestamp(),
         restored_at = extract(epoch FROM now())::bigint, restored_versions = versions,
@@ -85,11 +86,11 @@ impl Store {
         })
     }
 
-    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for restore,
-    /// atomically. Until a space is restored, versions read from the bucket
-    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a row is left
-    /// unchanged, unless it is a kept space and `selection` includes those. Returns the number of spaces
-    /// scheduled.
+    /// Hosts spaces of the lease's shard that were found in the bucket, and schedules them for
+    /// restore, atomically. Until a space is restored, versions read from the bucket
+    /// ([`in_bucket`](rows::Batch::in_bucket)) are not flushed. A space that already has a row is
+    /// left unchanged, unless it is a kept space and `selection` includes those. Returns the number
+    /// of spaces scheduled.
     pub fn schedule_restores<'a>(
         &'a self,
         lease: &'a Lease,
@@ -161,9 +162,9 @@ impl Store {
         })
     }
 
-    /// Records that a segment still contains the bodies of `versions`, although the database has dropped
-    /// those bodies. Call this method before recording the segment, so that compaction rewrites the
-    /// segment.
+    /// Records that a segment still contains the bodies of `versions`, although the database has
+    /// dropped those bodies. Call this method before recording the segment, so that compaction
+    /// rewrites the segment.
     pub fn record_dropped_bodies<'a>(
         &'a self,
         lease: &'a Lease,
@@ -179,9 +180,9 @@ impl Store {
         })
     }
 
-    /// Records that a space's restore is complete. Flushing then resumes for the restored versions that are
-    /// in none of the segments that the database has recorded. `unrestorable` has the names of the segments
-    /// that were read, but whose versions could not all be stored.
+    /// Records that a space's restore is complete. Flushing then resumes for the restored versions
+    /// that are in none of the segments that the database has recorded. `unrestorable` has the
+    /// names of the segments that were read, but whose versions could not all be stored.
     pub fn mark_restored<'a>(
         &'a self,
         lease: &'a Lease,
@@ -198,8 +199,9 @@ impl Store {
     }
 }
 
-/// Clears the `in_bucket` flags of the spaces' queued versions before another restore. The flag says that
-/// an earlier restore read the version from a segment, but that segment may be gone by now.
+/// Clears the `in_bucket` flags of the spaces' queued versions before another restore. The flag
+/// says that an earlier restore read the version from a segment, but that segment may be gone by
+/// now.
 pub(in crate::sql) async fn reset_in_bucket(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],

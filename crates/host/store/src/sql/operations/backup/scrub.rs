@@ -47,10 +47,10 @@ pub(crate) const COUNTERS: &str =
     INNER JOIN versions v ON v.space = q.space AND v.no = q.version
     WHERE s.id = $1 AND s.is_hosted";
 
-/// Selects whether the rows of the space `$1` contradict its counters, its references or each other. The
-/// check is a single statement, so concurrent commits cannot cause a false mismatch. A version with a
-/// malformed id or timestamp counts as missing. The byte counter of a space with over 100,000 versions is
-/// not checked, because no index has the versions' sizes.
+/// Selects whether the rows of the space `$1` contradict its counters, its references or each
+/// other. The check is a single statement, so concurrent commits cannot cause a false mismatch. A
+/// version with a malformed id or timestamp counts as missing. The byte counter of a space with
+/// over 100,000 versions is not checked, because no index has the versions' sizes.
 const LACKS_ROWS: &str = concat!(
     "SELECT ",
     lacks_sampled_rows!(),
@@ -90,8 +90,8 @@ pub(crate) const RUN_PAGE: &str = "SELECT first, items, sum, shallow FROM runs
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND collection = $2 AND first >= $3
     ORDER BY first LIMIT $4";
 
-/// Selects a page of a space's version ids. Postgres indexes only the first seven bytes of an id, so its
-/// statement filters and sorts by that prefix first.
+/// Selects a page of a space's version ids. Postgres indexes only the first seven bytes of an id,
+/// so its statement filters and sorts by that prefix first.
 pub(crate) const VERSION_IDS: Sql = Sql::PerDatabase {
     postgres: "SELECT id FROM versions WHERE space = (SELECT space FROM spaces WHERE id = $1)
             AND substr(id, 1, 7) >= substr($2, 1, 7) AND id > $2
@@ -112,8 +112,8 @@ const NEXT_SEGMENT: &str = "SELECT writer, counter, name, bytes, versions FROM s
     WHERE space = (SELECT space FROM spaces WHERE id = $1) AND (writer, counter) >= ($2, $3)
     ORDER BY writer, counter LIMIT 1";
 
-/// Selects the copies of the constitution of the space `$1` that are stored with its passes, and with its
-/// attachment as a carry space.
+/// Selects the copies of the constitution of the space `$1` that are stored with its passes, and
+/// with its attachment as a carry space.
 const CONSTITUTION_COPIES: &str = "SELECT constitution FROM carry_spaces WHERE carry_space = $1
     UNION SELECT constitution FROM passes WHERE space = $1";
 
@@ -127,8 +127,8 @@ pub(crate) const REQUEUE: &str = "WITH selected AS MATERIALIZED (
 
 /// Verifying spaces against the bucket, and repairing them.
 impl Store {
-    /// Returns the row of a hosted, suspended or retained space. Returns `None` if it is unknown or being
-    /// deleted.
+    /// Returns the row of a hosted, suspended or retained space. Returns `None` if it is unknown or
+    /// being deleted.
     pub fn kept_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<KeptSpace>> {
         let op = Operation::new("kept_space", "maintenance").with_kind(Read);
         self.run(
@@ -137,7 +137,8 @@ impl Store {
         )
     }
 
-    /// Returns the ids of at most `limit` kept spaces after `after`, ordered by the ids' binary form.
+    /// Returns the ids of at most `limit` kept spaces after `after`, ordered by the ids' binary
+    /// form.
     pub fn kept_spaces(
         &self,
         after: Option<ContentId>,
@@ -182,8 +183,8 @@ impl Store {
     }
 
     /// Whether the `ref_count` values of a space's files add up to the space's own count of file
-    /// references. If they do not, a file that looks unreferenced may be in use. Returns true if the space
-    /// is not a kept space.
+    /// references. If they do not, a file that looks unreferenced may be in use. Returns true if
+    /// the space is not a kept space.
     pub fn has_consistent_file_counts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("has_consistent_file_counts", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -193,8 +194,8 @@ impl Store {
         })
     }
 
-    /// Returns the space's first collection whose number in the database is at least `number`, or `None` if
-    /// there is no such collection.
+    /// Returns the space's first collection whose number in the database is at least `number`, or
+    /// `None` if there is no such collection.
     pub fn next_collection<'a>(
         &'a self,
         space: &'a ContentId,
@@ -206,7 +207,8 @@ impl Store {
         })
     }
 
-    /// Returns the first item and the sums of at most `limit` runs of a collection, beginning at `from`.
+    /// Returns the first item and the sums of at most `limit` runs of a collection, beginning at
+    /// `from`.
     pub fn run_page<'a>(
         &'a self,
         space: &'a ContentId,
@@ -225,7 +227,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` ids of a space's versions after `after`, ordered by the ids' binary form.
+    /// Returns at most `limit` ids of a space's versions after `after`, ordered by the ids' binary
+    /// form.
     pub fn version_ids<'a>(
         &'a self,
         space: &'a ContentId,
@@ -264,8 +267,8 @@ impl Store {
         })
     }
 
-    /// Whether the space has a row for this file, regardless of whether the file is stored, still to be
-    /// fetched or being deleted.
+    /// Whether the space has a row for this file, regardless of whether the file is stored, still
+    /// to be fetched or being deleted.
     pub fn knows_file<'a>(&'a self, space: &'a ContentId, id: &'a FileId) -> StoreFuture<'a, bool> {
         let op = Operation::new("knows_file", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -292,8 +295,8 @@ impl Store {
         })
     }
 
-    /// Returns the copies of a space's constitution that are stored with the passes for the space, and
-    /// with its attachment as a carry space.
+    /// Returns the copies of a space's constitution that are stored with the passes for the space,
+    /// and with its attachment as a carry space.
     pub fn constitution_copies<'a>(
         &'a self,
         space: &'a ContentId,
@@ -305,9 +308,9 @@ impl Store {
         })
     }
 
-    /// Replaces a space's damaged constitution with the one in `space`, which the caller must have verified
-    /// against the space id. Also replaces the stored read key with the one in `space`, but only if the
-    /// space's row is still at `revision`.
+    /// Replaces a space's damaged constitution with the one in `space`, which the caller must have
+    /// verified against the space id. Also replaces the stored read key with the one in `space`,
+    /// but only if the space's row is still at `revision`.
     pub fn restore_metadata<'a>(
         &'a self,
         lease: &'a Lease,
@@ -348,8 +351,8 @@ impl Store {
 impl FromRow for KeptSpace {
     fn from_row(row: Row) -> StoreResult<KeptSpace> {
         let split = |names: &str| names.split_whitespace().map(str::to_owned).collect();
-        // A negative counter means that the row is damaged. Decode its absolute value instead of failing,
-        // because a failure here would stop the scrub before it could find the damage.
+        // A negative counter means that the row is damaged. Decode its absolute value instead of
+        // failing, because a failure here would stop the scrub before it could find the damage.
         let counter = |name| row.get::<i64>(name).map(i64::unsigned_abs);
         Ok(KeptSpace {
             constitution: row.get::<Option<_>>("constitution")?.unwrap_or_default(),

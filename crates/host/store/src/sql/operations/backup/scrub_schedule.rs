@@ -1,8 +1,8 @@
 //! When each space is scrubbed, where its scrub resumes, and what it found.
 //!
-//! A scrub is identified by the second in which it began, and satisfies every request from an earlier
-//! second. A new request replaces the scrub in progress, and the later writes of the replaced scrub
-//! change nothing.
+//! A scrub is identified by the second in which it began, and satisfies every request from an
+//! earlier second. A new request replaces the scrub in progress, and the later writes of the
+//! replaced scrub change nothing.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -48,9 +48,9 @@ const RECORD_LISTING: &str = "INSERT INTO bucket_listings (shard, started_at, un
     VALUES ($1, $2, $3) ON CONFLICT (shard) DO UPDATE
     SET started_at = excluded.started_at, unknown_spaces = excluded.unknown_spaces";
 
-/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3` is true.
-/// `$rest` is appended to the statement. Both arguments may use `$1`, the time at which a scrub was
-/// requested.
+/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3`
+/// is true. `$rest` is appended to the statement. Both arguments may use `$1`, the time at which a
+/// scrub was requested.
 macro_rules! select_requested {
     ($columns:literal, $rest:literal) => {
         concat!(
@@ -73,9 +73,9 @@ const ACTIVITY: &str = select_requested!(
     LIMIT 1000"
 );
 
-/// Selects the findings of the scrubs that began after the time `$1` and have finished. At most 1,000 rows
-/// are selected, to bound the size of the response. Spaces that are still damaged come first, so that the
-/// limit drops them last.
+/// Selects the findings of the scrubs that began after the time `$1` and have finished. At most
+/// 1,000 rows are selected, to bound the size of the response. Spaces that are still damaged come
+/// first, so that the limit drops them last.
 const RESULTS: &str = select_requested!(
     "id, scrub_result",
     "AND scrubbed_at > $1 AND scrub_result IS NOT NULL ORDER BY skipped_scrubs IS NOT NULL, space LIMIT 1000"
@@ -83,8 +83,8 @@ const RESULTS: &str = select_requested!(
 
 /// The schedule of scrubs. Times are in seconds since 1970, by the database's clock.
 impl Store {
-    /// Returns at most `limit` kept spaces of a shard, each with the time at which its last scrub began
-    /// (seconds since 1970), oldest first. A new space counts as scrubbed when it was added.
+    /// Returns at most `limit` kept spaces of a shard, each with the time at which its last scrub
+    /// began (seconds since 1970), oldest first. A new space counts as scrubbed when it was added.
     pub fn spaces_to_scrub(
         &self,
         shard: Shard,
@@ -102,17 +102,18 @@ impl Store {
         self.run(op, async move { self.read_all(IN_SCRUB, &[]).await })
     }
 
-    /// Makes every space and every host record due for a scrub. Returns the time of the request, in seconds
-    /// since 1970.
+    /// Makes every space and every host record due for a scrub. Returns the time of the request, in
+    /// seconds since 1970.
     pub async fn request_scrub(&self) -> StoreResult<u64> {
         let now = self.database_clock().await?;
         self.set_milestone(Milestone::ScrubRequest, now).await?;
         Ok(now)
     }
 
-    /// Records that a scrub of a space begins at `started_at`, from the position `cursor`. The new scrub
-    /// replaces any unfinished one. If the space's last scrub is later than `due_since`, it is backdated to
-    /// `due_since`. Times are in seconds since 1970. Returns false if the space is not a kept space.
+    /// Records that a scrub of a space begins at `started_at`, from the position `cursor`. The new
+    /// scrub replaces any unfinished one. If the space's last scrub is later than `due_since`, it
+    /// is backdated to `due_since`. Times are in seconds since 1970. Returns false if the space is
+    /// not a kept space.
     pub fn begin_scrub<'a>(
         &'a self,
         space: &'a ContentId,
@@ -129,11 +130,11 @@ impl Store {
         })
     }
 
-    /// Tries to skip a space's scrub, and returns whether it was skipped. The caller computes `digest`, a
-    /// hash that shows whether the space has changed. The scrub is skipped if the last scrub found the
-    /// space intact with the same `digest`, and fewer than `max_skipped` scrubs have been skipped since.
-    /// The space then counts as scrubbed at `now`. Otherwise `digest` is recorded for the scrub that must
-    /// follow.
+    /// Tries to skip a space's scrub, and returns whether it was skipped. The caller computes
+    /// `digest`, a hash that shows whether the space has changed. The scrub is skipped if the last
+    /// scrub found the space intact with the same `digest`, and fewer than `max_skipped` scrubs
+    /// have been skipped since. The space then counts as scrubbed at `now`. Otherwise `digest` is
+    /// recorded for the scrub that must follow.
     pub fn skip_scrub<'a>(
         &'a self,
         lease: &'a Lease,
@@ -167,8 +168,8 @@ impl Store {
         })
     }
 
-    /// Stores `cursor`, the position from which a space's scrub resumes. `started_at` (seconds since 1970)
-    /// identifies the scrub. Does nothing if that scrub has finished or was replaced.
+    /// Stores `cursor`, the position from which a space's scrub resumes. `started_at` (seconds
+    /// since 1970) identifies the scrub. Does nothing if that scrub has finished or was replaced.
     pub fn save_scrub_cursor<'a>(
         &'a self,
         lease: &'a Lease,
@@ -187,8 +188,8 @@ impl Store {
         })
     }
 
-    /// Ends the scrub that began at `started_at`. Returns false if another scrub has replaced it, or if
-    /// the space awaits a restore.
+    /// Ends the scrub that began at `started_at`. Returns false if another scrub has replaced it,
+    /// or if the space awaits a restore.
     pub fn finish_scrub<'a>(
         &'a self,
         lease: &'a Lease,
@@ -210,9 +211,9 @@ impl Store {
         })
     }
 
-    /// Returns the shards whose spaces were compared with a listing of the bucket that began after `time`
-    /// (seconds since 1970). Each shard comes with the number of spaces that the bucket has but the
-    /// database lacks.
+    /// Returns the shards whose spaces were compared with a listing of the bucket that began after
+    /// `time` (seconds since 1970). Each shard comes with the number of spaces that the bucket has
+    /// but the database lacks.
     pub fn listings_after(&self, time: u64) -> StoreFuture<'_, Vec<(Shard, u64)>> {
         let op = Operation::new("listings_after", "maintenance").with_kind(Read);
         self.run(op, async move {
@@ -221,9 +222,9 @@ impl Store {
         })
     }
 
-    /// Records that a shard's spaces were compared with a listing of the bucket that began at `started_at`
-    /// (seconds since 1970). `unknown_spaces` is the number of spaces that the bucket has but the database
-    /// lacks.
+    /// Records that a shard's spaces were compared with a listing of the bucket that began at
+    /// `started_at` (seconds since 1970). `unknown_spaces` is the number of spaces that the bucket
+    /// has but the database lacks.
     pub fn record_listing(
         &self,
         shard: Shard,
@@ -249,8 +250,8 @@ impl Store {
         self.run(op, async move {
             let mut status = ScrubStatus::default();
 
-            // Read the results of the bucket listings before counting the spaces, because a listing can
-            // discover spaces that then need a scrub too.
+            // Read the results of the bucket listings before counting the spaces, because a listing
+            // can discover spaces that then need a scrub too.
             if spaces.is_empty() {
                 let listed = self.listings_after(requested_at).await?;
                 status.pending_shards =
@@ -288,8 +289,8 @@ impl Store {
     }
 }
 
-/// Hashes `value` to 32 bits. The hash is that short so that the caller can add up many hashes without
-/// overflowing a `u64` or losing precision in a JSON number.
+/// Hashes `value` to 32 bits. The hash is that short so that the caller can add up many hashes
+/// without overflowing a `u64` or losing precision in a JSON number.
 fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -80,8 +80,8 @@ impl Store {
         })
     }
 
-    /// Stores a new state of the retention clock. `next.version` must be the version of the state that the
-    /// caller read. Returns false if another process has stored a newer state since then.
+    /// Stores a new state of the retention clock. `next.version` must be the version of the state
+    /// that the caller read. Returns false if another process has stored a newer state since then.
     pub fn swap_clock<'a>(&'a self, next: &'a ClockState) -> StoreFuture<'a, bool> {
         let op = Operation::new("swap_clock", "maintenance");
         self.run(op, async move {
@@ -99,9 +99,10 @@ impl Store {
         })
     }
 
-    /// Corrects the stored times of past events, such as a space's last scrub, that were written while the
-    /// system clock was ahead. Each such time that is later than `now` (seconds since 1970) is set to
-    /// `now`. Deletion dates are not changed, because subscribers may already have been told those dates.
+    /// Corrects the stored times of past events, such as a space's last scrub, that were written
+    /// while the system clock was ahead. Each such time that is later than `now` (seconds
+    /// since 1970) is set to `now`. Deletion dates are not changed, because subscribers may already
+    /// have been told those dates.
     pub fn clamp_timestamps(&self, now: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("clamp_timestamps", "maintenance");
         self.run(op, async move {

@@ -1,5 +1,5 @@
-//! The operator's changes to spaces that need no lease, the outbox, flush requests, and the pause of
-//! bucket maintenance.
+//! The operator's changes to spaces that need no lease, the outbox, flush requests, and the pause
+//! of bucket maintenance.
 
 use minca_record::content_id::ContentId;
 use tokio::sync::RwLock;
@@ -20,8 +20,8 @@ use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// Selects up to `$2` outbox rows of the shards that the worker `$1` owns. If `space` is given, it must
-/// be bound as `$3`, and only that space's rows are selected.
+/// Selects up to `$2` outbox rows of the shards that the worker `$1` owns. If `space` is given, it
+/// must be bound as `$3`, and only that space's rows are selected.
 fn pending_changes_sql(space: Option<ContentId>) -> Sql {
     let filter = if space.is_some() {
         "AND o.space = $3"
@@ -42,8 +42,8 @@ const COMPLETE_CHANGES: Sql = Sql::PerDatabase {
     sqlite: "DELETE FROM outbox WHERE id IN (SELECT value FROM json_each($1))",
 };
 
-/// Selects whether a leased shard has outbox rows for a [`Scope`]. Exactly one parameter is not NULL: the
-/// space `$1`, the account `$2` or the subscription `$3`.
+/// Selects whether a leased shard has outbox rows for a [`Scope`]. Exactly one parameter is not
+/// NULL: the space `$1`, the account `$2` or the subscription `$3`.
 const HAS_PENDING: &str = "WITH attached AS (
         SELECT carry_space FROM carry_spaces WHERE account = $2
         UNION ALL SELECT carry_space FROM subscriptions WHERE id = $3
@@ -83,8 +83,8 @@ impl Store {
 }
 
 /// Control operations that work directly on the database. Each is atomic, needs no lease, sends no
-/// notification and waits for no worker. Request handlers should call [`Control`](crate::Control) instead
-/// of these methods.
+/// notification and waits for no worker. Request handlers should call [`Control`](crate::Control)
+/// instead of these methods.
 impl Store {
     /// [`Store::host_space`](crate::Store::host_space) without a lease.
     pub fn add_space<'a>(&'a self, space: &'a NewSpace) -> StoreFuture<'a, HostedSpace> {
@@ -109,8 +109,8 @@ impl Store {
         })
     }
 
-    /// Removes the operator's reference to a space, and marks the space for deletion. Returns false if
-    /// the space is unknown or still hosted.
+    /// Removes the operator's reference to a space, and marks the space for deletion. Returns false
+    /// if the space is unknown or still hosted.
     pub fn delete_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_space", "control");
         self.run(op, async move {
@@ -125,8 +125,8 @@ impl Store {
         })
     }
 
-    /// Hosts a space for the operator unless it is already hosted, and schedules it for restore. Returns
-    /// false if a restore was already scheduled. `now` is in seconds since 1970.
+    /// Hosts a space for the operator unless it is already hosted, and schedules it for restore.
+    /// Returns false if a restore was already scheduled. `now` is in seconds since 1970.
     pub fn import_space<'a>(&'a self, space: &'a NewSpace, now: u64) -> StoreFuture<'a, bool> {
         let op = Operation::new("import_space", "control");
         self.run(op, async move {
@@ -134,8 +134,8 @@ impl Store {
             let mut tx = self.begin_operator_change(&id).await?;
             let sql = "SELECT restore_priority IS NOT NULL FROM spaces WHERE id = $1 AND is_hosted";
             let is_restoring: Option<bool> = tx.fetch_optional(sql, &[&id]).await?;
-            // Add the operator's reference only if the space is not hosted. A hosted space may have a later
-            // read key than the imported one, and must keep it.
+            // Add the operator's reference only if the space is not hosted. A hosted space may have
+            // a later read key than the imported one, and must keep it.
             if is_restoring.is_none() {
                 lifecycle::add_operator_reference(&mut tx, space).await?;
             }
@@ -151,8 +151,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` outbox rows of the shards that `owner` has leased, optionally of one space
-    /// only.
+    /// Returns at most `limit` outbox rows of the shards that `owner` has leased, optionally of one
+    /// space only.
     pub fn pending_changes(
         &self,
         owner: Holder,
@@ -166,10 +166,11 @@ impl Store {
         })
     }
 
-    /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no fence,
-    /// because it is harmless even if the caller has lost the shard. The caller owned the shard when it
-    /// read the rows, so their changes were committed before any takeover. A later owner reads those
-    /// changes from the database when it opens the spaces, and does not need the rows.
+    /// Deletes the outbox rows `ids` after the caller has applied them. The deletion needs no
+    /// fence, because it is harmless even if the caller has lost the shard. The caller owned the
+    /// shard when it read the rows, so their changes were committed before any takeover. A later
+    /// owner reads those changes from the database when it opens the spaces, and does not need the
+    /// rows.
     pub fn complete_changes<'a>(&'a self, ids: &'a [i64]) -> StoreFuture<'a, ()> {
         let op = Operation::new("complete_changes", "control");
         self.run(op, async move {
@@ -178,8 +179,9 @@ impl Store {
         })
     }
 
-    /// Whether any space in `scope` has outbox rows that are yet to be applied. Shards without an owner are
-    /// ignored: none of their spaces is open, so no peer can be served under the old state.
+    /// Whether any space in `scope` has outbox rows that are yet to be applied. Shards without an
+    /// owner are ignored: none of their spaces is open, so no peer can be served under the old
+    /// state.
     pub fn has_pending(&self, scope: Scope) -> StoreFuture<'_, bool> {
         let op = Operation::new("has_pending", "control");
         self.run(op, async move {
@@ -211,8 +213,8 @@ impl Store {
         })
     }
 
-    /// Records the outcome of a shard's requested flush. `request` is the status that the caller read
-    /// before it began to flush, and `is_flushed` says whether the flush succeeded.
+    /// Records the outcome of a shard's requested flush. `request` is the status that the caller
+    /// read before it began to flush, and `is_flushed` says whether the flush succeeded.
     pub fn finish_flush<'a>(
         &'a self,
         request: &'a FlushStatus,
@@ -226,8 +228,8 @@ impl Store {
         })
     }
 
-    /// Returns whether an operator has paused bucket maintenance, with a version number that increases at
-    /// every pause or resume.
+    /// Returns whether an operator has paused bucket maintenance, with a version number that
+    /// increases at every pause or resume.
     pub fn pause_state(&self) -> StoreFuture<'_, PauseState> {
         let op = Operation::new("pause_state", "control");
         self.run(op, async move {
@@ -248,8 +250,8 @@ impl Store {
         })
     }
 
-    /// Records that a worker has applied the pause or resume of bucket maintenance that has the number
-    /// `version`.
+    /// Records that a worker has applied the pause or resume of bucket maintenance that has the
+    /// number `version`.
     pub fn acknowledge_pause(&self, worker: Holder, version: i64) -> StoreFuture<'_, ()> {
         let op = Operation::new("acknowledge_pause", "control");
         self.run(op, async move {
@@ -260,7 +262,8 @@ impl Store {
     }
 
     /// Returns the registered workers that have yet to acknowledge the pause or resume of bucket
-    /// maintenance that has the number `version`. Workers whose registration has expired are included.
+    /// maintenance that has the number `version`. Workers whose registration has expired are
+    /// included.
     pub fn workers_pending_pause_ack(&self, version: i64) -> StoreFuture<'_, Vec<Holder>> {
         let op = Operation::new("workers_pending_pause_ack", "control");
         self.run(op, async move {
@@ -269,8 +272,8 @@ impl Store {
         })
     }
 
-    /// Returns the lock that each compaction or deletion step in this process holds for reading. Taking
-    /// the lock for writing waits for the steps in progress.
+    /// Returns the lock that each compaction or deletion step in this process holds for reading.
+    /// Taking the lock for writing waits for the steps in progress.
     pub fn maintenance_lock(&self) -> &RwLock<()> {
         &self.maintenance_lock
     }
@@ -286,8 +289,8 @@ impl FromRow for SpaceChange {
         let kind = match row.get::<i64>("kind")? {
             0 => ChangeKind::Hosting,
             1 => ChangeKind::ReadKey,
-            // This arm covers the number for `Reset`, and any unknown number that a newer release may have
-            // written. Resetting the space is safe whatever the change was.
+            // This arm covers the number for `Reset`, and any unknown number that a newer release
+            // may have written. Resetting the space is safe whatever the change was.
             _ => ChangeKind::Reset,
         };
         Ok(SpaceChange {

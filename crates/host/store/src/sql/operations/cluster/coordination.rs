@@ -24,8 +24,9 @@ const STILL_LOCKED: &str = "a transaction of the shard's previous owner is still
 
 const MALFORMED_REPORT: &str = "a process's report is malformed";
 
-/// Selects the workers, leases and process reports in one statement. A row with a shard is a lease, a row
-/// with a term of -1 is a report, and any other row is a worker. A report's text is in `name`.
+/// Selects the workers, leases and process reports in one statement. A row with a shard is a lease,
+/// a row with a term of -1 is a report, and any other row is a worker. A report's text is in
+/// `name`.
 fn snapshot_sql(remaining_ttl: &str) -> Sql {
     let text = format!(
         "SELECT id, {remaining_ttl} AS remaining_ms, NULL AS shard, 0 AS term,
@@ -44,12 +45,13 @@ fn snapshot_sql(remaining_ttl: &str) -> Sql {
 
 /// Coordination between the processes that share a database.
 ///
-/// Leases and registrations expire by the database's clock. Unless noted, a method fails only if the
-/// database does, and a failed method may still have taken effect. Changes of membership or ownership
-/// notify [`Topic::Cluster`]; expiry does not.
+/// Leases and registrations expire by the database's clock. Unless noted, a method fails only if
+/// the database does, and a failed method may still have taken effect. Changes of membership or
+/// ownership notify [`Topic::Cluster`]; expiry does not.
 impl Store {
-    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases. The worker has
-    /// lost any lease that is not returned. An expired lease can be renewed until a takeover starts.
+    /// Registers `worker` and renews `leases`, both for `ttl`. Returns the renewed leases. The
+    /// worker has lost any lease that is not returned. An expired lease can be renewed until a
+    /// takeover starts.
     pub fn heartbeat<'a>(
         &'a self,
         worker: &'a WorkerInfo,
@@ -61,12 +63,13 @@ impl Store {
         self.run(op, self.backend.heartbeat(worker, load, leases, ttl))
     }
 
-    /// Acquires those of `shards` whose leases are free or expired, each under a new term. Renews the
-    /// leases that `holder` already has among `shards`. Returns both kinds of lease, in shard order.
+    /// Acquires those of `shards` whose leases are free or expired, each under a new term. Renews
+    /// the leases that `holder` already has among `shards`. Returns both kinds of lease, in shard
+    /// order.
     ///
-    /// This method does not wait. If a shard's previous owner has a transaction open, that owner's lease
-    /// is revoked and the shard is left out of the result, so retry shortly. A blocking transaction that
-    /// is older than a second is terminated.
+    /// This method does not wait. If a shard's previous owner has a transaction open, that owner's
+    /// lease is revoked and the shard is left out of the result, so retry shortly. A blocking
+    /// transaction that is older than a second is terminated.
     pub fn acquire_leases<'a>(
         &'a self,
         holder: Holder,
@@ -77,8 +80,8 @@ impl Store {
         self.run(op, self.backend.acquire_leases(holder, shards, ttl))
     }
 
-    /// Releases `leases`, ignoring those that are no longer current. A transaction that is running under a
-    /// released lease may still commit, but only before the next owner acquires the shard.
+    /// Releases `leases`, ignoring those that are no longer current. A transaction that is running
+    /// under a released lease may still commit, but only before the next owner acquires the shard.
     pub fn release_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -89,8 +92,9 @@ impl Store {
         })
     }
 
-    /// Like [`Self::release_leases`], but the next owner keeps the [store writers](Self::store_writer).
-    /// The caller must start no further bucket request under these leases.
+    /// Like [`Self::release_leases`], but the next owner keeps the
+    /// [store writers](Self::store_writer). The caller must start no further bucket request under
+    /// these leases.
     pub fn hand_over_leases<'a>(&'a self, leases: &'a [Lease]) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_leases", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -101,9 +105,9 @@ impl Store {
         })
     }
 
-    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's transactions to
-    /// end. Fails with [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over ten
-    /// seconds.
+    /// Like [`Self::acquire_leases`] for one shard, but waits for the previous owner's transactions
+    /// to end. Fails with [`StoreError::Aborted`](crate::StoreError::Aborted) if that takes over
+    /// ten seconds.
     pub fn acquire_lease(
         &self,
         shard: Shard,
@@ -132,8 +136,8 @@ impl Store {
         })
     }
 
-    /// Renews a lease for `ttl`. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it was
-    /// taken over.
+    /// Renews a lease for `ttl`. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it
+    /// was taken over.
     pub fn renew_lease<'a>(&'a self, lease: &'a Lease, ttl: Duration) -> StoreFuture<'a, ()> {
         let op = Operation::new("renew_lease", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -142,8 +146,8 @@ impl Store {
         })
     }
 
-    /// Releases a lease. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no longer
-    /// current.
+    /// Releases a lease. Fails with [`StoreError::Fenced`](crate::StoreError::Fenced) if it is no
+    /// longer current.
     pub fn release_lease<'a>(&'a self, lease: &'a Lease) -> StoreFuture<'a, ()> {
         let op = Operation::new("release_lease", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -155,8 +159,8 @@ impl Store {
         })
     }
 
-    /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns whether
-    /// a row changed.
+    /// Runs a statement on `workers`, and notifies [`Topic::Cluster`] if it changes a row. Returns
+    /// whether a row changed.
     async fn update_registry(&self, sql: &'static str, params: Params<'_>) -> StoreResult<bool> {
         if self.fence.is_none() {
             return self.backend.update_registry(sql, params).await;
@@ -178,7 +182,8 @@ impl Store {
         })
     }
 
-    /// Sets whether a worker should hand over its shards. Returns false if the worker is not registered.
+    /// Sets whether a worker should hand over its shards. Returns false if the worker is not
+    /// registered.
     pub fn set_draining(&self, worker: Holder, is_draining: bool) -> StoreFuture<'_, bool> {
         let op = Operation::new("set_draining", "cluster").with_kind(OperationKind::Lease);
         self.run(op, async move {
@@ -198,8 +203,8 @@ impl Store {
         })
     }
 
-    /// Checks that this process has the privileges, and can take the locks, that storing versions and
-    /// subscriptions needs. Writes nothing.
+    /// Checks that this process has the privileges, and can take the locks, that storing versions
+    /// and subscriptions needs. Writes nothing.
     pub fn check_writable(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("check_writable", "cluster");
         self.run(op, async move {
@@ -213,8 +218,8 @@ impl Store {
         })
     }
 
-    /// Publishes a process's health report, and the `settings` on which all processes must agree. Both
-    /// expire after `ttl`. Other processes are not notified.
+    /// Publishes a process's health report, and the `settings` on which all processes must agree.
+    /// Both expire after `ttl`. Other processes are not notified.
     pub fn report_process<'a>(
         &'a self,
         id: Holder,
@@ -232,8 +237,9 @@ impl Store {
         })
     }
 
-    /// Returns each distinct `settings` text that the processes with unexpired reports have published. More
-    /// than one result means that the processes disagree on settings that they must share.
+    /// Returns each distinct `settings` text that the processes with unexpired reports have
+    /// published. More than one result means that the processes disagree on settings that they must
+    /// share.
     pub fn process_settings(&self) -> StoreFuture<'_, Vec<String>> {
         let op = Operation::new("process_settings", "cluster");
         self.run(op, async move {
@@ -253,8 +259,8 @@ impl Store {
         })
     }
 
-    /// Returns the live workers, the processes' health reports and the unexpired leases, all read at one
-    /// instant.
+    /// Returns the live workers, the processes' health reports and the unexpired leases, all read
+    /// at one instant.
     pub fn cluster_snapshot(&self) -> StoreFuture<'_, ClusterSnapshot> {
         let op = Operation::new("cluster_snapshot", "cluster").with_kind(Read);
         self.run(op, async move {
@@ -281,8 +287,8 @@ impl Store {
         self.run(op, self.backend.notify(topic))
     }
 
-    /// Subscribes to the notifications of `topic`. Subscribe first and read the watched state afterwards,
-    /// so that a change between the two steps is not missed. Needs a Tokio runtime.
+    /// Subscribes to the notifications of `topic`. Subscribe first and read the watched state
+    /// afterwards, so that a change between the two steps is not missed. Needs a Tokio runtime.
     pub fn listen(&self, topic: Topic, poll_interval: Duration) -> Listener {
         self.backend.listen(topic, poll_interval)
     }
@@ -319,8 +325,8 @@ fn decode_snapshot(shards: u32, rows: &[Row]) -> StoreResult<ClusterSnapshot> {
         }
 
         if row.get::<i64>("term")? < 0 {
-            // Replace an unreadable health report with the default. An error would fail the whole read of
-            // the cluster's state, which routing and shard balancing depend on.
+            // Replace an unreadable health report with the default. An error would fail the whole
+            // read of the cluster's state, which routing and shard balancing depend on.
             let report = serde_json::from_str(row.get("name")?).unwrap_or_default();
             snapshot.processes.push((holder, report));
             continue;

@@ -1,5 +1,5 @@
-//! Host-wide properties, the totals over all spaces and subscriptions, and handles on the store that add
-//! middleware or a fence.
+//! Host-wide properties, the totals over all spaces and subscriptions, and handles on the store
+//! that add middleware or a fence.
 
 use std::sync::Arc;
 
@@ -21,15 +21,15 @@ const PROBE_BYTES: u64 = 128 << 10;
 const DISK_FULL: &str = "the data folder's disk is full, except for a reserve for reads and deletions; \
     free space, delete a space, or grow the volume";
 
-/// Inserts a property unless it exists, and returns the stored value. The no-op update makes `RETURNING`
-/// yield an existing row.
+/// Inserts a property unless it exists, and returns the stored value. The no-op update makes
+/// `RETURNING` yield an existing row.
 const INIT_PROPERTY: &str = "INSERT INTO host_properties (name, value) VALUES ($1, $2)
     ON CONFLICT (name) DO UPDATE SET value = host_properties.value
     RETURNING value";
 
-/// Records that changed passes are waiting to be processed at the time `$1`, and returns when that backlog
-/// began. The stored start becomes the earlier of its old value and `$1`. So if the old value lies in the
-/// future, because the clock was ahead when it was stored, `$1` replaces it.
+/// Records that changed passes are waiting to be processed at the time `$1`, and returns when that
+/// backlog began. The stored start becomes the earlier of its old value and `$1`. So if the old
+/// value lies in the future, because the clock was ahead when it was stored, `$1` replaces it.
 const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
     VALUES ('pass_backlog_since', CAST($1 AS text))
     ON CONFLICT (name) DO UPDATE SET value = CASE
@@ -43,13 +43,13 @@ const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_back
 /// statement timeout.
 const TOTALS_PAGE: usize = 100_000;
 
-/// A space counts as stalled once one of its versions has waited this many seconds for a dependency. A
-/// shorter wait is normal during an upload.
+/// A space counts as stalled once one of its versions has waited this many seconds for a
+/// dependency. A shorter wait is normal during an upload.
 const STALL_SECONDS: u64 = 60;
 
-/// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's last row
-/// number, its count of spaces, their total bytes of versions and of files, and the count of those
-/// that await a restore.
+/// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's
+/// last row number, its count of spaces, their total bytes of versions and of files, and the count
+/// of those that await a restore.
 const SPACE_TOTALS: &str = "SELECT max(space) AS last_space, count(*) AS spaces,
         CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
         CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes,
@@ -72,11 +72,11 @@ const STUCK_STANDBY: Sql = Sql::PerDatabase {
     sqlite: "SELECT '' WHERE false",
 };
 
-/// Counts one page of subscriptions by state and by plan: the first `$8` whose ids follow `$7`. Also
-/// selects the page's last id. The filters must match `Subscription::state`. `$1` is when the host began to
-/// charge, and `$6` is when it began to charge accounts. A subscription is active if its paid period ends
-/// at `$2` or later, and otherwise in grace if the period ends at `$3` or later. `$4` is the current time,
-/// and `$5` is whether accounts have a free tier.
+/// Counts one page of subscriptions by state and by plan: the first `$8` whose ids follow `$7`.
+/// Also selects the page's last id. The filters must match `Subscription::state`. `$1` is when the
+/// host began to charge, and `$6` is when it began to charge accounts. A subscription is active if
+/// its paid period ends at `$2` or later, and otherwise in grace if the period ends at `$3` or
+/// later. `$4` is the current time, and `$5` is whether accounts have a free tier.
 const SUBSCRIPTION_TOTALS: &str = "SELECT max(id) AS last_id,
         count(*) FILTER (WHERE is_active) AS active,
         count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
@@ -95,8 +95,8 @@ const SUBSCRIPTION_TOTALS: &str = "SELECT max(id) AS last_id,
         ) terms
     ) states";
 
-/// Counts the quota notices, the reviews that are due at the time `$1`, the ledger entries without a
-/// backup, and the spaces that are over the shared-space limit or stopped by it.
+/// Counts the quota notices, the reviews that are due at the time `$1`, the ledger entries without
+/// a backup, and the spaces that are over the shared-space limit or stopped by it.
 const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices) AS quota_notices,
         (SELECT count(*) FROM reviews WHERE due_at <= $1) AS due_reviews,
         (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0')
@@ -116,9 +116,10 @@ const SERVER_IDENTITY: Sql = Sql::PerDatabase {
     sqlite: "SELECT '', '', ''",
 };
 
-/// The host-wide tables that [`Store::missing_table`] checks. Each entry has the table's name, a `FROM`
-/// clause for its rows, and a `FROM` clause for other rows that can exist only if the table is not empty.
-/// Tables of a space's contents are not listed, because they are rebuilt from the bucket.
+/// The host-wide tables that [`Store::missing_table`] checks. Each entry has the table's name, a
+/// `FROM` clause for its rows, and a `FROM` clause for other rows that can exist only if the table
+/// is not empty. Tables of a space's contents are not listed, because they are rebuilt from the
+/// bucket.
 const DEPENDENT_ROWS: [(&str, &str, &str); 7] = [
     ("spaces", "spaces", "collections"),
     // SQLite has no table `constitutions`: it keeps the constitution in `spaces`.
@@ -160,8 +161,8 @@ impl Store {
         })
     }
 
-    /// Returns the name of a host-wide table that is empty although other rows depend on it, as after
-    /// loading a dump in which that table failed.
+    /// Returns the name of a host-wide table that is empty although other rows depend on it, as
+    /// after loading a dump in which that table failed.
     pub fn missing_table(&self) -> StoreFuture<'_, Option<&'static str>> {
         let op = Operation::new("missing_table", "recovery");
         self.run(op, async move {
@@ -196,8 +197,8 @@ impl Store {
         })
     }
 
-    /// Returns a handle on the same connections whose operations also pass through `middleware`, which
-    /// runs outside any middleware that this handle already has.
+    /// Returns a handle on the same connections whose operations also pass through `middleware`,
+    /// which runs outside any middleware that this handle already has.
     pub fn with_middleware(&self, middleware: Arc<dyn Middleware>) -> Arc<Store> {
         let mut store = self.clone();
         store.middleware.push(middleware);
@@ -245,32 +246,32 @@ impl Store {
             .ok_or_else(|| StoreError::Unavailable(DISK_FULL.to_owned()))
     }
 
-    /// On SQLite, erases deleted contents from the database's files and returns the freed pages to the
-    /// disk. The method is cheap if nothing has changed, so call it often. It does nothing on Postgres,
-    /// which has its own vacuum.
+    /// On SQLite, erases deleted contents from the database's files and returns the freed pages to
+    /// the disk. The method is cheap if nothing has changed, so call it often. It does nothing on
+    /// Postgres, which has its own vacuum.
     pub fn reclaim_disk(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("reclaim_disk", "maintenance");
         self.run(op, self.backend.reclaim_disk())
     }
 
-    /// Whether the SQLite database file passes an integrity check of the given `depth`, which reads the
-    /// whole file. Always true on Postgres.
+    /// Whether the SQLite database file passes an integrity check of the given `depth`, which reads
+    /// the whole file. Always true on Postgres.
     pub fn is_file_intact(&self, depth: IntegrityCheck) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_file_intact", "maintenance");
         self.run(op, self.backend.is_file_intact(depth))
     }
 
-    /// Waits until all rows that were read so far are as durable as the database is configured to make
-    /// them. Call this method before acknowledging data that another process may have written. If that
-    /// process was interrupted during its commit, the data can be visible before it has reached the
-    /// synchronous standby, and a failover could still lose it.
+    /// Waits until all rows that were read so far are as durable as the database is configured to
+    /// make them. Call this method before acknowledging data that another process may have written.
+    /// If that process was interrupted during its commit, the data can be visible before it has
+    /// reached the synchronous standby, and a failover could still lose it.
     pub fn confirm_durable(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("confirm_durable", "probe");
         self.run(op, self.backend.confirm_durable())
     }
 
-    /// Returns Postgres's `synchronous_standby_names` if a commit has been waiting for a standby for
-    /// five seconds. Writes nothing, because a test write would wait too. Without the role
+    /// Returns Postgres's `synchronous_standby_names` if a commit has been waiting for a standby
+    /// for five seconds. Writes nothing, because a test write would wait too. Without the role
     /// `pg_read_all_stats`, the store sees only the commits of its own role.
     pub fn stuck_standby(&self) -> StoreFuture<'_, Option<String>> {
         let op = Operation::new("stuck_standby", "cluster");
@@ -295,10 +296,10 @@ impl Store {
 
 /// Support for the leader's jobs.
 impl Store {
-    /// Returns a handle on the same connections for the leader's jobs. Every write of that handle checks
-    /// the leader's term inside its transaction, and fails with
-    /// [`StoreError::Fenced`](crate::StoreError::Fenced) once the term is over. An operation on a lease,
-    /// such as a renewal, checks only that lease.
+    /// Returns a handle on the same connections for the leader's jobs. Every write of that handle
+    /// checks the leader's term inside its transaction, and fails with
+    /// [`StoreError::Fenced`](crate::StoreError::Fenced) once the term is over. An operation on a
+    /// lease, such as a renewal, checks only that lease.
     pub fn fenced(&self, leader: LeaderLease) -> Arc<Store> {
         self.fenced_by(*leader.lease())
     }
@@ -314,9 +315,9 @@ impl Store {
         })
     }
 
-    /// Records that changed passes were waiting to be processed at the time `seen_at` or, with `None`,
-    /// that no pass is waiting. Returns the time since which passes have been waiting without a break.
-    /// Times are in seconds since 1970.
+    /// Records that changed passes were waiting to be processed at the time `seen_at` or, with
+    /// `None`, that no pass is waiting. Returns the time since which passes have been waiting
+    /// without a break. Times are in seconds since 1970.
     pub fn track_pass_backlog(&self, seen_at: Option<u64>) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("track_pass_backlog", "maintenance");
         self.run(op, async move {
@@ -330,8 +331,8 @@ impl Store {
         })
     }
 
-    /// Returns the totals over all spaces and subscriptions. The rows are read a page at a time, so the
-    /// totals do not describe a single instant. `now` is in seconds since 1970.
+    /// Returns the totals over all spaces and subscriptions. The rows are read a page at a time, so
+    /// the totals do not describe a single instant. `now` is in seconds since 1970.
     pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
         Box::pin(async move {
             let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;

@@ -1,4 +1,5 @@
-//! State that all processes share: leases, control changes, clocks, rate limits and host properties.
+//! State that all processes share: leases, control changes, clocks, rate limits and host
+//! properties.
 
 pub(crate) mod clock;
 pub(crate) mod control;

@@ -25,10 +25,10 @@ pub(in crate::sql) async fn enqueue(
     Ok(())
 }
 
-/// Tags the pending changes of `spaces` with the subscription that has just detached them. A caller can
-/// wait for the outbox rows in a subscription's [`Scope`](crate::Scope), which covers the spaces that the
-/// subscription references and the rows with its tag. The subscription no longer references `spaces`, so
-/// without the tag that caller would not wait for their changes.
+/// Tags the pending changes of `spaces` with the subscription that has just detached them. A caller
+/// can wait for the outbox rows in a subscription's [`Scope`](crate::Scope), which covers the
+/// spaces that the subscription references and the rows with its tag. The subscription no longer
+/// references `spaces`, so without the tag that caller would not wait for their changes.
 pub(in crate::sql) async fn tag_detached(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],

@@ -10,25 +10,25 @@ use crate::sql::Store;
 
 const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
 
-/// Counts one request for the key `$1`. Changes no row if the key is throttled. `$2` to `$5` come from
-/// [`RateLimit::parameters`]: the current time, the cost of a request, and the bounds of the `refilled_at`
-/// values that mean throttled.
+/// Counts one request for the key `$1`. Changes no row if the key is throttled. `$2` to `$5` come
+/// from [`RateLimit::parameters`]: the current time, the cost of a request, and the bounds of the
+/// `refilled_at` values that mean throttled.
 const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 + $3)
     ON CONFLICT (key) DO UPDATE SET refilled_at = $3 + CASE
         WHEN rate_limits.refilled_at BETWEEN $2 AND $5 THEN rate_limits.refilled_at ELSE $2 END
     WHERE rate_limits.refilled_at <= $4 OR rate_limits.refilled_at > $5";
 
-/// Deletes the keys whose rate limit has fully refilled at the time `$1`, in seconds since 1970. Also
-/// deletes the keys whose refill time is over two days after `$1`, because only a wrong clock can have
-/// written such a time.
+/// Deletes the keys whose rate limit has fully refilled at the time `$1`, in seconds since 1970.
+/// Also deletes the keys whose refill time is over two days after `$1`, because only a wrong clock
+/// can have written such a time.
 const PRUNE: &str =
     "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
 
 /// Storage for shared rate limits. `now` is in seconds since 1970.
 impl Store {
-    /// Atomically counts a request against the rate limit of `key`, and returns `None` if the request is
-    /// allowed. If the key is throttled, writes nothing and returns the time to wait. `now` is in seconds
-    /// since 1970.
+    /// Atomically counts a request against the rate limit of `key`, and returns `None` if the
+    /// request is allowed. If the key is throttled, writes nothing and returns the time to wait.
+    /// `now` is in seconds since 1970.
     pub fn charge_rate_limit<'a>(
         &'a self,
         key: &'a [u8; 32],

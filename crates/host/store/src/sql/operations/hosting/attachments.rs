@@ -1,6 +1,6 @@
-//! Attaches carry spaces to subscriptions, pauses them and detaches them. A carry space is *paused* while
-//! none of its subscriptions is in service, or while its account is suspended. It then hosts nothing, but
-//! its spaces are retained.
+//! Attaches carry spaces to subscriptions, pauses them and detaches them. A carry space is *paused*
+//! while none of its subscriptions is in service, or while its account is suspended. It then hosts
+//! nothing, but its spaces are retained.
 //!
 //! During a restore, a suspension is *pending* until its carry space is paused. The pause must wait
 //! until the passes are known, because only they show which restored spaces belong to the account.
@@ -25,14 +25,14 @@ use crate::sql::row::Row;
 use crate::sql::states::{decision_is, pass_retains_space};
 use crate::sql::transaction::Transaction;
 
-/// The key of the row in `passes` through which a self-funded space's own subscription hosts the space. No
-/// real pass has this record key, so the two cannot be confused.
+/// The key of the row in `passes` through which a self-funded space's own subscription hosts the
+/// space. No real pass has this record key, so the two cannot be confused.
 const SELF_FUNDED_PASS: &str = "own";
 
-/// Inserts a carry space unless it is already attached. If its account is suspended, the carry space starts
-/// paused, so that it hosts nothing. During a restore, however, the carry space starts unpaused, because
-/// the restore must read its passes and can read them only from a hosted carry space (see
-/// [`PauseChange::prepare`]).
+/// Inserts a carry space unless it is already attached. If its account is suspended, the carry
+/// space starts paused, so that it hosts nothing. During a restore, however, the carry space starts
+/// unpaused, because the restore must read its passes and can read them only from a hosted carry
+/// space (see [`PauseChange::prepare`]).
 const INSERT_CARRY_SPACE: &str = concat!(
     "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
@@ -43,16 +43,16 @@ const INSERT_CARRY_SPACE: &str = concat!(
     ON CONFLICT (carry_space) DO NOTHING"
 );
 
-/// Selects the carry space `$1` and the spaces of its passes. Selects nothing if a subscription other
-/// than `$2` has attached the carry space too.
+/// Selects the carry space `$1` and the spaces of its passes. Selects nothing if a subscription
+/// other than `$2` has attached the carry space too.
 const EXCLUSIVE_SPACES: &str = "SELECT selected.space FROM (
         SELECT $1 AS space UNION SELECT space FROM passes WHERE carry_space = $1
     ) AS selected
     WHERE NOT EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2)";
 
-/// Deletes the attachment of the carry space `$1`, with its passes, queued changes and hosted links. The
-/// carry space itself, and the spaces that its passes hosted or retained, are then retained until at least
-/// the time `$2`.
+/// Deletes the attachment of the carry space `$1`, with its passes, queued changes and hosted
+/// links. The carry space itself, and the spaces that its passes hosted or retained, are then
+/// retained until at least the time `$2`.
 pub(crate) const DETACH: Sql = Sql::PerDatabase {
     postgres: "WITH ended AS (
             DELETE FROM passes WHERE carry_space = $1 RETURNING space, key, is_waiting, ended_at
@@ -90,9 +90,9 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Selects four flags that decide whether the carry space `$1` must be paused (host nothing): whether it is
-/// paused now, whether a subscription other than `$2` has attached it and is in service, whether its
-/// account is suspended, and whether a restore is in progress.
+/// Selects four flags that decide whether the carry space `$1` must be paused (host nothing):
+/// whether it is paused now, whether a subscription other than `$2` has attached it and is in
+/// service, whether its account is suspended, and whether a restore is in progress.
 pub(crate) const PAUSE_INPUTS: &str = concat!(
     "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
@@ -156,8 +156,8 @@ pub(crate) const PENDING_SUSPENSIONS: &str = concat!(
 /// [`InitialContents::FromBucket`], a space that has no row yet is scheduled for restore.
 ///
 /// # Errors
-/// [`StoreError::NotHosted`] if a carry space is not attached yet, and the given space is `None` or is not
-/// the subscription's carry space.
+/// [`StoreError::NotHosted`] if a carry space is not attached yet, and the given space is `None` or
+/// is not the subscription's carry space.
 pub(super) async fn attach(
     tx: &mut Transaction<'_>,
     attachments: &[(&Subscription, Option<&NewSpace>)],
@@ -184,8 +184,8 @@ pub(super) async fn attach(
     hosting_state::recompute(tx, &spaces, locked).await?;
 
     if !carry_spaces.is_empty() {
-        // Process all passes again, because the invite that came with this attachment may decrypt passes
-        // that the previous invite could not.
+        // Process all passes again, because the invite that came with this attachment may decrypt
+        // passes that the previous invite could not.
         let carry_spaces: Vec<_> = carry_spaces.into_iter().collect();
         passes::queue_all(tx, &carry_spaces).await?;
         outbox::enqueue(tx, &carry_spaces, ChangeKind::Hosting).await?;
@@ -193,8 +193,8 @@ pub(super) async fn attach(
     Ok(())
 }
 
-/// Writes the rows through which a subscription references `space`. Returns the space's id, or `None` if
-/// the subscription references nothing new.
+/// Writes the rows through which a subscription references `space`. Returns the space's id, or
+/// `None` if the subscription references nothing new.
 async fn insert_attachment(
     tx: &mut Transaction<'_>,
     subscription: &Subscription,
@@ -216,8 +216,8 @@ async fn insert_attachment(
             space.space
         }
         (None, Some(space)) => {
-            // A self-funded space is hosted through a synthetic carry space with a single pass. That carry
-            // space has no account, so no account's suspension affects it.
+            // A self-funded space is hosted through a synthetic carry space with a single pass.
+            // That carry space has no account, so no account's suspension affects it.
             let account = "";
             let read_key = None::<Did>;
             let constitution = Vec::<u8>::new();
@@ -247,8 +247,8 @@ pub(super) struct Detachment {
 }
 
 impl Detachment {
-    /// Finds the spaces that detaching the carry space from `subscription` affects. Returns `None` if
-    /// another subscription has attached the carry space too.
+    /// Finds the spaces that detaching the carry space from `subscription` affects. Returns `None`
+    /// if another subscription has attached the carry space too.
     pub(super) async fn prepare(
         tx: &mut Transaction<'_>,
         subscription: SubscriptionId,
@@ -264,8 +264,8 @@ impl Detachment {
         }))
     }
 
-    /// Detaches the carry space, which removes its references to its spaces. The spaces are retained until
-    /// `delete_at`, in seconds since 1970.
+    /// Detaches the carry space, which removes its references to its spaces. The spaces are
+    /// retained until `delete_at`, in seconds since 1970.
     pub(super) async fn apply(
         self,
         tx: &mut Transaction<'_>,
@@ -279,8 +279,8 @@ impl Detachment {
     }
 }
 
-/// A carry space that is about to be paused or resumed. A paused carry space hosts nothing, but its spaces
-/// are retained.
+/// A carry space that is about to be paused or resumed. A paused carry space hosts nothing, but its
+/// spaces are retained.
 pub(in crate::sql) struct PauseChange {
     carry_space: ContentId,
     is_paused: bool,
@@ -289,13 +289,14 @@ pub(in crate::sql) struct PauseChange {
 }
 
 impl PauseChange {
-    /// Determines whether the carry space must be paused or resumed, and returns `None` if it stays as it
-    /// is. It must be paused, and so host nothing, while none of its subscriptions is in service or its
-    /// account is suspended. `written` is the new state of a subscription that the transaction is about to
-    /// write, and takes the place of that subscription's stored row.
+    /// Determines whether the carry space must be paused or resumed, and returns `None` if it stays
+    /// as it is. It must be paused, and so host nothing, while none of its subscriptions is in
+    /// service or its account is suspended. `written` is the new state of a subscription that the
+    /// transaction is about to write, and takes the place of that subscription's stored row.
     ///
-    /// This function pauses no carry space during a restore, because a restore reads only the passes
-    /// of hosted carry spaces. [`PauseChange::prepare_after_merge`] completes a pending suspension.
+    /// This function pauses no carry space during a restore, because a restore reads only the
+    /// passes of hosted carry spaces. [`PauseChange::prepare_after_merge`] completes a pending
+    /// suspension.
     pub(in crate::sql) async fn prepare(
         tx: &mut Transaction<'_>,
         carry_space: ContentId,

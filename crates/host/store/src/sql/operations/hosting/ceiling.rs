@@ -1,7 +1,8 @@
 //! What counts toward a payer's storage ceiling, and reservations under it (08 §17.2).
 //!
-//! *Current* data is what the payer can free: the versions and files of the spaces that it hosts. Any
-//! other data that the host keeps for the payer, such as retained spaces, only slows the payer's uploads.
+//! *Current* data is what the payer can free: the versions and files of the spaces that it hosts.
+//! Any other data that the host keeps for the payer, such as retained spaces, only slows the
+//! payer's uploads.
 
 use std::collections::BTreeSet;
 
@@ -21,26 +22,27 @@ use crate::sql::row::{FromRow, Row};
 use crate::sql::states::{file_is, pass_retains_space};
 
 /// How long a reservation of storage under a payer's ceiling lasts. A reservation is never released
-/// explicitly, and only expires. It must not expire while it is still needed, so this time is longer than
-/// the commit or upload for which the storage is reserved.
+/// explicitly, and only expires. It must not expire while it is still needed, so this time is
+/// longer than the commit or upload for which the storage is reserved.
 const RESERVATION_SECONDS: u64 = 120;
 
 /// How long a referenced file counts toward its payer's ceiling while no device has uploaded it.
 const PENDING_SECONDS: u64 = 24 * 3_600;
 
-/// Selects the [`PayerStorage`] of the payer `$1`, whose carry space is `$2`, for a request by the space
-/// `$3`. A reservation counts if it lasts beyond the time `$4`. A file that is still to be fetched counts
-/// if it became wanted after the time `$5`, and if the file and its space's stored data together fit into
-/// `$7` bytes. `$6` is the time at which the payer's paid plan ended. Segments keep superseded bodies until
-/// they are compacted, so a space that awaits compaction counts with the larger of its segments' size and
-/// its versions' size.
+/// Selects the [`PayerStorage`] of the payer `$1`, whose carry space is `$2`, for a request by the
+/// space `$3`. A reservation counts if it lasts beyond the time `$4`. A file that is still to be
+/// fetched counts if it became wanted after the time `$5`, and if the file and its space's stored
+/// data together fit into `$7` bytes. `$6` is the time at which the payer's paid plan ended.
+/// Segments keep superseded bodies until they are compacted, so a space that awaits compaction
+/// counts with the larger of its segments' size and its versions' size.
 ///
-/// A space counts toward the payer that last reserved storage for it, even after that payer has stopped
-/// hosting it. If no payer has reserved any, as after a restore, the space counts toward a payer only if
-/// no other payer references it.
+/// A space counts toward the payer that last reserved storage for it, even after that payer has
+/// stopped hosting it. If no payer has reserved any, as after a restore, the space counts toward a
+/// payer only if no other payer references it.
 ///
-/// A version can claim any number of files of any size, so the sum over files caps both the number of files
-/// and each size. `OFFSET` keeps the planner from repeating the subqueries for each use of their results.
+/// A version can claim any number of files of any size, so the sum over files caps both the number
+/// of files and each size. `OFFSET` keeps the planner from repeating the subqueries for each use of
+/// their results.
 const PAYER_STORAGE: &str = concat!(
     "SELECT count(*) AS spaces,
         CAST(coalesce(sum(size + reserved), 0) AS bigint) AS total_bytes,
@@ -101,9 +103,9 @@ const PAYER_STORAGE: &str = concat!(
 const LOCK_USAGE: &str = "INSERT INTO payer_usage (id) VALUES ($1)
     ON CONFLICT (id) DO UPDATE SET hour = payer_usage.hour RETURNING overdrawn_bytes";
 
-/// Reserves storage for the space `$1`, up to a total size of `$3` bytes and until the time `$4`. The space
-/// then counts toward the payer `$2`. The exception is a reservation that exceeds the ceiling (`$5` is
-/// true): a space that has a previous payer then keeps counting toward that payer.
+/// Reserves storage for the space `$1`, up to a total size of `$3` bytes and until the time `$4`.
+/// The space then counts toward the payer `$2`. The exception is a reservation that exceeds the
+/// ceiling (`$5` is true): a space that has a previous payer then keeps counting toward that payer.
 const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $4,
         last_payer = CASE WHEN $5 THEN coalesce(last_payer, $2) ELSE $2 END
     WHERE id = $1";
@@ -111,8 +113,8 @@ const RESERVE: &str = "UPDATE spaces SET reserved_bytes = $3, reserved_until = $
 const RECORD_USAGE: &str = "UPDATE payer_usage
     SET kept_bytes = $2, overdrawn_bytes = $3, paid_bytes = $4, paid_plan_ended_at = $5 WHERE id = $1";
 
-/// Selects the files among `$2` that already count toward the ceiling: stored files, and files to fetch
-/// that became wanted after the time `$3`.
+/// Selects the files among `$2` that already count toward the ceiling: stored files, and files to
+/// fetch that became wanted after the time `$3`.
 const COUNTED_FILES: &str = concat!(
     "SELECT f.id, f.size FROM spaces s INNER JOIN files f ON f.space = s.space
     WHERE s.id = $1 AND f.id = ANY ($2) AND (",
@@ -124,9 +126,9 @@ const COUNTED_FILES: &str = concat!(
 
 /// Storage under a payer's ceiling.
 impl Store {
-    /// Returns the storage that is available to a space under a payer's ceiling. If enough is available,
-    /// reserves the requested bytes and makes the space count toward that payer. A request for zero bytes
-    /// writes nothing.
+    /// Returns the storage that is available to a space under a payer's ceiling. If enough is
+    /// available, reserves the requested bytes and makes the space count toward that payer. A
+    /// request for zero bytes writes nothing.
     pub fn reserve_storage<'a>(
         &'a self,
         request: StorageRequest<'a>,
@@ -142,9 +144,9 @@ impl Store {
             } = request;
             let now = self.now().await?;
 
-            // If a paid plan has ended, the size that the payer stored at that time is added to the limit.
-            // That size is a result of the query below, so the full limit is not known yet. In that case,
-            // pass the query an unlimited value.
+            // If a paid plan has ended, the size that the payer stored at that time is added to the
+            // limit. That size is a result of the query below, so the full limit is not known yet.
+            // In that case, pass the query an unlimited value.
             let limit = paid_plan_ended_at.map_or(request.limit, |_| u64::MAX);
             let referrer = payer.referrer_id();
             let wanted_after = now.saturating_sub(PENDING_SECONDS);
@@ -202,8 +204,9 @@ impl Store {
         })
     }
 
-    /// Reports the storage that counts toward a payer's `ceiling`, ignoring reservations. In the report,
-    /// `waiting_files` covers all files that are still to be fetched, and `is_full` is always false.
+    /// Reports the storage that counts toward a payer's `ceiling`, ignoring reservations. In the
+    /// report, `waiting_files` covers all files that are still to be fetched, and `is_full` is
+    /// always false.
     pub(crate) fn storage_report<'a>(
         &'a self,
         payer: &'a Subscription,
@@ -256,8 +259,8 @@ impl Store {
         })
     }
 
-    /// Makes a space count toward `payer`, whose plan has no ceiling, so that it stops counting toward
-    /// its previous payer's ceiling.
+    /// Makes a space count toward `payer`, whose plan has no ceiling, so that it stops counting
+    /// toward its previous payer's ceiling.
     pub fn take_over_storage<'a>(
         &'a self,
         payer: &'a SubscriptionId,
@@ -281,17 +284,18 @@ struct PayerStorage {
     current: u64,
     /// The size of the files that are still to be fetched for the spaces that the payer hosts.
     pending: u64,
-    /// The size of the space that is requesting storage, including its files that are still to be fetched.
+    /// The size of the space that is requesting storage, including its files that are still to be
+    /// fetched.
     own: u64,
     /// The payer's stored size when its paid plan ended, if a reservation has recorded that size.
     paid: Option<u64>,
 }
 
 impl PayerStorage {
-    /// Returns the payer's stored size when its paid plan ended, or 0 if no paid plan has ended. The first
-    /// reservation of storage after the plan's end records that size, and the payer's data cannot grow
-    /// without a reservation. So if no size is recorded yet, the data has not grown, and the present total
-    /// is used.
+    /// Returns the payer's stored size when its paid plan ended, or 0 if no paid plan has ended.
+    /// The first reservation of storage after the plan's end records that size, and the payer's
+    /// data cannot grow without a reservation. So if no size is recorded yet, the data has not
+    /// grown, and the present total is used.
     fn paid_bytes(&self, paid_plan_ended_at: Option<u64>) -> u64 {
         paid_plan_ended_at.map_or(0, |_| self.paid.unwrap_or(self.total))
     }

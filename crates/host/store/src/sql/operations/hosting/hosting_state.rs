@@ -26,11 +26,11 @@ const ALL: i16 = 0;
 /// The space accepts only `sys.*` collections, because it is hosted just as a carry space.
 const SYSTEM_ONLY: i16 = 1;
 
-/// Creates a row for each space in `$1` that is referenced but has no row. A new space is scheduled for
-/// restore if `$3` is true. It is also scheduled while the whole host is being restored, because the bucket
-/// may have the space's data even if it has lost the metadata backup. The row's revision starts at the
-/// current time, to exceed that of any older backup. The synthetic carry space that stands for a
-/// self-funded space has no account, and gets no row.
+/// Creates a row for each space in `$1` that is referenced but has no row. A new space is scheduled
+/// for restore if `$3` is true. It is also scheduled while the whole host is being restored,
+/// because the bucket may have the space's data even if it has lost the metadata backup. The row's
+/// revision starts at the current time, to exceed that of any older backup. The synthetic carry
+/// space that stands for a self-funded space has no account, and gets no row.
 const CREATE_ROWS: Sql = Sql::PerDatabase {
     postgres: "WITH missing AS MATERIALIZED (
             SELECT requested.id, requested.shard, reference.read_key, reference.constitution
@@ -79,8 +79,8 @@ const CREATE_ROWS: Sql = Sql::PerDatabase {
         ON CONFLICT (id) DO NOTHING",
 };
 
-/// Selects the [`References`] of the spaces `$1`. The Postgres statement avoids `EXISTS`, because the
-/// planner may implement that with a scan of all passes instead of an index lookup per space.
+/// Selects the [`References`] of the spaces `$1`. The Postgres statement avoids `EXISTS`, because
+/// the planner may implement that with a scan of all passes instead of an index lookup per space.
 pub(crate) const REFERENCES: Sql = Sql::PerDatabase {
     postgres: concat!(
         "SELECT s.space, s.id, s.is_hosted, s.is_carry_space, s.ingest_mode, s.is_unclaimed,
@@ -142,14 +142,15 @@ struct DerivedState {
     /// Whether the space is attached as a carry space, even if it is not hosted.
     is_carry_space: bool,
     ingest_mode: i16,
-    /// Whether the space is hosted only because it was restored, and no subscription has referenced it
-    /// since.
+    /// Whether the space is hosted only because it was restored, and no subscription has referenced
+    /// it since.
     is_unclaimed: bool,
-    /// When the space may be deleted or, if it is hosted just as a carry space, stripped. In seconds
-    /// since 1970. `None` while the data is referenced, or if no retention period was ever set.
+    /// When the space may be deleted or, if it is hosted just as a carry space, stripped. In
+    /// seconds since 1970. `None` while the data is referenced, or if no retention period was ever
+    /// set.
     delete_at: Option<i64>,
-    /// When the space stopped being hosted, in seconds since 1970. `None` while the space is hosted,
-    /// suspended or being deleted.
+    /// When the space stopped being hosted, in seconds since 1970. `None` while the space is
+    /// hosted, suspended or being deleted.
     offline_since: Option<u64>,
 }
 
@@ -166,13 +167,14 @@ struct References {
     id: ContentId,
     previous: DerivedState,
     by_operator: bool,
-    /// The time until which the space must be retained after it lost a reference, in seconds since 1970.
-    /// `None` if no such time is set.
+    /// The time until which the space must be retained after it lost a reference, in seconds
+    /// since 1970. `None` if no such time is set.
     retain_until: Option<i64>,
     is_being_deleted: bool,
     is_suspended: bool,
-    /// `Some(true)` if the space is attached as a carry space, `Some(false)` if it is attached but paused
-    /// (its service has ended or its account is suspended), and `None` if it is not attached.
+    /// `Some(true)` if the space is attached as a carry space, `Some(false)` if it is attached but
+    /// paused (its service has ended or its account is suspended), and `None` if it is not
+    /// attached.
     attachment_is_active: Option<bool>,
     /// Whether the space has an active pass, or a withheld pass that still retains it.
     has_pass: bool,
@@ -193,8 +195,8 @@ impl References {
             as_carry_space
         };
         let is_hosted = ingest_mode.is_some() && !self.is_suspended && !self.is_being_deleted;
-        // A subscription's references retain the space even while the subscription's carry space is paused
-        // and hosts nothing. Those references last until the sweep ends them.
+        // A subscription's references retain the space even while the subscription's carry space is
+        // paused and hosts nothing. Those references last until the sweep ends them.
         let is_retained = by_subscription || is_unclaimed || self.by_operator || self.is_suspended;
         let may_delete = !is_retained && !self.is_being_deleted;
         let may_strip = is_hosted && ingest_mode == Some(SYSTEM_ONLY) && !self.has_pass;
@@ -261,8 +263,8 @@ pub(super) async fn create_rows(
     Ok(())
 }
 
-/// Updates the state of `spaces` after their references have changed, and notifies their shards' owners.
-/// `locked` has the spaces whose rows the transaction locked before the change.
+/// Updates the state of `spaces` after their references have changed, and notifies their shards'
+/// owners. `locked` has the spaces whose rows the transaction locked before the change.
 pub(in crate::sql) async fn recompute(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
@@ -272,8 +274,8 @@ pub(in crate::sql) async fn recompute(
     unlocked.retain(|space| !locked.contains(space));
     if !unlocked.is_empty() {
         create_rows(tx, &unlocked, InitialContents::Empty).await?;
-        // Lock the rows, because a concurrent transaction may have created them before `create_rows` could.
-        // This transaction would then hold no lock on them.
+        // Lock the rows, because a concurrent transaction may have created them before
+        // `create_rows` could. This transaction would then hold no lock on them.
         tx.lock_spaces(&unlocked).await?;
     }
     recompute_locked(tx, spaces).await

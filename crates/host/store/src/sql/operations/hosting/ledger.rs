@@ -19,8 +19,8 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::transaction::Transaction;
 
-/// Creates a balance's row if necessary, and returns its state. The no-op update locks an existing row
-/// and makes `RETURNING` yield it.
+/// Creates a balance's row if necessary, and returns its state. The no-op update locks an existing
+/// row and makes `RETURNING` yield it.
 const LOCK_BALANCE: &str = "INSERT INTO balances (id, state) VALUES ($1, $2)
     ON CONFLICT (id) DO UPDATE SET state = balances.state RETURNING state";
 
@@ -64,13 +64,13 @@ pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1
 /// Append-only ledgers (08 §18). Every write also updates the subscription's
 /// [`ledger`](minca_hosting::subscription::Subscription::ledger) state.
 impl Store {
-    /// Atomically appends to a subscription's ledger: an entry for the billing `terms` if they change what
-    /// the subscription is charged, and an entry for each of `postings` whose key the ledger lacks. Returns
-    /// the new entries. `now` is in seconds since 1970.
+    /// Atomically appends to a subscription's ledger: an entry for the billing `terms` if they
+    /// change what the subscription is charged, and an entry for each of `postings` whose key the
+    /// ledger lacks. Returns the new entries. `now` is in seconds since 1970.
     ///
-    /// A new posting also creates the subscription or raises its revision. The sweep deletes a subscription
-    /// only at the revision that it has read, so a concurrent sweep cannot delete a subscription that has
-    /// just received a posting.
+    /// A new posting also creates the subscription or raises its revision. The sweep deletes a
+    /// subscription only at the revision that it has read, so a concurrent sweep cannot delete a
+    /// subscription that has just received a posting.
     pub fn append_to_ledger<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -87,9 +87,9 @@ impl Store {
         })
     }
 
-    /// Atomically inserts the entries whose keys are new, with their original times, and recomputes the
-    /// balance from the whole ledger. Entries that are [`BackupState::BackedUp`] come from the bucket,
-    /// and also replace the rows that differ from them. Returns the number of rows written.
+    /// Atomically inserts the entries whose keys are new, with their original times, and recomputes
+    /// the balance from the whole ledger. Entries that are [`BackupState::BackedUp`] come from the
+    /// bucket, and also replace the rows that differ from them. Returns the number of rows written.
     pub fn merge_into_ledger<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -103,8 +103,9 @@ impl Store {
             let inserted = insert_entries(&mut tx, id, entries, backup).await?;
             let is_backed_up = backup == BackupState::BackedUp;
             match tx.fetch_all(ENTRIES, &[id]).await {
-                // An entry was just repaired from the bucket, but another entry is still damaged, so the
-                // balance cannot be computed yet. Repairing the last damaged entry will update the balance.
+                // An entry was just repaired from the bucket, but another entry is still damaged,
+                // so the balance cannot be computed yet. Repairing the last damaged entry will
+                // update the balance.
                 Err(StoreError::Corrupt(_)) if is_backed_up && inserted > 0 => tx.commit().await?,
                 all => save_and_commit(tx, id, &LedgerState::fold(all?)).await?,
             }
@@ -112,8 +113,8 @@ impl Store {
         })
     }
 
-    /// Whether the subscription's ledger already has an entry for each of `postings`. Entries are matched
-    /// by key.
+    /// Whether the subscription's ledger already has an entry for each of `postings`. Entries are
+    /// matched by key.
     pub fn has_postings<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -142,8 +143,8 @@ impl Store {
         self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
     }
 
-    /// Returns the stored state that a ledger's entries add up to, or the default state if the ledger has
-    /// no entries.
+    /// Returns the stored state that a ledger's entries add up to, or the default state if the
+    /// ledger has no entries.
     pub fn ledger_state<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, LedgerState> {
         let op = Operation::new("ledger_state", "subscriptions");
         self.run(op, async move {
@@ -152,8 +153,8 @@ impl Store {
         })
     }
 
-    /// Returns the entry of a subscription's ledger that is named `name`, if there is one. An entry's name
-    /// is the content id computed from its key.
+    /// Returns the entry of a subscription's ledger that is named `name`, if there is one. An
+    /// entry's name is the content id computed from its key.
     pub fn ledger_entry<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -165,8 +166,8 @@ impl Store {
         })
     }
 
-    /// Returns the time that a recurring job has recorded as its progress under `milestone`, in seconds
-    /// since 1970. Returns `None` if the job has recorded none.
+    /// Returns the time that a recurring job has recorded as its progress under `milestone`, in
+    /// seconds since 1970. Returns `None` if the job has recorded none.
     pub fn milestone(&self, milestone: Milestone) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("milestone", "maintenance");
         self.run(op, async move {
@@ -175,8 +176,8 @@ impl Store {
         })
     }
 
-    /// Records `now` (seconds since 1970) as a recurring job's progress under `milestone`. The stored time
-    /// is replaced even if it is later.
+    /// Records `now` (seconds since 1970) as a recurring job's progress under `milestone`. The
+    /// stored time is replaced even if it is later.
     pub fn set_milestone(&self, milestone: Milestone, now: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("set_milestone", "maintenance");
         self.run(op, async move {
@@ -190,8 +191,9 @@ impl Store {
     }
 }
 
-/// Implements [`Store::append_to_ledger`] within a transaction. The caller must pass the returned state to
-/// [`save_and_commit`]. If `terms` is `None`, the subscription continues to be charged as before.
+/// Implements [`Store::append_to_ledger`] within a transaction. The caller must pass the returned
+/// state to [`save_and_commit`]. If `terms` is `None`, the subscription continues to be charged as
+/// before.
 pub(super) async fn append(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -222,8 +224,8 @@ async fn lock_balance(tx: &mut Transaction<'_>, id: &SubscriptionId) -> StoreRes
     tx.fetch_one(LOCK_BALANCE, &[id, &empty]).await
 }
 
-/// Inserts ledger entries, and queues their backups if the bucket lacks them. Returns the number of rows
-/// written.
+/// Inserts ledger entries, and queues their backups if the bucket lacks them. Returns the number of
+/// rows written.
 async fn insert_entries(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -283,8 +285,8 @@ pub(super) async fn save_and_commit(
     tx.commit().await
 }
 
-/// Copies two dates from each subscription's balance to its new or restored row: when the balance runs
-/// out, and when the subscription then lapses. Skips the subscriptions that have no balance.
+/// Copies two dates from each subscription's balance to its new or restored row: when the balance
+/// runs out, and when the subscription then lapses. Skips the subscriptions that have no balance.
 pub(super) async fn restore_dates(
     tx: &mut Transaction<'_>,
     ids: &[SubscriptionId],

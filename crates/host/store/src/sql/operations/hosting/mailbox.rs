@@ -12,8 +12,9 @@ use crate::sql::param::Params;
 use crate::sql::row::{Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// How long a blob that is only published to watchers, and not stored, stays in the table, in seconds. That
-/// is long enough for other processes to read it despite a lost notification or clock skew.
+/// How long a blob that is only published to watchers, and not stored, stays in the table, in
+/// seconds. That is long enough for other processes to read it despite a lost notification or clock
+/// skew.
 const PUBLISHED_TTL: u64 = 30;
 const MAX_PUBLISHED: usize = 1024;
 const EXPIRY_BATCH: usize = 256;
@@ -21,9 +22,9 @@ const EXPIRY_BATCH: usize = 256;
 const USAGE: &str = "SELECT bytes, last_seq FROM mailbox WHERE id = 1";
 const LOCK: &str = "SELECT bytes FROM mailbox WHERE id = 1 FOR UPDATE";
 
-/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is at least
-/// 1,000 times the current time `$2`, in seconds since 1970. A restore can set the stored counter back, but
-/// not the time, so new numbers still exceed those given out before the restore.
+/// Allocates a blob's sequence number, and adds its size `$1` to the mailbox's size. The number is
+/// at least 1,000 times the current time `$2`, in seconds since 1970. A restore can set the stored
+/// counter back, but not the time, so new numbers still exceed those given out before the restore.
 const ALLOCATE: &str = "UPDATE mailbox
     SET last_seq = greatest(last_seq + 1, $2 * 1000), bytes = bytes + $1
     WHERE id = 1 RETURNING last_seq";
@@ -33,19 +34,20 @@ const RELEASE: &str = "UPDATE mailbox SET bytes = bytes - $1 WHERE id = 1";
 const INSERT: &str = "INSERT INTO mail (seq, expires_at, sender, source, size, id, topic, blob)
     VALUES ($1, $2, $3, $4, $5, $6, $7, $8)";
 
-// The next statements test expiry as `expires_at - $n > 0` instead of `expires_at > $n`, which keeps the
-// planner from using the index on `expires_at`.
+// The next statements test expiry as `expires_at - $n > 0` instead of `expires_at > $n`, which
+// keeps the planner from using the index on `expires_at`.
 
-/// Selects a row for each stored blob of the topic `$1` that has not expired at the time `$4`. The row says
-/// whether the blob has the hash `$2`, and whether it came from the client network that `$3` identifies.
+/// Selects a row for each stored blob of the topic `$1` that has not expired at the time `$4`. The
+/// row says whether the blob has the hash `$2`, and whether it came from the client network that
+/// `$3` identifies.
 pub(crate) const TOPIC_BLOBS: &str = "SELECT id = $2, source = $3 FROM mail
     WHERE topic = $1 AND id IS NOT NULL AND expires_at - $4 > 0";
 
 pub(crate) const SOURCE_BYTES: &str =
     "SELECT coalesce(sum(size), 0) FROM mail WHERE source = $1 AND size > 0";
 
-/// Selects a page of a topic's stored blobs. The topic is compared as a range, because with `topic = $1`
-/// Postgres could scan the primary key to get the order by `seq`.
+/// Selects a page of a topic's stored blobs. The topic is compared as a range, because with
+/// `topic = $1` Postgres could scan the primary key to get the order by `seq`.
 pub(crate) const FETCH: &str = "SELECT seq, blob FROM mail
     WHERE (topic, seq) > ($1, $2) AND topic <= $1 AND id IS NOT NULL AND expires_at - $4 > 0
     ORDER BY topic, seq LIMIT $3";
@@ -59,8 +61,8 @@ pub(crate) const HOSTED_LINK: &str = "SELECT l.blob FROM hosted_links l
 pub(crate) const AFTER: &str = "SELECT seq, id IS NOT NULL, sender, topic, blob FROM mail
     WHERE seq > $1 AND expires_at - $3 > 0 ORDER BY seq LIMIT $2";
 
-/// Deletes one old published blob if there are more than `$1` of them. A published blob is only passed on
-/// to watchers, and has no `id`, unlike a stored blob.
+/// Deletes one old published blob if there are more than `$1` of them. A published blob is only
+/// passed on to watchers, and has no `id`, unlike a stored blob.
 const TRIM_PUBLISHED: &str = "DELETE FROM mail WHERE seq = (
     SELECT seq FROM mail WHERE id IS NULL ORDER BY seq DESC LIMIT 1 OFFSET $1)";
 
@@ -77,8 +79,9 @@ pub(crate) const EXPIRE: &str = "DELETE FROM mail WHERE seq IN (
 /// Blobs by topic. Writes are serialized across all processes and need no lease. Every `now` is in
 /// seconds since 1970, and expired blobs are never returned.
 impl Store {
-    /// Stores a blob. Returns a refusal instead if the blob would exceed one of the mailbox's quotas, given
-    /// a mailbox of `capacity` bytes. Succeeds without a change if the topic already has the blob.
+    /// Stores a blob. Returns a refusal instead if the blob would exceed one of the mailbox's
+    /// quotas, given a mailbox of `capacity` bytes. Succeeds without a change if the topic already
+    /// has the blob.
     pub fn store_mail<'a>(
         &'a self,
         mail: &'a NewMail,
@@ -133,14 +136,14 @@ impl Store {
         })
     }
 
-    /// Publishes a blob to the topic's current watchers: only [`Self::mail_after`] returns it, and a fetch
-    /// does not. The blob expires after 30 seconds, and only a fixed number of the newest published blobs
-    /// are kept.
+    /// Publishes a blob to the topic's current watchers: only [`Self::mail_after`] returns it, and
+    /// a fetch does not. The blob expires after 30 seconds, and only a fixed number of the newest
+    /// published blobs are kept.
     pub fn publish_mail<'a>(&'a self, post: &'a Post, now: u64) -> StoreFuture<'a, ()> {
         let op = Operation::new("publish_mail", "mailbox");
         self.run(op, async move {
-            // The mailbox needs no explicit lock here, because `insert` locks its row when it allocates the
-            // sequence number.
+            // The mailbox needs no explicit lock here, because `insert` locks its row when it
+            // allocates the sequence number.
             let mut tx = self.begin(TransactionKind::Plain).await?;
             insert(&mut tx, post, None, 0, 0, PUBLISHED_TTL, now).await?;
             tx.execute(TRIM_PUBLISHED, &[&MAX_PUBLISHED]).await?;
@@ -148,8 +151,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after` is 0,
-    /// the topic's hosted link precedes them.
+    /// Returns at most `limit` stored blobs of a topic with `seq > after`, oldest first. If `after`
+    /// is 0, the topic's hosted link precedes them.
     pub fn fetch_mail<'a>(
         &'a self,
         topic: &'a str,
@@ -175,9 +178,10 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` blobs of all topics whose sequence numbers are above `after`, each with its
-    /// number. Blobs that were only published to watchers are included. Blobs are committed in the order of
-    /// their numbers, so a caller that continues from the last number misses none.
+    /// Returns at most `limit` blobs of all topics whose sequence numbers are above `after`, each
+    /// with its number. Blobs that were only published to watchers are included. Blobs are
+    /// committed in the order of their numbers, so a caller that continues from the last number
+    /// misses none.
     pub fn mail_after(
         &self,
         after: u64,
@@ -191,8 +195,8 @@ impl Store {
         })
     }
 
-    /// Deletes a topic's stored blobs whose hashes are in `ids`, or all of the topic's stored blobs if
-    /// `ids` is `None`. Returns the number deleted.
+    /// Deletes a topic's stored blobs whose hashes are in `ids`, or all of the topic's stored blobs
+    /// if `ids` is `None`. Returns the number deleted.
     pub fn purge_mail<'a>(
         &'a self,
         topic: &'a str,

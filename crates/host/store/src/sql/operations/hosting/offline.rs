@@ -13,23 +13,24 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 use crate::sql::states::pass_retains_space;
 
-/// A payment for time offline also covers this many seconds after the payment, during which the spaces go
-/// online again.
+/// A payment for time offline also covers this many seconds after the payment, during which the
+/// spaces go online again.
 const PREPAID_SECONDS: u64 = 5 * 60;
 
-/// The most outages of the host that are recorded. Only outages of over an hour are recorded, so this many
-/// of them span more than 41 days. That covers the month or so for which an offline space is retained.
+/// The most outages of the host that are recorded. Only outages of over an hour are recorded, so
+/// this many of them span more than 41 days. That covers the month or so for which an offline space
+/// is retained.
 const MAX_OUTAGES: usize = 1_000;
 
-/// Selects the spaces that went offline at or before the time `$2`, among the space `$1` and the spaces of
-/// its passes. `excused_until` and `charged_until` are the latest such times of all
-/// the subscriptions that retain the space.
+/// Selects the spaces that went offline at or before the time `$2`, among the space `$1` and the
+/// spaces of its passes. `excused_until` and `charged_until` are the latest such times of all the
+/// subscriptions that retain the space.
 ///
 /// `is_new` says whether the space is new to the account. A space is new if no pass of the account
-/// has hosted it, and no subscription of this carry space was its last payer. A pass counts as having
-/// hosted its space if it hosts or retains the space now, or if a limit withheld it. The check trusts
-/// passes because only the account itself can write one. It does not trust a subscription that merely names
-/// the account, because anyone can create such a subscription.
+/// has hosted it, and no subscription of this carry space was its last payer. A pass counts as
+/// having hosted its space if it hosts or retains the space now, or if a limit withheld it. The
+/// check trusts passes because only the account itself can write one. It does not trust a
+/// subscription that merely names the account, because anyone can create such a subscription.
 pub(crate) const OFFLINE: &str = concat!(
     "SELECT s.id, s.bytes + s.file_bytes - s.outsider_bytes AS bytes,
         s.offline_since, coalesce(s.retain_until, 0) AS retain_until,
@@ -69,8 +70,8 @@ const MARK_PAID: &str =
 
 /// The time for which spaces were offline, and its payment. Times are in seconds since 1970.
 impl Store {
-    /// Returns the spaces that have unpaid time offline at `now`. The candidates are `space` and, if it
-    /// is a carry space, the spaces of its passes.
+    /// Returns the spaces that have unpaid time offline at `now`. The candidates are `space` and,
+    /// if it is a carry space, the spaces of its passes.
     pub fn offline_spaces<'a>(
         &'a self,
         space: &'a ContentId,
@@ -104,10 +105,10 @@ impl Store {
         })
     }
 
-    /// Records that the host was down from `start` to `end` (seconds since 1970). An outage does not count
-    /// toward any space's time offline. The new outage replaces whatever is recorded from `start` on, so
-    /// the call is safe to repeat, and it corrects a false outage that a clock jump caused. Only the leader
-    /// may call this method.
+    /// Records that the host was down from `start` to `end` (seconds since 1970). An outage does
+    /// not count toward any space's time offline. The new outage replaces whatever is recorded from
+    /// `start` on, so the call is safe to repeat, and it corrects a false outage that a clock jump
+    /// caused. Only the leader may call this method.
     pub fn record_outage(&self, start: u64, end: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("record_outage", "maintenance");
         self.run(op, async move {
@@ -137,9 +138,9 @@ impl Store {
             .map_err(|_| corrupt("the list of outages is malformed"))
     }
 
-    /// Atomically marks the time offline of `spaces` as paid, and appends to the ledger of the subscription
-    /// `id` those `postings` whose keys it lacks. Returns false, and changes nothing, if one of the spaces
-    /// was paid for or hosted again after the caller read `spaces`.
+    /// Atomically marks the time offline of `spaces` as paid, and appends to the ledger of the
+    /// subscription `id` those `postings` whose keys it lacks. Returns false, and changes nothing,
+    /// if one of the spaces was paid for or hosted again after the caller read `spaces`.
     pub fn pay_offline_time<'a>(
         &'a self,
         id: &'a SubscriptionId,

@@ -28,11 +28,11 @@ use crate::sql::row::{FromRow, Row, impl_from_row, in_request_order};
 use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
-/// Queues the current version of each record that has a version in the collection `$2` of the carry spaces
-/// `$1`, oldest first. On SQLite, `$1` is a single carry space.
+/// Queues the current version of each record that has a version in the collection `$2` of the carry
+/// spaces `$1`, oldest first. On SQLite, `$1` is a single carry space.
 ///
-/// The current version can be in another collection, because any writer can take a record key. Such a
-/// record is ordered by its oldest version in `$2`.
+/// The current version can be in another collection, because any writer can take a record key. Such
+/// a record is ordered by its oldest version in `$2`.
 ///
 /// The `LIMIT`s keep Postgres from scanning all spaces or versions. Record keys that are stored in
 /// compressed form (first byte `ff`) are skipped, because no pass or short link has such a key.
@@ -76,8 +76,8 @@ pub(crate) const QUEUE_ALL: Sql = Sql::PerDatabase {
 
 /// Whether an attached carry space has a record in the collection `$2` without a row in `passes`.
 ///
-/// A version without a body counts only if its record's current version is in another collection. Such a
-/// version can still be the account's pass, because any writer can take a record key.
+/// A version without a body counts only if its record's current version is in another collection.
+/// Such a version can still be the account's pass, because any writer can take a record key.
 const HAS_UNRECORDED: &str = "SELECT EXISTS (
     SELECT 1 FROM spaces s
     INNER JOIN carry_spaces attached ON attached.carry_space = s.id
@@ -93,9 +93,9 @@ const HAS_UNRECORDED: &str = "SELECT EXISTS (
             AND p.key = /*postgres*/ encode(v.key, 'escape') /*sqlite CAST(v.key AS TEXT)*/) IS NULL
 )";
 
-/// Selects the first `$2` queued passes of the shard `$1`. Skips the passes of carry spaces that are not
-/// hosted, because processing a pass requires opening its carry space, and only a hosted space can be
-/// opened.
+/// Selects the first `$2` queued passes of the shard `$1`. Skips the passes of carry spaces that
+/// are not hosted, because processing a pass requires opening its carry space, and only a hosted
+/// space can be opened.
 pub(crate) const CHANGED_IN_SHARD: Sql = Sql::PerDatabase {
     postgres: "SELECT queued.carry_space, queued.key, queued.version
         FROM changed_passes queued JOIN spaces s ON s.id = queued.carry_space
@@ -117,9 +117,9 @@ pub(crate) const SPACE_BY_KEY: &str =
     WHERE pass_key = $2 AND deleting_since IS NULL AND quarantine_of IS NULL
     LIMIT 1";
 
-/// Selects up to `$6` versions in the collection `$2` of the space `$1` that have one of the record keys
-/// `$3`, and that follow the timestamp `$4` and the id `$5`. No index has the record key, so a series of
-/// pages reads through the collection once.
+/// Selects up to `$6` versions in the collection `$2` of the space `$1` that have one of the record
+/// keys `$3`, and that follow the timestamp `$4` and the id `$5`. No index has the record key, so a
+/// series of pages reads through the collection once.
 pub(crate) const VERSIONS_BY_KEYS: &str = "SELECT v.timestamp, v.id FROM versions v
     WHERE v.space = (SELECT space FROM spaces WHERE id = $1)
         AND v.collection = (
@@ -133,15 +133,15 @@ pub(crate) const UNCLAIMED_BY_KEY: &str =
     "SELECT s.id, constitution FROM spaces s /*postgres*/ JOIN constitutions USING (space) /*end*/
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
 
-/// Selects the space that the pass `$2` references, which is NULL if the pass has no row, and whether the
-/// pass was deleted. Selects no row unless the carry space `$1` is attached.
+/// Selects the space that the pass `$2` references, which is NULL if the pass has no row, and
+/// whether the pass was deleted. Selects no row unless the carry space `$1` is attached.
 const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
     LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
 
-/// Marks the pass `$2` of the carry space `$1` as deleted at the time `$3`. Applies only if the pass hosts
-/// or retains its space, and no other pass hosts that space. The pass's row then stays, and retains the
-/// space, until its notice comes due. A pass that is deleted a second time keeps the date of its first
-/// deletion.
+/// Marks the pass `$2` of the carry space `$1` as deleted at the time `$3`. Applies only if the
+/// pass hosts or retains its space, and no other pass hosts that space. The pass's row then stays,
+/// and retains the space, until its notice comes due. A pass that is deleted a second time keeps
+/// the date of its first deletion.
 const WITHDRAW_PASS: &str = concat!(
     "UPDATE passes
     SET is_waiting = true, withheld_bytes = 0, is_withdrawn = true, end_cause = 'passDeleted',
@@ -155,9 +155,9 @@ const WITHDRAW_PASS: &str = concat!(
         )"
 );
 
-/// Selects the space of the pass `$2` in the carry space `$1`, if that pass has hosted the space and
-/// another carry space's pass hosts it now. When such a pass is deleted, [`WITHDRAW_PASS`] may not apply,
-/// and then no row remains to show that the pass existed.
+/// Selects the space of the pass `$2` in the carry space `$1`, if that pass has hosted the space
+/// and another carry space's pass hosts it now. When such a pass is deleted, [`WITHDRAW_PASS`] may
+/// not apply, and then no row remains to show that the pass existed.
 pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
     WHERE carry_space = $1 AND key = $2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
         AND (NOT is_waiting OR ended_at IS NOT NULL OR end_cause <> 'passDeleted')
@@ -166,17 +166,18 @@ pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
             WHERE other.space = passes.space AND other.is_waiting = false AND other.carry_space <> $1
         )";
 
-/// Clears the deleted flag of the pass `$2` in the carry space `$1`, after the account has written that
-/// pass again. Applies only if the pass's space went offline at or before the time `$3`. The pass stays
-/// withheld, and keeps its notice.
+/// Clears the deleted flag of the pass `$2` in the carry space `$1`, after the account has written
+/// that pass again. Applies only if the pass's space went offline at or before the time `$3`. The
+/// pass stays withheld, and keeps its notice.
 const UNDO_WITHDRAWAL: &str = "UPDATE passes SET is_withdrawn = false
     WHERE carry_space = $1 AND key = $2
         AND (SELECT offline_since <= $3 FROM spaces WHERE id = passes.space)";
 
-/// Withholds the new pass `$2` of the carry space `$1` if its space has unpaid time offline, that is, if
-/// the space went offline at or before the time `$3`. The withheld pass also retains the space if the
-/// account's previous carry space left the space without a reference, because otherwise nobody would be
-/// warned of the space's deletion. It does not retain a space that went offline at or before the time `$4`.
+/// Withholds the new pass `$2` of the carry space `$1` if its space has unpaid time offline, that
+/// is, if the space went offline at or before the time `$3`. The withheld pass also retains the
+/// space if the account's previous carry space left the space without a reference, because
+/// otherwise nobody would be warned of the space's deletion. It does not retain a space that went
+/// offline at or before the time `$4`.
 ///
 /// During a restore, a suspension can take a shared space offline before the passes of its other
 /// subscribers are read. Those passes are not withheld.
@@ -196,24 +197,25 @@ const WITHHOLD_UNPAID: &str = concat!(
     " LIMIT 1) IS NULL)"
 );
 
-/// A new pass that is withheld for its space's unpaid time offline can still retain the space, but only if
-/// the space has been offline for less than this many seconds. See [`WITHHOLD_UNPAID`].
+/// A new pass that is withheld for its space's unpaid time offline can still retain the space, but
+/// only if the space has been offline for less than this many seconds. See [`WITHHOLD_UNPAID`].
 const MAX_UNCLAIMED_SECONDS: u64 = 45 * 86_400;
 
 const KEPT_UNTIL: &str =
     "SELECT coalesce(max(kept_until), 0) FROM subscriptions WHERE carry_space = $1";
 
-/// Forgets that the account of the carry space `$1` was removed from the space `$2`, if that space is not
-/// hosted. A space that is not hosted does not sync, so the host would never learn that the account was
-/// added again. Forgetting the removal lets a rewritten or reattached pass host the space, until the host
-/// checks the space's access history again.
+/// Forgets that the account of the carry space `$1` was removed from the space `$2`, if that space
+/// is not hosted. A space that is not hosted does not sync, so the host would never learn that the
+/// account was added again. Forgetting the removal lets a rewritten or reattached pass host the
+/// space, until the host checks the space's access history again.
 const FORGET_REMOVAL: &str = "DELETE FROM readers
     WHERE space = $2 AND did = (SELECT account FROM carry_spaces WHERE carry_space = $1) AND is_removed
         AND NOT EXISTS (SELECT 1 FROM spaces WHERE id = $2 AND is_hosted)";
 
-/// Removes the processed version `$3` of the record `$2` from the queue of the carry space `$1`. If the
-/// same version was queued again in the meantime (`is_requeued`), the entry stays for another run and only
-/// loses that flag. Selects false if a newer version of the record is queued, and true otherwise.
+/// Removes the processed version `$3` of the record `$2` from the queue of the carry space `$1`. If
+/// the same version was queued again in the meantime (`is_requeued`), the entry stays for another
+/// run and only loses that flag. Selects false if a newer version of the record is queued, and true
+/// otherwise.
 const DEQUEUE: Sql = Sql::PerDatabase {
     postgres: "WITH dequeued AS (
             DELETE FROM changed_passes
@@ -241,15 +243,16 @@ const DELETE_PASS: &str = "DELETE FROM passes WHERE carry_space = $1 AND key = $
 pub(super) const RETAIN_SPACE: &str = "UPDATE spaces
     SET retain_until = greatest(coalesce(retain_until, 0), $2), pass_key = $3 WHERE id = $1";
 
-/// Inserts or updates a pass. A pass that *waits* does not host its space yet. An existing pass keeps its
-/// position in the order of passes, never starts to wait again, and stays withheld if it is withheld.
+/// Inserts or updates a pass. A pass that *waits* does not host its space yet. An existing pass
+/// keeps its position in the order of passes, never starts to wait again, and stays withheld if it
+/// is withheld.
 ///
 /// A new pass waits if the quota has no room for it (`$4`), or if it belongs to an account and the
-/// shared-space limit has stopped its space. There are two exceptions, for passes that may have retained
-/// their space before, because only a review may withhold such a pass. First, no pass waits while the host
-/// is being restored, or while its space is restored but not yet referenced by a subscription (unclaimed).
-/// Second, a pass for a stored but offline space waits for quota only if the space exceeds the ceiling
-/// (`$7`).
+/// shared-space limit has stopped its space. There are two exceptions, for passes that may have
+/// retained their space before, because only a review may withhold such a pass. First, no pass
+/// waits while the host is being restored, or while its space is restored but not yet referenced by
+/// a subscription (unclaimed). Second, a pass for a stored but offline space waits for quota only
+/// if the space exceeds the ceiling (`$7`).
 const UPSERT_PASS: &str = "INSERT INTO passes AS p
         (carry_space, key, space, is_waiting, read_key, constitution)
     VALUES ($1, $2, $3,
@@ -262,9 +265,9 @@ const UPSERT_PASS: &str = "INSERT INTO passes AS p
     ON CONFLICT (carry_space, key) DO UPDATE
     SET is_waiting = p.is_waiting AND (excluded.is_waiting OR p.withheld_bytes IS NOT NULL)";
 
-/// Deletes the hosted link with the record key `$2` in the carry space `$1`, if its time of writing differs
-/// from `$3` or its expiry differs from `$4`. The link's topic and blob need no comparison: the record key
-/// determines them, so they cannot have changed.
+/// Deletes the hosted link with the record key `$2` in the carry space `$1`, if its time of writing
+/// differs from `$3` or its expiry differs from `$4`. The link's topic and blob need no comparison:
+/// the record key determines them, so they cannot have changed.
 const DELETE_CHANGED_LINK: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND key = $2
     AND (written_at IS DISTINCT FROM $3 OR until IS DISTINCT FROM $4)";
 
@@ -289,8 +292,8 @@ const TRIM_LINKS: &str = "DELETE FROM hosted_links WHERE carry_space = $1 AND ke
 /// The passes in attached carry spaces.
 impl Store {
     /// Returns at most `limit` unprocessed passes in a shard's hosted carry spaces, oldest first. A
-    /// commit queues the passes it changes. An access change or attaching a carry space queues all of
-    /// that space's passes.
+    /// commit queues the passes it changes. An access change or attaching a carry space queues all
+    /// of that space's passes.
     pub fn changed_passes(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ChangedPass>> {
         let op = Operation::new("changed_passes", "subscriptions");
         self.run(op, async move {
@@ -311,8 +314,9 @@ impl Store {
         })
     }
 
-    /// Queues all passes of a carry space again if one of its pass records has no row in `passes`. Such a
-    /// pass is either invalid or has lost its row, and only the carry space's worker can tell which.
+    /// Queues all passes of a carry space again if one of its pass records has no row in `passes`.
+    /// Such a pass is either invalid or has lost its row, and only the carry space's worker can
+    /// tell which.
     pub fn queue_unrecorded_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -334,15 +338,15 @@ impl Store {
         })
     }
 
-    /// Records the result of processing the queued pass `changed`, and dequeues it. `target` is the space
-    /// that the pass names, or `None` if the record is deleted or is not a valid pass. `lease` must be the
-    /// lease of the carry space's shard. Does nothing if the record has a newer version or the carry space
-    /// is not attached.
+    /// Records the result of processing the queued pass `changed`, and dequeues it. `target` is the
+    /// space that the pass names, or `None` if the record is deleted or is not a valid pass.
+    /// `lease` must be the lease of the carry space's shard. Does nothing if the record has a newer
+    /// version or the carry space is not attached.
     ///
-    /// If a deleted pass was the last one to host its space, the pass retains the space until the pass is
-    /// [released](Self::change_passes). Otherwise the space is retained until `delete_at` (seconds since
-    /// 1970), or until the latest deletion date that the carry space's subscriptions were given, if that
-    /// is later.
+    /// If a deleted pass was the last one to host its space, the pass retains the space until the
+    /// pass is [released](Self::change_passes). Otherwise the space is retained until `delete_at`
+    /// (seconds since 1970), or until the latest deletion date that the carry space's subscriptions
+    /// were given, if that is later.
     pub fn apply_pass<'a>(
         &'a self,
         lease: &'a Lease,
@@ -388,9 +392,9 @@ impl Store {
             let mut affected: Vec<ContentId> = old_space.into_iter().chain(new_space).collect();
             affected.extend(restored.iter().map(|(space, _)| space.space));
             affected.dedup();
-            // Besides the affected spaces, lock the carry space's own row in `spaces`. A commit to the
-            // carry space needs that lock, so it cannot queue a newer version of the pass during this
-            // transaction.
+            // Besides the affected spaces, lock the carry space's own row in `spaces`. A commit to
+            // the carry space needs that lock, so it cannot queue a newer version of the pass
+            // during this transaction.
             let locked = tx
                 .lock_spaces(&[&[*carry_space], &affected[..]].concat())
                 .await?;
@@ -459,9 +463,10 @@ impl Store {
         })
     }
 
-    /// Records in the carry space's subscriptions that `pass` is about to be deleted, if another carry
-    /// space's pass hosts the same space. This write is safe to repeat, and harmless if the pass is not
-    /// deleted after all. It therefore need not be part of the transaction that deletes the pass.
+    /// Records in the carry space's subscriptions that `pass` is about to be deleted, if another
+    /// carry space's pass hosts the same space. This write is safe to repeat, and harmless if the
+    /// pass is not deleted after all. It therefore need not be part of the transaction that deletes
+    /// the pass.
     async fn record_deleted_pass(&self, pass: &ChangedPass, now: u64) -> StoreResult<()> {
         let params: Params = &[&pass.carry_space, &pass.key];
         let Some(space): Option<ContentId> = self.read_optional(SHARED_SPACE, params).await? else {
@@ -489,8 +494,8 @@ impl Store {
     }
 
     /// Dequeues passes of one carry space whose effect has not changed, in one transaction.
-    /// `are_recorded` says whether the passes are expected to have rows in `passes`. If so, a pass whose
-    /// row has since been deleted stays in the queue.
+    /// `are_recorded` says whether the passes are expected to have rows in `passes`. If so, a pass
+    /// whose row has since been deleted stays in the queue.
     pub fn dequeue_passes<'a>(
         &'a self,
         lease: &'a Lease,
@@ -502,8 +507,8 @@ impl Store {
         self.run(op, async move {
             let (mut tx, _) = self.begin_for_space(lease, carry_space).await?;
             let versions = column(passes, |pass| pass.version);
-            // A change that was queued again during processing (`is_requeued`) stays for another run, and
-            // only loses that flag.
+            // A change that was queued again during processing (`is_requeued`) stays for another
+            // run, and only loses that flag.
             let sql = "DELETE FROM changed_passes
                 WHERE carry_space = $1 AND version = ANY ($2) AND NOT is_requeued AND (NOT $3 OR (
                     SELECT true FROM passes p WHERE p.carry_space = $1 AND p.key = changed_passes.key
@@ -516,9 +521,9 @@ impl Store {
         })
     }
 
-    /// Like [`Self::apply_pass`], but for the short links of one carry space, in one transaction. Changed
-    /// links are queued together with changed passes. Only the newest links that have not expired by
-    /// `now` (seconds since 1970) are kept, and an unchanged link is not rewritten.
+    /// Like [`Self::apply_pass`], but for the short links of one carry space, in one transaction.
+    /// Changed links are queued together with changed passes. Only the newest links that have not
+    /// expired by `now` (seconds since 1970) are kept, and an unchanged link is not rewritten.
     pub fn apply_links<'a>(
         &'a self,
         lease: &'a Lease,
@@ -552,7 +557,8 @@ impl Store {
                 inserts.extend(link.map(|link| (key, link)));
             }
 
-            // Insert after all deletions, because those may bring the number of links below the limit.
+            // Insert after all deletions, because those may bring the number of links below the
+            // limit.
             for (key, link) in inserts {
                 let HostedLink {
                     topic,
@@ -570,8 +576,8 @@ impl Store {
         })
     }
 
-    /// Returns the record key and the read key, as text, of each pass in a carry space that has a read
-    /// key.
+    /// Returns the record key and the read key, as text, of each pass in a carry space that has a
+    /// read key.
     pub fn reader_keys<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -582,8 +588,8 @@ impl Store {
         self.run(op, async move { self.read_all(sql, &[carry_space]).await })
     }
 
-    /// Returns the list that [`Store::set_readers`] last recorded for each of `spaces`, in order and with one
-    /// statement.
+    /// Returns the list that [`Store::set_readers`] last recorded for each of `spaces`, in order
+    /// and with one statement.
     pub fn recorded_readers<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -601,11 +607,11 @@ impl Store {
         })
     }
 
-    /// Replaces the recorded list of who may read a space, and requests reviews of the accounts with a pass
-    /// for the space. Each entry of `readers` is the DID of an account or a read key, with a flag. The flag
-    /// is `true` for a removed account or a replaced read key, and `false` for a member. A pass hosts
-    /// nothing if its account was removed, or if its read key was replaced and its account is not a member.
-    /// Writes nothing if the list is unchanged.
+    /// Replaces the recorded list of who may read a space, and requests reviews of the accounts
+    /// with a pass for the space. Each entry of `readers` is the DID of an account or a read key,
+    /// with a flag. The flag is `true` for a removed account or a replaced read key, and `false`
+    /// for a member. A pass hosts nothing if its account was removed, or if its read key was
+    /// replaced and its account is not a member. Writes nothing if the list is unchanged.
     pub fn set_readers<'a>(
         &'a self,
         space: &'a ContentId,
@@ -636,8 +642,8 @@ impl Store {
         })
     }
 
-    /// Deletes the recorded members and read keys (the table `readers`) of every space that has neither a
-    /// row in `spaces` nor a pass.
+    /// Deletes the recorded members and read keys (the table `readers`) of every space that has
+    /// neither a row in `spaces` nor a pass.
     pub fn prune_readers(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_readers", "maintenance");
         self.run(op, async move {
@@ -648,10 +654,10 @@ impl Store {
         })
     }
 
-    /// Returns the space that the pass with the record key `key` names. Use this method when the pass
-    /// record itself cannot be read. The store knows a space's pass key only if `carry_space` has a row for
-    /// the pass, if the space was restored, or if the space has lost a pass before. Otherwise the result is
-    /// `None`.
+    /// Returns the space that the pass with the record key `key` names. Use this method when the
+    /// pass record itself cannot be read. The store knows a space's pass key only if `carry_space`
+    /// has a row for the pass, if the space was restored, or if the space has lost a pass before.
+    /// Otherwise the result is `None`.
     pub fn space_by_pass_key<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -663,9 +669,9 @@ impl Store {
         })
     }
 
-    /// Returns the timestamp (Unix seconds) and the id of each stored version of the passes with the record
-    /// keys `keys`, whether or not the version is current. Returns at most `limit` versions, in ascending
-    /// order, starting after the version `after`.
+    /// Returns the timestamp (Unix seconds) and the id of each stored version of the passes with
+    /// the record keys `keys`, whether or not the version is current. Returns at most `limit`
+    /// versions, in ascending order, starting after the version `after`.
     pub fn pass_versions<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -692,10 +698,10 @@ fn decode_reader(row: &Row) -> StoreResult<(Did, bool)> {
     Ok((codec::trusted_did(row.get(0)?)?, row.get(1)?))
 }
 
-/// Finds the space of a pass that was deleted before the database was restored, and so has no row. Returns
-/// the space and the time of the deletion. Returns `None` unless the record key `key` belongs to a restored
-/// space that no subscription references yet, and one of the carry space's subscriptions has a notice about
-/// a deleted pass.
+/// Finds the space of a pass that was deleted before the database was restored, and so has no row.
+/// Returns the space and the time of the deletion. Returns `None` unless the record key `key`
+/// belongs to a restored space that no subscription references yet, and one of the carry space's
+/// subscriptions has a notice about a deleted pass.
 async fn withdrawn_before_restore(
     tx: &mut Transaction<'_>,
     carry_space: &ContentId,

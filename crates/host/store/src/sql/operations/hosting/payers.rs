@@ -16,10 +16,10 @@ use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row, in_request_order};
 
-/// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the oldest
-/// pass for the space comes first, because it most likely belongs to the space's owner, and later passes of
-/// other accounts must not push the owner out of the result. The others are ordered by how far ahead they
-/// are paid, furthest first.
+/// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the
+/// oldest pass for the space comes first, because it most likely belongs to the space's owner, and
+/// later passes of other accounts must not push the owner out of the result. The others are ordered
+/// by how far ahead they are paid, furthest first.
 const PAYERS: &str = select_subscriptions!(where
     "NOT is_ended AND carry_space IN (
         SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
@@ -41,10 +41,11 @@ macro_rules! usage_columns {
     };
 }
 
-/// Like [`PAYERS`] for the spaces `$1`. After a subscription's columns, a row has the space's id, whether the
-/// space is small, the database's time and the subscription's [`usage_columns`]. A space is small if at most
-/// 16 subscriptions refer to it, and their details total at most 64 KiB. Any other space has one row, without
-/// a subscription. The count stops at 17, so a popular space costs no more than a small one.
+/// Like [`PAYERS`] for the spaces `$1`. After a subscription's columns, a row has the space's id,
+/// whether the space is small, the database's time and the subscription's [`usage_columns`]. A
+/// space is small if at most 16 subscriptions refer to it, and their details total at most 64 KiB.
+/// Any other space has one row, without a subscription. The count stops at 17, so a popular space
+/// costs no more than a small one.
 pub(crate) const SMALL_PAYER_LISTS: &str = concat!(
     "WITH target AS MATERIALIZED (
         SELECT s.id AS paid_space, s.is_carry_space, (
@@ -100,8 +101,9 @@ const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
     WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
     ORDER BY id LIMIT $3";
 
-/// Selects the `$1` payers with the largest `$amount` in `payer_usage`. Each amount is first reduced for
-/// its age at the hour `$2` (hours since 1970): it falls linearly to zero over 720 hours.
+/// Selects the `$1` payers with the largest `$amount` in `payer_usage`. Each amount is first
+/// reduced for its age at the hour `$2` (hours since 1970): it falls linearly to zero over 720
+/// hours.
 macro_rules! top_recent {
     ($amount:literal) => {
         concat!(
@@ -118,8 +120,8 @@ macro_rules! top_recent {
     };
 }
 
-/// Selects the `$1` payers with the largest total of the column `$amount` in `worker_usage`, summed over
-/// the live workers.
+/// Selects the `$1` payers with the largest total of the column `$amount` in `worker_usage`, summed
+/// over the live workers.
 macro_rules! top_current {
     ($amount:literal) => {
         concat!(
@@ -135,10 +137,10 @@ macro_rules! top_current {
     };
 }
 
-/// Selects the `$1` payers with the most storage. A payer has two recorded sizes: the one that it is billed
-/// for, and the one that was last checked against its ceiling. Its storage is the greater of the two. A
-/// payer in the top `$1` by storage must also be in the top `$1` by one of the two sizes, so the query
-/// reads only those two lists.
+/// Selects the `$1` payers with the most storage. A payer has two recorded sizes: the one that it
+/// is billed for, and the one that was last checked against its ceiling. Its storage is the greater
+/// of the two. A payer in the top `$1` by storage must also be in the top `$1` by one of the two
+/// sizes, so the query reads only those two lists.
 const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
         SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
         UNION ALL
@@ -149,16 +151,16 @@ const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
 
 /// The payers of spaces, and what they use.
 impl Store {
-    /// Returns at most 16 of the subscriptions in service that host `space`. Returns none if the operator
-    /// references the space.
+    /// Returns at most 16 of the subscriptions in service that host `space`. Returns none if the
+    /// operator references the space.
     pub fn payers<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Vec<SubscriptionMatch>> {
         let op = Operation::new("payers", "subscriptions").with_kind(Read);
         self.run(op, async move { self.read_intact(PAYERS, &[space]).await })
     }
 
-    /// Like [`Store::payers`] and [`Store::recent_usage`] for each of `spaces`, in order and with one
-    /// statement. A space is reported as too large if more than 16 subscriptions refer to it, or if their rows
-    /// total more than 64 KiB.
+    /// Like [`Store::payers`] and [`Store::recent_usage`] for each of `spaces`, in order and with
+    /// one statement. A space is reported as too large if more than 16 subscriptions refer to it,
+    /// or if their rows total more than 64 KiB.
     pub fn small_payer_lists<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -180,8 +182,8 @@ impl Store {
                     Some(clock) => clock(),
                     None => row.get("now")?,
                 };
-                // Leave out a damaged usage row. It matters only if the payer has limits, and the caller
-                // then gets the error from `recent_usage`.
+                // Leave out a damaged usage row. It matters only if the payer has limits, and the
+                // caller then gets the error from `recent_usage`.
                 let usage = if row.is_null("hour")? {
                     Some(RecentUsage::default())
                 } else {
@@ -214,8 +216,8 @@ impl Store {
         })
     }
 
-    /// Returns a payer's usage as recorded by all workers. Recorded usage decays over 30 days, and the
-    /// result is its present value.
+    /// Returns a payer's usage as recorded by all workers. Recorded usage decays over 30 days, and
+    /// the result is its present value.
     pub fn recent_usage<'a>(&'a self, payer: &'a SubscriptionId) -> StoreFuture<'a, RecentUsage> {
         let op = Operation::new("recent_usage", "subscriptions").with_kind(Read);
         self.run(op, async move {
@@ -225,8 +227,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` payers that a limit has slowed or refused at or after the time `since`
-    /// (seconds since 1970). The payers are ordered by id, starting after `after`.
+    /// Returns at most `limit` payers that a limit has slowed or refused at or after the time
+    /// `since` (seconds since 1970). The payers are ordered by id, starting after `after`.
     pub fn limited_payers(
         &self,
         since: u64,
@@ -244,8 +246,9 @@ impl Store {
         })
     }
 
-    /// Adds to the payers' usage in one transaction, and returns each payer's new total. `added` must be
-    /// sorted by payer, so that concurrent transactions lock the payers' rows in the same order.
+    /// Adds to the payers' usage in one transaction, and returns each payer's new total. `added`
+    /// must be sorted by payer, so that concurrent transactions lock the payers' rows in the same
+    /// order.
     pub fn add_usage<'a>(
         &'a self,
         added: &'a [(SubscriptionId, RecentUsage)],
@@ -284,8 +287,8 @@ impl Store {
         })
     }
 
-    /// Replaces a worker's report of the memory and sockets that its heaviest payers use. Also deletes the
-    /// reports of workers that are no longer registered.
+    /// Replaces a worker's report of the memory and sockets that its heaviest payers use. Also
+    /// deletes the reports of workers that are no longer registered.
     pub fn report_payer_loads<'a>(
         &'a self,
         worker: Holder,
@@ -335,7 +338,8 @@ impl Store {
         })
     }
 
-    /// Deletes the usage rows of payers whose last recorded usage is so old that it no longer counts.
+    /// Deletes the usage rows of payers whose last recorded usage is so old that it no longer
+    /// counts.
     pub fn prune_payer_usage(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_payer_usage", "maintenance");
         self.run(op, async move {

@@ -18,8 +18,8 @@ use crate::sql::param::{Params, column};
 use crate::sql::row::Row;
 
 /// Selects the size and state of each pass of the carry space `$1`. `self_funded_until` is the time
-/// from which a self-funded space's own subscription is unpaid, or 0 if the space is not self-funded. Its
-/// formula must match `Subscription::unpaid_from`.
+/// from which a self-funded space's own subscription is unpaid, or 0 if the space is not
+/// self-funded. Its formula must match `Subscription::unpaid_from`.
 pub(crate) const PASS_USAGE: &str = "SELECT p.pass, p.space,
         greatest(
             coalesce(s.bytes + s.file_bytes - s.outsider_bytes, 0),
@@ -65,16 +65,16 @@ pub(crate) const AFFECTED_SPACES: &str = "SELECT space FROM passes
 pub(crate) const ADMIT_PASSES: &str = "UPDATE passes SET is_waiting = false
     WHERE carry_space = $1 AND is_waiting AND withheld_bytes IS NULL AND NOT (space = ANY ($2))";
 
-// The next statements implement the variants of `PassChange`. Each statement changes a pass only if the
-// pass is in the state that the change starts from.
+// The next statements implement the variants of `PassChange`. Each statement changes a pass only if
+// the pass is in the state that the change starts from.
 
 pub(crate) const WITHHOLD: &str =
     "UPDATE passes SET is_waiting = true, withheld_bytes = $3, ended_at = $4, end_cause = $5
     WHERE carry_space = $1 AND space = $2 AND NOT is_waiting";
 
-/// Makes the pass for the space `$2` in the carry space `$1` stop retaining that space. If the account has
-/// deleted the pass, the first statement removes its row. For any other pass, the second statement keeps
-/// the row and clears its `ended_at`.
+/// Makes the pass for the space `$2` in the carry space `$1` stop retaining that space. If the
+/// account has deleted the pass, the first statement removes its row. For any other pass, the
+/// second statement keeps the row and clears its `ended_at`.
 const RELEASE: [&str; 2] = [
     "DELETE FROM passes WHERE carry_space = $1 AND space = $2 AND is_withdrawn
     RETURNING key",
@@ -145,8 +145,8 @@ impl Store {
         })
     }
 
-    /// Lets the passes of a carry space that are waiting for quota host their spaces. The passes for the
-    /// spaces in `waiting` continue to wait, and withheld passes stay withheld.
+    /// Lets the passes of a carry space that are waiting for quota host their spaces. The passes
+    /// for the spaces in `waiting` continue to wait, and withheld passes stay withheld.
     pub fn admit_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -167,10 +167,10 @@ impl Store {
         })
     }
 
-    /// Applies `changes` to the carry space's passes, each identified by its space, and requests another
-    /// review. A change withholds a pass, lets a withheld pass host its space again, or releases a pass so
-    /// that it stops retaining its space. A space that loses its last reference may be deleted from
-    /// `delete_at` (seconds since 1970).
+    /// Applies `changes` to the carry space's passes, each identified by its space, and requests
+    /// another review. A change withholds a pass, lets a withheld pass host its space again, or
+    /// releases a pass so that it stops retaining its space. A space that loses its last reference
+    /// may be deleted from `delete_at` (seconds since 1970).
     pub fn change_passes<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -208,15 +208,15 @@ impl Store {
             }
 
             hosting_state::recompute(&mut tx, &affected, &locked).await?;
-            // Request another review, because a space that is hosted again counts toward the quota with its
-            // actual size, and no longer with the size recorded when it was withheld.
+            // Request another review, because a space that is hosted again counts toward the quota
+            // with its actual size, and no longer with the size recorded when it was withheld.
             reviews::request(&mut tx, None, Some(carry_space)).await?;
             tx.commit().await
         })
     }
 
-    /// Stores an account's quota notice unless the account already has one. The stored notice is kept
-    /// until at least `clears_at` (seconds since 1970).
+    /// Stores an account's quota notice unless the account already has one. The stored notice is
+    /// kept until at least `clears_at` (seconds since 1970).
     pub fn renew_quota_notice<'a>(
         &'a self,
         account: &'a Did,
@@ -231,8 +231,8 @@ impl Store {
         })
     }
 
-    /// Records whether a carry space is at its quota at `now`. Returns the time since which the carry
-    /// space has been at its quota, or `None` if it is not. Times are in seconds since 1970.
+    /// Records whether a carry space is at its quota at `now`. Returns the time since which the
+    /// carry space has been at its quota, or `None` if it is not. Times are in seconds since 1970.
     pub fn track_quota_reached<'a>(
         &'a self,
         carry_space: &'a ContentId,

@@ -54,14 +54,15 @@ const UPSERT: &str = "INSERT INTO recipients
         address_key = $7
     WHERE recipients.revision <= $5";
 
-/// The revision in the tombstone of every removed recipient. A backup is restored only if its revision
-/// exceeds the tombstone's, and no revision exceeds this one. So not even a database rollback can revive an
-/// unsubscribed address. The address can still be added again, because it then gets a new recipient id.
+/// The revision in the tombstone of every removed recipient. A backup is restored only if its
+/// revision exceeds the tombstone's, and no revision exceeds this one. So not even a database
+/// rollback can revive an unsubscribed address. The address can still be added again, because it
+/// then gets a new recipient id.
 const FINAL_REVISION: u64 = i64::MAX.unsigned_abs();
 
 /// Reserves the right to mail the recipient `$1` for `$3` seconds, if the recipient is still at the
-/// revision `$2`. Changes no row while an earlier reservation lasts. A reservation that expires over a day
-/// from now was made under a wrong clock, and is ignored.
+/// revision `$2`. Changes no row while an earlier reservation lasts. A reservation that expires
+/// over a day from now was made under a wrong clock, and is ignored.
 const CLAIM: &str = "UPDATE recipients SET claimed_until = extract(epoch FROM now())::bigint + $3
     WHERE id = $1 AND revision = $2
         AND claimed_until - extract(epoch FROM now())::bigint NOT BETWEEN 1 AND 86400";
@@ -70,16 +71,16 @@ const UPDATE: &str = "UPDATE recipients
     SET sealed = $3, revision = revision + 1, claimed_until = 0
     WHERE id = $1 AND revision = $2";
 
-/// Deletes the recipients whose id or unsubscribe key is `$1`. The statement uses `UNION ALL` because
-/// `OR` would need a bitmap scan, which the store's Postgres sessions disable.
+/// Deletes the recipients whose id or unsubscribe key is `$1`. The statement uses `UNION ALL`
+/// because `OR` would need a bitmap scan, which the store's Postgres sessions disable.
 pub(crate) const REMOVE: &str = "DELETE FROM recipients
     WHERE id IN (SELECT id FROM recipients WHERE id = $1
             UNION ALL SELECT id FROM recipients WHERE unsubscribe_key = $1)
     RETURNING id";
 
-/// The recipients of reminders (08 §20). These writes are not fenced by the leader's term, because a former
-/// leader must still record a mail that it has sent. They check the recipient's revision instead, and a
-/// sender first reserves (claims) the recipient for a limited time.
+/// The recipients of reminders (08 §20). These writes are not fenced by the leader's term, because
+/// a former leader must still record a mail that it has sent. They check the recipient's revision
+/// instead, and a sender first reserves (claims) the recipient for a limited time.
 impl Store {
     /// Atomically adds a recipient, unless its address is already listed or a limit is reached.
     pub fn add_recipient<'a>(
@@ -106,9 +107,9 @@ impl Store {
         })
     }
 
-    /// Stores a reminder recipient from a backup, unless the recipient was removed or its row has a later
-    /// revision. `backup` says whether the bucket already has the recipient in Holdfast's own format. If
-    /// not, a backup is queued.
+    /// Stores a reminder recipient from a backup, unless the recipient was removed or its row has a
+    /// later revision. `backup` says whether the bucket already has the recipient in Holdfast's own
+    /// format. If not, a backup is queued.
     pub fn restore_recipient<'a>(
         &'a self,
         row: &'a RecipientRow,
@@ -166,8 +167,9 @@ impl Store {
         })
     }
 
-    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns `None` if the
-    /// recipient is no longer at `revision`, or if an earlier reservation has not expired.
+    /// Reserves the right to mail a recipient for `seconds`, by the database's clock. Returns
+    /// `None` if the recipient is no longer at `revision`, or if an earlier reservation has not
+    /// expired.
     pub fn claim_recipient<'a>(
         &'a self,
         id: &'a ContentId,
@@ -190,7 +192,8 @@ impl Store {
     }
 
     /// Replaces a recipient's encrypted data with `sealed`, increments its revision, and ends any
-    /// reservation made with `claim_recipient`. Does nothing if the recipient is no longer at `revision`.
+    /// reservation made with `claim_recipient`. Does nothing if the recipient is no longer at
+    /// `revision`.
     pub fn update_recipient<'a>(
         &'a self,
         id: &'a ContentId,
@@ -226,8 +229,9 @@ impl Store {
 
 /// The right to mail one recipient, from [`Store::claim_recipient`].
 ///
-/// The recipient's revision fences the claim's writes, and the leader's term does not. A leader whose term
-/// ends during a delivery must still record the mail, or the next leader would send it again.
+/// The recipient's revision fences the claim's writes, and the leader's term does not. A leader
+/// whose term ends during a delivery must still record the mail, or the next leader would send it
+/// again.
 pub struct RecipientClaim {
     store: Store,
     id: ContentId,
@@ -240,7 +244,8 @@ impl RecipientClaim {
         self.store.update_recipient(&self.id, self.revision, sealed)
     }
 
-    /// Lets another process mail the recipient. Does nothing if the recipient has changed since the claim.
+    /// Lets another process mail the recipient. Does nothing if the recipient has changed since the
+    /// claim.
     pub fn release(&self) -> StoreFuture<'_, ()> {
         self.store.run(operation("release_recipient"), async move {
             let sql = "UPDATE recipients SET claimed_until = 0 WHERE id = $1 AND revision = $2";
@@ -257,8 +262,8 @@ pub(in crate::sql) async fn remove(tx: &mut Transaction<'_>, id: &ContentId) -> 
     records::queue_deletion(tx, &RecordKey::recipient(id), FINAL_REVISION).await
 }
 
-/// Writes a recipient, queues its backup if necessary, and commits. Returns false, and writes nothing, if
-/// the recipient was removed.
+/// Writes a recipient, queues its backup if necessary, and commits. Returns false, and writes
+/// nothing, if the recipient was removed.
 async fn upsert_and_commit(
     mut tx: Transaction<'_>,
     row: &RecipientRow,
@@ -266,8 +271,9 @@ async fn upsert_and_commit(
 ) -> StoreResult<bool> {
     let key = RecordKey::recipient(&row.id);
     let is_written = tx.execute(UPSERT, &columns(row)).await? > 0;
-    // Check for a tombstone after the write, not before. If another transaction is removing this recipient,
-    // the write waits for that transaction to commit, so the check then sees its tombstone.
+    // Check for a tombstone after the write, not before. If another transaction is removing this
+    // recipient, the write waits for that transaction to commit, so the check then sees its
+    // tombstone.
     if records::deleted_revision(&mut tx, &key).await?.is_some() {
         tx.roll_back().await?;
         return Ok(false);
@@ -283,8 +289,9 @@ fn operation(name: &'static str) -> Operation {
     Operation::new(name, "subscriptions")
 }
 
-/// Returns the reason not to add the recipient `new` to `list`, its subscription's existing recipients: the
-/// address is already listed, or a limit is reached. Returns `None` if `new` can be added.
+/// Returns the reason not to add the recipient `new` to `list`, its subscription's existing
+/// recipients: the address is already listed, or a limit is reached. Returns `None` if `new` can be
+/// added.
 fn find_conflict(
     new: &RecipientRow,
     list: &[RecipientRow],

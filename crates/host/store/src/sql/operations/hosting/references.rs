@@ -1,9 +1,9 @@
 //! The references that keep spaces hosted (08 §11).
 //!
-//! A space is hosted while the operator references it, a subscription has attached it as its carry space,
-//! or a pass within the quota names it. A suspended space is never hosted. A carry space is *paused* while
-//! its service has ended or its account is suspended. A self-funded space has a synthetic carry space,
-//! [`Subscription::referrer_id`], with a single pass.
+//! A space is hosted while the operator references it, a subscription has attached it as its carry
+//! space, or a pass within the quota names it. A suspended space is never hosted. A carry space is
+//! *paused* while its service has ended or its account is suspended. A self-funded space has a
+//! synthetic carry space, [`Subscription::referrer_id`], with a single pass.
 //!
 //! Every change to a reference updates the hosting state in the same transaction. A space that
 //! loses its last reference is *orphaned*, and is deleted after a retention period. A restored
@@ -52,8 +52,8 @@ pub(crate) const ORPHANED: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND delete_at <= $2 AND NOT is_hosted ORDER BY delete_at, space LIMIT $3";
 
 /// Marks an orphaned space for deletion if its retention has ended at the time `$2`. The columns
-/// `delete_at` and `retain_until` both hold the end of the retention. Both must have passed, so that damage
-/// to one column cannot delete the space early.
+/// `delete_at` and `retain_until` both hold the end of the retention. Both must have passed, so
+/// that damage to one column cannot delete the space early.
 const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
     SET delete_at = NULL, deleting_since = coalesce(deleting_since, clock_timestamp()),
         is_deletion_confirmed = true
@@ -73,10 +73,11 @@ pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
         WHERE s.is_hosted
     )";
 
-/// Selects up to `$1` unclaimed spaces: restored spaces that no subscription has referenced yet. Selects
-/// none while any carry space awaits a restore or has unprocessed passes, because those passes may
-/// reference the spaces. That includes the carry space of a suspended account. Its passes are processed
-/// only when the suspension ends, and its spaces must not be deleted in the meantime.
+/// Selects up to `$1` unclaimed spaces: restored spaces that no subscription has referenced yet.
+/// Selects none while any carry space awaits a restore or has unprocessed passes, because those
+/// passes may reference the spaces. That includes the carry space of a suspended account. Its
+/// passes are processed only when the suspension ends, and its spaces must not be deleted in the
+/// meantime.
 pub(crate) const UNCLAIMED: &str = "SELECT id FROM spaces
     WHERE is_unclaimed AND NOT EXISTS (SELECT 1 FROM changed_passes queued) AND NOT EXISTS (
         SELECT 1 FROM spaces
@@ -90,8 +91,8 @@ pub(crate) const ORPHAN_UNCLAIMED: &str = "UPDATE spaces
 
 /// The references to spaces, and the cleanup of spaces that have lost them.
 impl Store {
-    /// Returns the state of each space, in order, or `None` for one that is not hosted. Costs one index
-    /// lookup per space.
+    /// Returns the state of each space, in order, or `None` for one that is not hosted. Costs one
+    /// index lookup per space.
     pub fn hosting_states<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -117,8 +118,8 @@ impl Store {
         })
     }
 
-    /// Returns true if no hosted space needs a restore or has unprocessed passes. While the result is
-    /// false, a space that looks unreferenced may still have a reference.
+    /// Returns true if no hosted space needs a restore or has unprocessed passes. While the result
+    /// is false, a space that looks unreferenced may still have a reference.
     pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("are_references_current", "subscriptions");
         self.run(op, async move {
@@ -144,14 +145,14 @@ impl Store {
         })
     }
 
-    /// Stops hosting at most `limit` restored spaces that no subscription has referenced since their
-    /// restore, and returns their number. Does nothing while any carry space needs a restore or has
-    /// unprocessed passes. Unlike [`Self::are_references_current`], this check also covers carry spaces
-    /// that are not hosted at present.
+    /// Stops hosting at most `limit` restored spaces that no subscription has referenced since
+    /// their restore, and returns their number. Does nothing while any carry space needs a restore
+    /// or has unprocessed passes. Unlike [`Self::are_references_current`], this check also covers
+    /// carry spaces that are not hosted at present.
     ///
-    /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion date
-    /// that any subscription was given, if that is later. The dates of all subscriptions are considered,
-    /// because the host does not know which subscriptions used to host these spaces.
+    /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion
+    /// date that any subscription was given, if that is later. The dates of all subscriptions are
+    /// considered, because the host does not know which subscriptions used to host these spaces.
     pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
         self.run(op, async move {
@@ -167,7 +168,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` unreferenced spaces whose retention has ended at `now`, oldest first.
+    /// Returns at most `limit` unreferenced spaces whose retention has ended at `now`, oldest
+    /// first.
     pub fn orphaned_spaces(
         &self,
         shard: Shard,
@@ -181,8 +183,8 @@ impl Store {
     }
 
     /// Marks an orphaned space for deletion, like
-    /// [`Store::begin_deleting`](crate::Store::begin_deleting). Returns false if it is referenced again
-    /// or its retention has not ended.
+    /// [`Store::begin_deleting`](crate::Store::begin_deleting). Returns false if it is referenced
+    /// again or its retention has not ended.
     pub fn begin_deleting_orphan<'a>(
         &'a self,
         lease: &'a Lease,
@@ -194,9 +196,9 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let is_marked = tx.execute(BEGIN_DELETING_ORPHAN, &[&number, &now]).await? == 1;
             if !is_marked {
-                // The space was listed as due for deletion but is not, so its `delete_at` may be damaged.
-                // Recompute `delete_at`, because otherwise the space would stay at the head of the queue of
-                // orphaned spaces.
+                // The space was listed as due for deletion but is not, so its `delete_at` may be
+                // damaged. Recompute `delete_at`, because otherwise the space would stay at the
+                // head of the queue of orphaned spaces.
                 hosting_state::recompute_locked(&mut tx, &[*space]).await?;
             }
             tx.commit().await?;
@@ -204,8 +206,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` spaces that are hosted only as carry spaces and have collections outside
-    /// `sys.*` whose retention has ended at `now`, oldest first.
+    /// Returns at most `limit` spaces that are hosted only as carry spaces and have collections
+    /// outside `sys.*` whose retention has ended at `now`, oldest first.
     pub fn spaces_to_strip(
         &self,
         shard: Shard,
@@ -220,8 +222,8 @@ impl Store {
     }
 
     /// Removes one run of versions outside `sys.*` from a space that [`Self::spaces_to_strip`] has
-    /// returned (05 §10.1). Returns true once no such version is left, or if the versions must be kept
-    /// after all.
+    /// returned (05 §10.1). Returns true once no such version is left, or if the versions must be
+    /// kept after all.
     pub fn strip<'a>(
         &'a self,
         lease: &'a Lease,

@@ -1,5 +1,5 @@
-//! The review queue, usage history and idle deadlines. An account's *idle deadline* is the time at which it
-//! becomes idle, unless it syncs or signs a request first.
+//! The review queue, usage history and idle deadlines. An account's *idle deadline* is the time at
+//! which it becomes idle, unless it syncs or signs a request first.
 //!
 //! To avoid deadlocks, a transaction writes to `reviews` after it has taken its other locks, and in
 //! id order.
@@ -30,9 +30,9 @@ const RESIZED_PER_WRITE: usize = 100;
 /// The most rows that one statement of [`Store::reset_reviews`] deletes.
 const RESET_PER_WRITE: usize = 1_000;
 
-/// The value of `reviews.due_at` for a review that is requested because something has changed: the current
-/// time in seconds, minus 2^40. The value is negative, so such reviews are due at once, and still sort by
-/// the time of their request.
+/// The value of `reviews.due_at` for a review that is requested because something has changed: the
+/// current time in seconds, minus 2^40. The value is negative, so such reviews are due at once, and
+/// still sort by the time of their request.
 macro_rules! changed_now {
     () => {
         "extract(epoch FROM now())::bigint - 1099511627776"
@@ -55,8 +55,8 @@ macro_rules! request {
     };
 }
 
-/// Requests reviews of the subscription `$1`, and of the subscriptions that have attached the carry space
-/// `$2`. Either parameter may be NULL.
+/// Requests reviews of the subscription `$1`, and of the subscriptions that have attached the carry
+/// space `$2`. Either parameter may be NULL.
 const REQUEST: &str = request!(
     changed_now!(),
     "SELECT CAST($1 AS text) AS id WHERE $1 IS NOT NULL
@@ -99,11 +99,11 @@ const MARK_REVIEWED: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET reviewed_bytes = $2 WHERE id = $1",
 };
 
-/// Selects the reviews of the shards `$4` that are due at the time `$1`. It takes the first `$2` from each
-/// of three queues, and the last column is the queue's number. Queue 0 has the reviews that a change to a
-/// subscription requested, queue 1 those scheduled for a date, and queue 2 those that a change of the
-/// host's billing policy requested. A hash of the subscription's id assigns a review to one of the `$3`
-/// shards.
+/// Selects the reviews of the shards `$4` that are due at the time `$1`. It takes the first `$2`
+/// from each of three queues, and the last column is the queue's number. Queue 0 has the reviews
+/// that a change to a subscription requested, queue 1 those scheduled for a date, and queue 2 those
+/// that a change of the host's billing policy requested. A hash of the subscription's id assigns a
+/// review to one of the `$3` shards.
 pub(crate) const DUE: Sql = Sql::PerDatabase {
     postgres: "SELECT due.*, queue FROM (VALUES (0, -1099511627776, 0), (1, 2, $1), (2, 1, least($1, 1)))
             AS queues (queue, first, last)
@@ -122,8 +122,8 @@ pub(crate) const DUE: Sql = Sql::PerDatabase {
         SELECT * FROM (SELECT id, requests, 0, 2 FROM reviews WHERE due_at = 1 AND $1 > 0 LIMIT $2) AS counted",
 };
 
-/// Moves the review of the subscription `$1` behind all other reviews that changes have requested, so that
-/// a subscription that keeps changing does not stay at the front of the queue.
+/// Moves the review of the subscription `$1` behind all other reviews that changes have requested,
+/// so that a subscription that keeps changing does not stay at the front of the queue.
 const REQUEUE: &str = concat!(
     "UPDATE reviews SET due_at = ",
     changed_now!(),
@@ -142,16 +142,16 @@ pub(crate) const PRUNE_HISTORY: Sql = Sql::PerDatabase {
         WHERE (id, day) IN (SELECT id, day FROM usage_history WHERE day < $1 LIMIT $2)",
 };
 
-/// Deletes the quota notices that have cleared at the time `$1`. A notice stays while its account has a
-/// review due, because that review may be about to renew the notice.
+/// Deletes the quota notices that have cleared at the time `$1`. A notice stays while its account
+/// has a review due, because that review may be about to renew the notice.
 const PRUNE_NOTICES: &str = "DELETE FROM quota_notices WHERE clears_at <= $1 AND NOT EXISTS (
     SELECT 1 FROM carry_spaces c INNER JOIN subscriptions u ON u.carry_space = c.carry_space
     WHERE c.account = quota_notices.account
         AND (SELECT due_at FROM reviews r WHERE r.id = u.id) <= $1)";
 
-/// Postpones to the time `$2` the date at which a subscription counts as idle, for the subscriptions that
-/// `$filter` selects. Returns each changed subscription's id, and whether the subscription may have a
-/// notice.
+/// Postpones to the time `$2` the date at which a subscription counts as idle, for the
+/// subscriptions that `$filter` selects. Returns each changed subscription's id, and whether the
+/// subscription may have a notice.
 macro_rules! postpone_idle {
     ($filter:literal) => {
         concat!(
@@ -191,9 +191,9 @@ impl Store {
         })
     }
 
-    /// Reads one page of the spaces whose size has changed since their last review, and requests reviews
-    /// of all subscriptions that reference those spaces. Pass 0 as the first `cursor`. Returns the next
-    /// cursor, or `None` after the last page.
+    /// Reads one page of the spaces whose size has changed since their last review, and requests
+    /// reviews of all subscriptions that reference those spaces. Pass 0 as the first `cursor`.
+    /// Returns the next cursor, or `None` after the last page.
     pub fn request_reviews_for_resized(&self, cursor: u64) -> StoreFuture<'_, Option<u64>> {
         let op = Operation::new("request_reviews_for_resized", "maintenance");
         self.run(op, async move {
@@ -211,9 +211,9 @@ impl Store {
                 .iter()
                 .map(|row| row.get(1))
                 .collect::<Result<_, _>>()?;
-            // Request the reviews and mark the spaces as reviewed in separate transactions, so that no
-            // space is locked while the requests are written. After a crash between the two, the requests
-            // are merely made again.
+            // Request the reviews and mark the spaces as reviewed in separate transactions, so that
+            // no space is locked while the requests are written. After a crash between the two, the
+            // requests are merely made again.
             self.write(REQUEST_FOR_RESIZED, &[&ids]).await?;
             let mut tx = self.begin(TransactionKind::Plain).await?;
             tx.lock_spaces(&ids).await?;
@@ -225,10 +225,10 @@ impl Store {
         })
     }
 
-    /// Requests low-priority reviews of one page of subscriptions: at most `limit`, with ids after `after`.
-    /// If `idle_at` is given, none of them counts as idle before that time. Returns the page's last id. If
-    /// no subscription is left, returns `None` and records `policy`, which identifies the host's billing
-    /// policy, as the [`reviewed_policy`](Self::reviewed_policy).
+    /// Requests low-priority reviews of one page of subscriptions: at most `limit`, with ids after
+    /// `after`. If `idle_at` is given, none of them counts as idle before that time. Returns the
+    /// page's last id. If no subscription is left, returns `None` and records `policy`, which
+    /// identifies the host's billing policy, as the [`reviewed_policy`](Self::reviewed_policy).
     pub fn request_all_reviews<'a>(
         &'a self,
         policy: &'a str,
@@ -253,8 +253,9 @@ impl Store {
         })
     }
 
-    /// Returns the text that identifies the billing policy under which reviews of all subscriptions were
-    /// last requested. Returns `None` if that never happened, or if a restore has cleared the text.
+    /// Returns the text that identifies the billing policy under which reviews of all subscriptions
+    /// were last requested. Returns `None` if that never happened, or if a restore has cleared the
+    /// text.
     pub fn reviewed_policy(&self) -> StoreFuture<'_, Option<String>> {
         let op = Operation::new("reviewed_policy", "maintenance");
         self.run(op, async move {
@@ -263,10 +264,11 @@ impl Store {
         })
     }
 
-    /// Makes the reviews start over after a restore or rollback. Deletes all quota notices and the state of
-    /// all spaces over the shared-space limit, and clears `reviewed_policy` so that every subscription is
-    /// reviewed again. The notices and states are deleted because a rollback can bring back old ones, whose
-    /// deadlines are earlier than those that users were last given. The new reviews set new deadlines.
+    /// Makes the reviews start over after a restore or rollback. Deletes all quota notices and the
+    /// state of all spaces over the shared-space limit, and clears `reviewed_policy` so that every
+    /// subscription is reviewed again. The notices and states are deleted because a rollback can
+    /// bring back old ones, whose deadlines are earlier than those that users were last given. The
+    /// new reviews set new deadlines.
     ///
     /// Afterwards, [`Self::is_restoring`] returns true until [`Self::finish_restoring`] is called.
     pub async fn reset_reviews(&self) -> StoreResult<()> {
@@ -316,7 +318,8 @@ impl Store {
     }
 
     /// Whether the table of passes may still be incomplete after a restore. While it may be, only a
-    /// suspension pauses a carry space, no pass is withheld, and a pass for a stored space does not wait for quota.
+    /// suspension pauses a carry space, no pass is withheld, and a pass for a stored space does not
+    /// wait for quota.
     pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restoring", "maintenance");
         self.run(op, async move {
@@ -328,8 +331,8 @@ impl Store {
         })
     }
 
-    /// Records that all passes have been processed after a restore. Also clears `reviewed_policy`, so that
-    /// all subscriptions are reviewed again.
+    /// Records that all passes have been processed after a restore. Also clears `reviewed_policy`,
+    /// so that all subscriptions are reviewed again.
     pub fn finish_restoring(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("finish_restoring", "maintenance");
         self.run(op, async move {
@@ -339,10 +342,10 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` reviews that are due at `now` (seconds since 1970). A review is due because
-    /// its subscription changed, because its scheduled date has come, or because the billing policy
-    /// changed. The result alternates between these three kinds, so that a backlog of one does not delay
-    /// the others.
+    /// Returns at most `limit` reviews that are due at `now` (seconds since 1970). A review is due
+    /// because its subscription changed, because its scheduled date has come, or because the
+    /// billing policy changed. The result alternates between these three kinds, so that a backlog
+    /// of one does not delay the others.
     pub fn due_reviews(&self, now: u64, limit: usize) -> StoreFuture<'_, Vec<DueReview>> {
         self.due_reviews_in((0..self.backend.shards()).map(Shard).collect(), now, limit)
     }
@@ -372,9 +375,9 @@ impl Store {
         })
     }
 
-    /// Finishes a review: makes it due again at `next_at` (seconds since 1970), or dequeues it if `next_at`
-    /// is `None`. If the review was requested again while it ran, it stays due instead, behind the other
-    /// reviews that changes have requested.
+    /// Finishes a review: makes it due again at `next_at` (seconds since 1970), or dequeues it if
+    /// `next_at` is `None`. If the review was requested again while it ran, it stays due instead,
+    /// behind the other reviews that changes have requested.
     pub fn finish_review<'a>(
         &'a self,
         review: &'a DueReview,
@@ -398,10 +401,10 @@ impl Store {
         })
     }
 
-    /// Records a subscription's size in `bytes` at `now`, and the time `sweep_at` at which the sweep must
-    /// check the subscription. `idle_at` is the time at which the subscription will count as idle, and is
-    /// stored only if no such time is stored yet. If the subscription was deleted, deletes its usage
-    /// history instead.
+    /// Records a subscription's size in `bytes` at `now`, and the time `sweep_at` at which the
+    /// sweep must check the subscription. `idle_at` is the time at which the subscription will
+    /// count as idle, and is stored only if no such time is stored yet. If the subscription was
+    /// deleted, deletes its usage history instead.
     pub fn record_usage<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -434,15 +437,16 @@ impl Store {
         })
     }
 
-    /// Returns one entry for each of the last 400 UTC days on which a subscription's size changed, oldest
-    /// first. An entry has the start of the day in seconds since 1970, and the day's last size in bytes.
+    /// Returns one entry for each of the last 400 UTC days on which a subscription's size changed,
+    /// oldest first. An entry has the start of the day in seconds since 1970, and the day's last
+    /// size in bytes.
     pub fn usage_history<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<(u64, u64)>> {
         let op = Operation::new("usage_history", "subscriptions");
         self.run(op, async move { self.read_all(HISTORY, &[id]).await })
     }
 
-    /// Deletes a batch of usage history that is over 400 days old. Also deletes the quota notices whose
-    /// `clears_at` is at or before `now`, except those whose account has a review due.
+    /// Deletes a batch of usage history that is over 400 days old. Also deletes the quota notices
+    /// whose `clears_at` is at or before `now`, except those whose account has a review due.
     pub fn prune_reviews(&self, now: u64) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_reviews", "maintenance");
         self.run(op, async move {
@@ -467,8 +471,8 @@ impl Store {
         })
     }
 
-    /// Postpones the time at which an account becomes idle to `idle_at` (seconds since 1970). Does nothing
-    /// if the account has no such deadline, or already has a later one.
+    /// Postpones the time at which an account becomes idle to `idle_at` (seconds since 1970). Does
+    /// nothing if the account has no such deadline, or already has a later one.
     pub fn postpone_idle_deadline<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -493,9 +497,9 @@ impl Store {
         })
     }
 
-    /// Runs a statement that postpones the time at which subscriptions count as idle. Also requests a
-    /// review of each changed subscription that may have a notice. If the notice was about idleness, that
-    /// review cancels it.
+    /// Runs a statement that postpones the time at which subscriptions count as idle. Also requests
+    /// a review of each changed subscription that may have a notice. If the notice was about
+    /// idleness, that review cancels it.
     async fn postpone_idle(&self, sql: &'static str, params: Params<'_>) -> StoreResult<()> {
         let mut tx = self.begin(TransactionKind::ChangeReferences).await?;
         let mut postponed: Vec<(SubscriptionId, bool)> = tx.fetch_all(sql, params).await?;

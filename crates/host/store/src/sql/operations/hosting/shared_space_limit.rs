@@ -17,8 +17,8 @@ use crate::sql::param::{Params, id_cursor};
 use crate::sql::row::{FromRow, Row};
 use crate::sql::states::ingest_mode_is;
 
-/// The stages that a space over the shared-space limit goes through. The column `shared_space_limits.stage`
-/// is an index into this array.
+/// The stages that a space over the shared-space limit goes through. The column
+/// `shared_space_limits.stage` is an index into this array.
 const STAGES: [Stage; 4] = [
     Stage::Notice,
     Stage::Stopped,
@@ -26,10 +26,10 @@ const STAGES: [Stage; 4] = [
     Stage::Forgotten,
 ];
 
-/// Records that the user with the hash `$3` used the space `$2` on the day `$4`: as a writer if `$1` is
-/// true, and otherwise as a reader. A new user is ignored if the space already has `$5` users of that kind.
-/// If `$6` is not NULL and the space was created on this host after the time `$6`, nothing is recorded,
-/// because the space is still receiving its old versions.
+/// Records that the user with the hash `$3` used the space `$2` on the day `$4`: as a writer if
+/// `$1` is true, and otherwise as a reader. A new user is ignored if the space already has `$5`
+/// users of that kind. If `$6` is not NULL and the space was created on this host after the time
+/// `$6`, nothing is recorded, because the space is still receiving its old versions.
 pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space, hash, day)
     SELECT $1, $2, $3, $4
     WHERE (SELECT count(*) FROM space_users WHERE is_writer = $1 AND space = $2 AND hash <> $3) < $5
@@ -40,9 +40,9 @@ pub(crate) const RECORD_USER: &str = "INSERT INTO space_users (is_writer, space,
 pub(crate) const REMOVE_WRITER: &str =
     "DELETE FROM space_users WHERE is_writer = true AND space = $1 AND hash = $2";
 
-/// Deletes up to `$3` recorded writers and readers of spaces whose last activity is outside the days `$1`
-/// to `$2`. A concurrent transaction may record new activity in a row after the subquery has selected it.
-/// The outer `WHERE` repeats the condition, so that such a row is not deleted.
+/// Deletes up to `$3` recorded writers and readers of spaces whose last activity is outside the
+/// days `$1` to `$2`. A concurrent transaction may record new activity in a row after the subquery
+/// has selected it. The outer `WHERE` repeats the condition, so that such a row is not deleted.
 const EXPIRE_USERS: &str = "DELETE FROM space_users
     WHERE day NOT BETWEEN $1 AND $2 AND (is_writer, space, hash) IN (
         SELECT is_writer, space, hash FROM space_users WHERE day < $1
@@ -90,9 +90,9 @@ const INSERT_LIMIT: &str =
 
 /// The writers and readers of spaces, and the state of those that are over the shared-space limit.
 impl Store {
-    /// Updates the recorded writers and readers of spaces from `events`, in order. `now` is in seconds
-    /// since 1970. At most `max_users` writers and `max_users` readers are recorded per space, and further
-    /// ones are ignored. The call is idempotent.
+    /// Updates the recorded writers and readers of spaces from `events`, in order. `now` is in
+    /// seconds since 1970. At most `max_users` writers and `max_users` readers are recorded per
+    /// space, and further ones are ignored. The call is idempotent.
     pub fn record_users<'a>(
         &'a self,
         events: &'a [UserEvent],
@@ -130,9 +130,9 @@ impl Store {
         })
     }
 
-    /// Returns a page of the spaces to check against the shared-space limit: those that have several
-    /// writers, or are already recorded as over the limit. The spaces are ordered by the bytes of their
-    /// ids.
+    /// Returns a page of the spaces to check against the shared-space limit: those that have
+    /// several writers, or are already recorded as over the limit. The spaces are ordered by the
+    /// bytes of their ids.
     pub fn shared_space_candidates<'a>(
         &'a self,
         after: Option<&'a ContentId>,
@@ -145,9 +145,9 @@ impl Store {
         })
     }
 
-    /// Returns the activity and the shared-space limit state of each of `spaces`, in no particular order.
-    /// Only the writers and readers that were active on or after `first_day` (a day number from `day_of`)
-    /// are counted.
+    /// Returns the activity and the shared-space limit state of each of `spaces`, in no particular
+    /// order. Only the writers and readers that were active on or after `first_day` (a day number
+    /// from `day_of`) are counted.
     pub fn shared_space_statuses<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -159,8 +159,8 @@ impl Store {
         })
     }
 
-    /// Returns the spaces that a carry space has passes for and that are recorded as over the shared-space
-    /// limit, each with its state.
+    /// Returns the spaces that a carry space has passes for and that are recorded as over the
+    /// shared-space limit, each with its state.
     pub fn shared_space_limits_for<'a>(
         &'a self,
         carry_space: &'a ContentId,
@@ -173,9 +173,10 @@ impl Store {
         })
     }
 
-    /// Replaces a space's state under the shared-space limit, or deletes the state if `limit` is `None`. If
-    /// the new stage is [`Stage::Forgotten`], the space's recorded writers are deleted too. Also requests
-    /// reviews of the accounts with a pass for the space, and those reviews apply the change.
+    /// Replaces a space's state under the shared-space limit, or deletes the state if `limit` is
+    /// `None`. If the new stage is [`Stage::Forgotten`], the space's recorded writers are deleted
+    /// too. Also requests reviews of the accounts with a pass for the space, and those reviews
+    /// apply the change.
     pub fn write_shared_space_limit<'a>(
         &'a self,
         space: &'a ContentId,

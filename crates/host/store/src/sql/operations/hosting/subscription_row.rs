@@ -40,15 +40,15 @@ pub(crate) const BY_CARRY_SPACE: &str = select_subscriptions!(where "carry_space
 /// The JSON in the `details` column: the fields that no statement inspects.
 #[derive(Serialize, Deserialize)]
 struct Details {
-    /// The DID of the carry space's account, and the invite that gives the host the carry space's key.
-    /// `None` if no carry space is attached.
+    /// The DID of the carry space's account, and the invite that gives the host the carry space's
+    /// key. `None` if no carry space is attached.
     carry: Option<(String, Box<str>)>,
     pass: Option<String>,
     invoice: Option<String>,
     #[serde(default)]
     lifecycle: Lifecycle,
-    /// The fields of the subscription's JSON that this release does not recognize. Each entry has the
-    /// field's name, its JSON text, and whether it was encrypted.
+    /// The fields of the subscription's JSON that this release does not recognize. Each entry has
+    /// the field's name, its JSON text, and whether it was encrypted.
     unknown: Vec<(Box<str>, String, bool)>,
 }
 
@@ -67,8 +67,8 @@ pub(in crate::sql) async fn write(
     Ok(is_written)
 }
 
-/// Writes a subscription with the statement `sql`, without queueing a backup. Returns whether a row was
-/// written. In the statement, `$1` to `$8` are the subscription's columns in the order of
+/// Writes a subscription with the statement `sql`, without queueing a backup. Returns whether a row
+/// was written. In the statement, `$1` to `$8` are the subscription's columns in the order of
 /// [`select_subscriptions`], and `$9` is `replaces`. `$10` to `$14` are `kept_until`, `is_ended`,
 /// `has_renewal`, `excused_until` and `charged_until`.
 pub(super) async fn write_backed_up(

@@ -30,8 +30,8 @@ use crate::sql::transaction::Transaction;
 
 pub(crate) const BY_ID: &str = select_subscriptions!(where "id = $1");
 
-/// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces whose
-/// last payer is the subscription `$2`.
+/// Selects the carry space `$1`, the spaces that its passes host or retain, and the retained spaces
+/// whose last payer is the subscription `$2`.
 pub(crate) const HELD_SPACES: &str = concat!(
     "SELECT carry_space FROM carry_spaces WHERE carry_space = $1
     UNION ALL SELECT space FROM passes
@@ -46,11 +46,12 @@ pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
     "carry_space IN (SELECT carry_space FROM carry_spaces WHERE account = $1)"
 );
 
-/// Selects the carry spaces of at most `$2` passes that retain the space `$1`, and whether each belongs to
-/// a current member or to the space itself. Those come first, and older passes precede newer ones.
+/// Selects the carry spaces of at most `$2` passes that retain the space `$1`, and whether each
+/// belongs to a current member or to the space itself. Those come first, and older passes precede
+/// newer ones.
 ///
-/// `readers` has no members for a space with one account, or for most spaces that release 0.2.0 opened
-/// last. The founders, which the text `$3` lists, then count as members.
+/// `readers` has no members for a space with one account, or for most spaces that release 0.2.0
+/// opened last. The founders, which the text `$3` lists, then count as members.
 pub(crate) const RETAINING: &str = concat!(
     "SELECT p.carry_space, (
         SELECT c.account = '' OR coalesce(
@@ -86,19 +87,19 @@ pub(crate) const UPDATE: &str = "UPDATE subscriptions
 const DELETE: &str =
     "DELETE FROM subscriptions WHERE id = $1 AND revision = $2 RETURNING carry_space, kept_until";
 
-/// Selects whether the backup of the subscription `$1` has at least the revision `$2`. A subscription
-/// without a pending backup is backed up at its current revision.
+/// Selects whether the backup of the subscription `$1` has at least the revision `$2`. A
+/// subscription without a pending backup is backed up at its current revision.
 const IS_BACKED_UP: &str = "SELECT EXISTS (
     SELECT 1 FROM subscriptions s WHERE id = $1 AND $2 <= coalesce(
         (SELECT coalesce(backup_revision, -1) FROM pending_backups WHERE key = $3), s.revision))";
 
-/// Recording a signed request for replay protection also deletes up to this many expired requests, so that
-/// the table cannot grow without bound.
+/// Recording a signed request for replay protection also deletes up to this many expired requests,
+/// so that the table cannot grow without bound.
 const EXPIRED_PER_REQUEST: i64 = 10;
 
-/// Deletes up to `$2` of the signed requests that are recorded for replay protection. A request must have
-/// expired according to both the time `$1` and the retention clock. Skips the rows that a concurrent write
-/// is deleting.
+/// Deletes up to `$2` of the signed requests that are recorded for replay protection. A request
+/// must have expired according to both the time `$1` and the retention clock. Skips the rows that a
+/// concurrent write is deleting.
 pub(crate) const DELETE_EXPIRED_REQUESTS: Sql = Sql::PerDatabase {
     postgres: "DELETE FROM accepted_requests WHERE key = ANY (ARRAY(
         SELECT key FROM accepted_requests
@@ -110,15 +111,15 @@ pub(crate) const DELETE_EXPIRED_REQUESTS: Sql = Sql::PerDatabase {
         ORDER BY expires_at LIMIT $2)",
 };
 
-/// Records a signed request, and changes no row if the request is already recorded. An expired row counts
-/// as absent. Waits for a concurrent write of the same request.
+/// Records a signed request, and changes no row if the request is already recorded. An expired row
+/// counts as absent. Waits for a concurrent write of the same request.
 const INSERT_REQUEST: &str = "INSERT INTO accepted_requests (key, expires_at) VALUES ($1, $2)
     ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at
     WHERE accepted_requests.expires_at < $3";
 
-/// Records in the host property `$3` whether a way of hosting without payment (a free host, or the free
-/// tier) is on, as given by `$1`. The value is `free` while it is on, and afterwards the time `$2` at which
-/// it was turned off. The property has no row if it was never on.
+/// Records in the host property `$3` whether a way of hosting without payment (a free host, or the
+/// free tier) is on, as given by `$1`. The value is `free` while it is on, and afterwards the time
+/// `$2` at which it was turned off. The property has no row if it was never on.
 const RECORD_BILLING_MODE: &str = "INSERT INTO host_properties (name, value)
     SELECT $3, 'free'
     WHERE $1 OR EXISTS (SELECT 1 FROM host_properties WHERE name = $3)
@@ -174,9 +175,9 @@ impl Store {
         )
     }
 
-    /// Returns the subscriptions of at most `limit` passes that host or retain `space`. Members come
-    /// first, so that strangers cannot displace them. Within each group, older passes come first, and
-    /// then older subscriptions.
+    /// Returns the subscriptions of at most `limit` passes that host or retain `space`. Members
+    /// come first, so that strangers cannot displace them. Within each group, older passes come
+    /// first, and then older subscriptions.
     pub fn subscriptions_retaining<'a>(
         &'a self,
         space: &'a ContentId,
@@ -209,7 +210,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` subscriptions with a monthly payment and ids after `after`, ordered by id.
+    /// Returns at most `limit` subscriptions with a monthly payment and ids after `after`, ordered
+    /// by id.
     pub fn subscriptions_with_renewal<'a>(
         &'a self,
         after: Option<&'a SubscriptionId>,
@@ -222,13 +224,13 @@ impl Store {
         })
     }
 
-    /// Pauses a carry space, so that it hosts nothing, if none of its subscriptions is in service or its
-    /// account is suspended. Otherwise resumes it. Writing a subscription normally does this. A separate
-    /// call is needed after a restore, and after the carry space's last subscription in service was
-    /// deleted.
+    /// Pauses a carry space, so that it hosts nothing, if none of its subscriptions is in service
+    /// or its account is suspended. Otherwise resumes it. Writing a subscription normally does
+    /// this. A separate call is needed after a restore, and after the carry space's last
+    /// subscription in service was deleted.
     ///
-    /// During a restore, only a suspension pauses the carry space, and only if its passes are known.
-    /// Otherwise the suspension stays [pending](Self::pending_suspensions).
+    /// During a restore, only a suspension pauses the carry space, and only if its passes are
+    /// known. Otherwise the suspension stays [pending](Self::pending_suspensions).
     pub fn apply_pause<'a>(&'a self, carry_space: &'a ContentId) -> StoreFuture<'a, ()> {
         let op = Operation::new("apply_pause", "subscriptions");
         self.run(op, async move {
@@ -242,8 +244,8 @@ impl Store {
         })
     }
 
-    /// Pauses a carry space if it has a pending suspension and its passes are known. Returns whether
-    /// it had such a suspension. Costs one read otherwise.
+    /// Pauses a carry space if it has a pending suspension and its passes are known. Returns
+    /// whether it had such a suspension. Costs one read otherwise.
     pub async fn complete_suspension(&self, carry_space: &ContentId) -> StoreResult<bool> {
         let op = Operation::new("pending_suspension", "subscriptions");
         let read = async move { self.read_optional(PENDING_SUSPENSION, &[carry_space]).await };
@@ -265,9 +267,9 @@ impl Store {
         )
     }
 
-    /// Atomically writes a subscription, records the signed request that changed it for replay protection,
-    /// and updates the hosting states of the affected spaces. A carry space that loses its last
-    /// subscription also loses its passes.
+    /// Atomically writes a subscription, records the signed request that changed it for replay
+    /// protection, and updates the hosting states of the affected spaces. A carry space that loses
+    /// its last subscription also loses its passes.
     ///
     /// # Errors
     /// [`StoreError::NotHosted`](crate::StoreError::NotHosted) if [`SubscriptionChange::space`] is
@@ -288,9 +290,9 @@ impl Store {
         })
     }
 
-    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Spaces that
-    /// lose a reference are retained until at least `delete_at` (seconds since 1970). Returns false if the
-    /// subscription is not at `revision`.
+    /// Deletes a subscription, detaches its carry space, and queues its backup for deletion. Spaces
+    /// that lose a reference are retained until at least `delete_at` (seconds since 1970). Returns
+    /// false if the subscription is not at `revision`.
     pub fn delete_subscription<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -316,9 +318,10 @@ impl Store {
         self.run(op, async move { self.read_optional(sql, &[id]).await })
     }
 
-    /// Atomically inserts subscriptions from their backups, each with its carry space or self-funded space.
-    /// That space is scheduled for restore unless it has a row. Skips a subscription that exists, or that
-    /// was deleted at the backup's revision or a later one. Returns the number inserted.
+    /// Atomically inserts subscriptions from their backups, each with its carry space or
+    /// self-funded space. That space is scheduled for restore unless it has a row. Skips a
+    /// subscription that exists, or that was deleted at the backup's revision or a later one.
+    /// Returns the number inserted.
     pub fn restore_subscriptions<'a>(
         &'a self,
         backups: &'a [(Subscription, Option<NewSpace>)],
@@ -373,9 +376,9 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` subscriptions that are due for the sweep at `now`, each with the time at
-    /// which it became due. Times are in seconds since 1970. The results are ordered by that time and then
-    /// by id, and start after the entry `after`.
+    /// Returns at most `limit` subscriptions that are due for the sweep at `now`, each with the
+    /// time at which it became due. Times are in seconds since 1970. The results are ordered by
+    /// that time and then by id, and start after the entry `after`.
     pub fn subscriptions_to_sweep<'a>(
         &'a self,
         now: u64,
@@ -403,8 +406,9 @@ impl Store {
         })
     }
 
-    /// Records whether the host charges nobody (`is_free`). Returns the time at which the host began to
-    /// charge, or 0 if it charges nobody or has always charged. Times are in seconds since 1970.
+    /// Records whether the host charges nobody (`is_free`). Returns the time at which the host
+    /// began to charge, or 0 if it charges nobody or has always charged. Times are in seconds
+    /// since 1970.
     pub fn record_billing_mode(&self, is_free: bool, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("record_billing_mode", "subscriptions");
         self.run(op, async move {
@@ -463,16 +467,17 @@ pub(in crate::sql) async fn delete(
     Ok(true)
 }
 
-/// Records in the host property `name` whether a way of hosting without payment (a free host, or the free
-/// tier) is on. Returns the time at which it was turned off, or 0 if it is on or never was.
+/// Records in the host property `name` whether a way of hosting without payment (a free host, or
+/// the free tier) is on. Returns the time at which it was turned off, or 0 if it is on or never
+/// was.
 async fn record_mode(store: &Store, name: &str, is_free: bool, now: u64) -> StoreResult<u64> {
     let params: Params = &[&is_free, &now.to_string(), &name];
     let mut stored: Vec<String> = store.write_returning(RECORD_BILLING_MODE, params).await?;
     Ok(stored.pop().and_then(|mode| mode.parse().ok()).unwrap_or(0))
 }
 
-/// Writes a subscription and updates its references to spaces. The caller must roll back the transaction
-/// unless the outcome is `Written`.
+/// Writes a subscription and updates its references to spaces. The caller must roll back the
+/// transaction unless the outcome is `Written`.
 async fn write_change(
     tx: &mut Transaction<'_>,
     change: &SubscriptionChange<'_>,
@@ -484,8 +489,8 @@ async fn write_change(
         return Ok(WriteOutcome::Replayed);
     }
 
-    // Lock the subscription's row first, because its current carry space determines which other rows must
-    // be locked.
+    // Lock the subscription's row first, because its current carry space determines which other
+    // rows must be locked.
     let sql = "SELECT carry_space FROM subscriptions WHERE id = $1 FOR UPDATE";
     let old: Option<ContentId> = tx.fetch_optional(sql, &[&subscription.id]).await?.flatten();
     let new = subscription.referrer_id();
@@ -510,9 +515,9 @@ async fn write_change(
 
     let key = RecordKey::subscription(&subscription.id);
     let mut row = Cow::Borrowed(subscription);
-    // If a subscription with this id was deleted before, give the new subscription a higher revision than
-    // the deleted one had. The deleted one's backup may still be in the bucket, and must not look newer
-    // than the new subscription.
+    // If a subscription with this id was deleted before, give the new subscription a higher
+    // revision than the deleted one had. The deleted one's backup may still be in the bucket, and
+    // must not look newer than the new subscription.
     if change.replaces.is_none()
         && let Some(deleted) = records::deleted_revision(tx, &key).await?
     {
@@ -523,8 +528,8 @@ async fn write_change(
         return Ok(WriteOutcome::Conflict);
     }
     if change.replaces.is_none() {
-        // Erasing a subscription keeps its balance, so a new subscription may already have one. Copy that
-        // balance's dates to the new row.
+        // Erasing a subscription keeps its balance, so a new subscription may already have one.
+        // Copy that balance's dates to the new row.
         ledger::restore_dates(tx, &[subscription.id]).await?;
     }
     if let Some(pause) = pause {
@@ -545,15 +550,15 @@ async fn write_change(
         if new.is_some() {
             held = tx.fetch_all(HELD_SPACES, &[&old, &subscription.id]).await?;
         }
-        // The spaces in `held` are updated below. Remove those that are not being detached, because the
-        // transaction has not locked them.
+        // The spaces in `held` are updated below. Remove those that are not being detached, because
+        // the transaction has not locked them.
         held.retain(|space| detachment.spaces.contains(space));
         detachment.apply(tx, delete_at, &locked).await?;
         if !held.is_empty() {
-            // The subscription is switching to another carry space. Make it the last payer of the spaces
-            // that the old carry space hosted or retained, so that those spaces do not count as new to the
-            // account when the new carry space's passes name them. A space whose pass never hosted it is
-            // left out, because it may belong to a stranger.
+            // The subscription is switching to another carry space. Make it the last payer of the
+            // spaces that the old carry space hosted or retained, so that those spaces do not count
+            // as new to the account when the new carry space's passes name them. A space whose pass
+            // never hosted it is left out, because it may belong to a stranger.
             let sql = "UPDATE spaces SET last_payer = $2
                 WHERE id = ANY ($1) AND NOT is_hosted";
             tx.execute(sql, &[&held, &subscription.id]).await?;
@@ -563,8 +568,8 @@ async fn write_change(
     Ok(WriteOutcome::Written)
 }
 
-/// Increments a subscription's revision and queues its backup. If the subscription does not exist, creates
-/// it with the creation time `now`, in seconds since 1970.
+/// Increments a subscription's revision and queues its backup. If the subscription does not exist,
+/// creates it with the creation time `now`, in seconds since 1970.
 pub(super) async fn create_or_revise(
     tx: &mut Transaction<'_>,
     id: &SubscriptionId,
@@ -574,8 +579,8 @@ pub(super) async fn create_or_revise(
         "UPDATE subscriptions SET revision = revision + 1 WHERE id = $1 RETURNING revision";
     let key = RecordKey::subscription(id);
     let new = Subscription::new(*id, now);
-    // The loop repeats only if another transaction inserts the subscription after the update has found no
-    // row, and before `write_change` inserts one.
+    // The loop repeats only if another transaction inserts the subscription after the update has
+    // found no row, and before `write_change` inserts one.
     loop {
         if let Some(revision) = tx.fetch_optional::<u64>(revise, &[id]).await? {
             return records::queue_backup(tx, &key, revision, revision.checked_sub(1)).await;
@@ -586,8 +591,8 @@ pub(super) async fn create_or_revise(
     }
 }
 
-/// Records a signed request for replay protection, and deletes a few expired ones. Returns false if the
-/// same request is already recorded and has not expired.
+/// Records a signed request for replay protection, and deletes a few expired ones. Returns false if
+/// the same request is already recorded and has not expired.
 async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> StoreResult<bool> {
     tx.execute(
         DELETE_EXPIRED_REQUESTS,
@@ -598,14 +603,14 @@ async fn record_request(tx: &mut Transaction<'_>, request: &AcceptedRequest) -> 
     Ok(tx.execute(INSERT_REQUEST, params).await? > 0)
 }
 
-/// Returns the parameters that continue a listing ordered by time and id after the entry `last`. The
-/// first page starts after the empty id, which no subscription has.
+/// Returns the parameters that continue a listing ordered by time and id after the entry `last`.
+/// The first page starts after the empty id, which no subscription has.
 fn cursor(last: Option<(u64, SubscriptionId)>) -> (u64, String) {
     last.map_or((0, String::new()), |(time, id)| (time, id.to_string()))
 }
 
-/// Lists the founders of `space`, separated by spaces. `constitution` is its canonical form. Returns `None`
-/// if that is invalid.
+/// Lists the founders of `space`, separated by spaces. `constitution` is its canonical form.
+/// Returns `None` if that is invalid.
 fn list_founders(space: &ContentId, constitution: &[u8]) -> Option<String> {
     let parsed = json::from_slice(constitution, MAX_MESSAGE_DEPTH).ok()?;
     let mut object = parsed.as_object()?.clone();

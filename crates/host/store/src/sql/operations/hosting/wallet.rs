@@ -52,8 +52,8 @@ const OLDEST_INVOICES: &str = "SELECT id, invoiced_at FROM wallet_records
 
 /// Wallet payments (08 §18). Times are in seconds since 1970.
 impl Store {
-    /// Inserts the first of `candidates` whose key has no record, and queues its backup. Returns the new
-    /// record, or `None` if all keys are taken.
+    /// Inserts the first of `candidates` whose key has no record, and queues its backup. Returns
+    /// the new record, or `None` if all keys are taken.
     pub fn insert_wallet_record<'a>(
         &'a self,
         candidates: &'a [WalletContent],
@@ -75,8 +75,8 @@ impl Store {
         })
     }
 
-    /// Stores `record` if the row has the revision `replaces`. If `replaces` is `None`, there must be no
-    /// row. Returns whether the record was stored.
+    /// Stores `record` if the row has the revision `replaces`. If `replaces` is `None`, there must
+    /// be no row. Returns whether the record was stored.
     pub fn write_wallet_record<'a>(
         &'a self,
         record: &'a WalletRecord,
@@ -107,8 +107,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` records of `category` that follow `after`, from the largest amount to the
-    /// smallest. In this order, tiny transfers cannot hide a payment.
+    /// Returns at most `limit` records of `category` that follow `after`, from the largest amount
+    /// to the smallest. In this order, tiny transfers cannot hide a payment.
     pub fn wallet_records<'a>(
         &'a self,
         category: WalletCategory,
@@ -141,8 +141,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` of a subscription's intact invoices that were created at or after `since`,
-    /// from the amount `minimum` upwards.
+    /// Returns at most `limit` of a subscription's intact invoices that were created at or after
+    /// `since`, from the amount `minimum` upwards.
     pub fn invoices_of<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -168,9 +168,10 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` invoices that precede `transfer` and have from half to twice its amount, the likeliest
-    /// first. The transfer may be their payment, which arrived late, rounded or without an exchange's fee. A stranger may
-    /// have obtained a later invoice after seeing the transfer.
+    /// Returns at most `limit` invoices that precede `transfer` and have from half to twice its
+    /// amount, the likeliest first. The transfer may be their payment, which arrived late, rounded
+    /// or without an exchange's fee. A stranger may have obtained a later invoice after seeing the
+    /// transfer.
     pub fn close_invoices<'a>(
         &'a self,
         transfer: &'a TokenTransfer,
@@ -190,7 +191,8 @@ impl Store {
         })
     }
 
-    /// Returns when the oldest stored invoice for `receiver` was created, or `None` if it has no invoice.
+    /// Returns when the oldest stored invoice for `receiver` was created, or `None` if it has no
+    /// invoice.
     pub fn oldest_invoice_time<'a>(
         &'a self,
         receiver: &'a Receiver,
@@ -203,8 +205,8 @@ impl Store {
         })
     }
 
-    /// Deletes up to `limit` invoices for `receiver` that were created before `before`, which frees their
-    /// amounts. Queues the deletion of their backups.
+    /// Deletes up to `limit` invoices for `receiver` that were created before `before`, which frees
+    /// their amounts. Queues the deletion of their backups.
     pub fn delete_invoices<'a>(
         &'a self,
         receiver: &'a Receiver,
@@ -228,7 +230,8 @@ impl Store {
         })
     }
 
-    /// Whether the leader's last check found that its node has another chain or token than `receiver`.
+    /// Whether the leader's last check found that its node has another chain or token than
+    /// `receiver`.
     pub async fn is_receiver_refuted(&self, receiver: &Receiver) -> StoreResult<bool> {
         Ok(self
             .host_property(&refuted_property(receiver))

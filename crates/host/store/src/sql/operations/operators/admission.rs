@@ -8,8 +8,8 @@ use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::param::Params;
 
-/// The most accounts that can await an operator's approval at once. Anyone can create accounts, so the list
-/// must be bounded. `MAX_PENDING_PER_SOURCE` also limits it per client network.
+/// The most accounts that can await an operator's approval at once. Anyone can create accounts, so
+/// the list must be bounded. `MAX_PENDING_PER_SOURCE` also limits it per client network.
 const MAX_PENDING: usize = 200;
 const MAX_PENDING_PER_SOURCE: usize = 20;
 
@@ -19,11 +19,11 @@ const UPSERT: &str =
     "INSERT INTO pending_accounts (account, source, requested_at) VALUES ($1, $2, $3)
     ON CONFLICT (account) DO UPDATE SET source = $2, requested_at = $3";
 
-/// Trims the list of requests for an operator's approval, but never deletes the new request of the account
-/// `$1`. The first statement keeps only the `$4` newest requests from the client network `$2`. The second
-/// deletes expired requests, and keeps at most `$5` in total. It deletes first from the networks that have
-/// the most requests, so that a network that floods the list loses its own requests before other networks
-/// lose theirs.
+/// Trims the list of requests for an operator's approval, but never deletes the new request of the
+/// account `$1`. The first statement keeps only the `$4` newest requests from the client network
+/// `$2`. The second deletes expired requests, and keeps at most `$5` in total. It deletes first
+/// from the networks that have the most requests, so that a network that floods the list loses its
+/// own requests before other networks lose theirs.
 const TRIM: [&str; 2] = [
     "DELETE FROM pending_accounts WHERE source = $2 AND account NOT IN (
         SELECT account FROM pending_accounts WHERE source = $2
@@ -37,7 +37,8 @@ const TRIM: [&str; 2] = [
 
 /// Requests for approval. Times are in seconds since 1970.
 impl Store {
-    /// Lists an account as pending, or renews its request. `source` identifies the client's network.
+    /// Lists an account as pending, or renews its request. `source` identifies the client's
+    /// network.
     pub fn add_pending_account<'a>(
         &'a self,
         account: &'a Did,
@@ -61,8 +62,9 @@ impl Store {
         })
     }
 
-    /// Returns the accounts that have asked for an operator's approval within the 30 days before `now`,
-    /// each with the time of its last request, newest first. Times are in seconds since 1970.
+    /// Returns the accounts that have asked for an operator's approval within the 30 days before
+    /// `now`, each with the time of its last request, newest first. Times are in seconds
+    /// since 1970.
     pub fn pending_accounts(&self, now: u64) -> StoreFuture<'_, Vec<(Did, u64)>> {
         self.run(operation("pending_accounts"), async move {
             let sql = "SELECT account, requested_at FROM pending_accounts WHERE requested_at >= $1

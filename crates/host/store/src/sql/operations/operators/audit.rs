@@ -26,12 +26,12 @@ const RESTORE: &str =
     SET started_at = $2, actor = $3, call = $4, subject = $5, detail = $6, ended_at = $7, error = $8
     WHERE audit_log.ended_at IS NULL OR excluded.ended_at IS NOT NULL";
 
-/// The revision of an audit entry once its call's outcome is recorded. Before that, the revision is 0. The
-/// tombstone of a deleted entry has this revision too.
+/// The revision of an audit entry once its call's outcome is recorded. Before that, the revision
+/// is 0. The tombstone of a deleted entry has this revision too.
 const FINAL_REVISION: u64 = 1;
 
-/// Deletes up to `$3` audit entries that are more than `$2` seconds old, according to both the time `$1`
-/// and the retention clock. Skips the rows that a concurrent call is deleting.
+/// Deletes up to `$3` audit entries that are more than `$2` seconds old, according to both the time
+/// `$1` and the retention clock. Skips the rows that a concurrent call is deleting.
 pub(crate) const DELETE_EXPIRED: Sql = Sql::PerDatabase {
     postgres: "DELETE FROM audit_log WHERE number = ANY (ARRAY(
         SELECT number FROM audit_log

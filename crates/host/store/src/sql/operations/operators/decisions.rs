@@ -1,7 +1,7 @@
 //! The operators' decisions, and their effects on subscriptions and spaces.
 //!
-//! A decision has the same effects whether an operator makes it or a restore finds it in the bucket.
-//! The flags of a subscription's `Lifecycle` are derived from the decisions.
+//! A decision has the same effects whether an operator makes it or a restore finds it in the
+//! bucket. The flags of a subscription's `Lifecycle` are derived from the decisions.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -40,7 +40,8 @@ const REVISION: &str = "SELECT revision FROM decisions WHERE id = $1";
 pub(crate) const PAGE: &str =
     select_decisions!(where "(kind, name) > ($1, $2) AND kind <= $3 ORDER BY kind, name LIMIT $4");
 
-/// Deletes a decision both by id and by key, so that a row is found even if one of the two is damaged.
+/// Deletes a decision both by id and by key, so that a row is found even if one of the two is
+/// damaged.
 const DELETE: [&str; 2] = [
     "DELETE FROM decisions WHERE id = $1",
     "DELETE FROM decisions WHERE kind = $2 AND name = $3",
@@ -92,8 +93,8 @@ impl Store {
         self.decide_with_note(content, None, by, at)
     }
 
-    /// Like [`Store::decide`], and stores `note` with the decision. A decision that is in force with
-    /// another note is replaced.
+    /// Like [`Store::decide`], and stores `note` with the decision. A decision that is in force
+    /// with another note is replaced.
     pub fn decide_with_note<'a>(
         &'a self,
         content: &'a DecisionContent,
@@ -119,7 +120,8 @@ impl Store {
         })
     }
 
-    /// Ends a decision, and queues the deletion of its backup. Returns false if it was not in force.
+    /// Ends a decision, and queues the deletion of its backup. Returns false if it was not in
+    /// force.
     pub fn withdraw<'a>(&'a self, content: &'a DecisionContent) -> StoreFuture<'a, bool> {
         self.withdraw_up_to(content, None)
     }
@@ -248,7 +250,8 @@ impl Store {
         })
     }
 
-    /// Returns the cap on new free accounts per day, across the cluster. Returns `None` if there is none.
+    /// Returns the cap on new free accounts per day, across the cluster. Returns `None` if there is
+    /// none.
     pub async fn free_sign_ups_per_day(&self) -> StoreResult<Option<u32>> {
         let found = self.decision(&DecisionKey::sign_up_cap().id()).await?;
         Ok(match found.map(|decision| decision.content) {
@@ -258,8 +261,8 @@ impl Store {
     }
 
     /// Updates the suspension and admission flags of each subscription whose flags differ from the
-    /// decisions in force. They can differ after a restore, because a subscription's backup may be older or
-    /// newer than a decision's backup.
+    /// decisions in force. They can differ after a restore, because a subscription's backup may be
+    /// older or newer than a decision's backup.
     pub async fn apply_decisions(&self, subscriptions: &[Subscription]) -> StoreResult<()> {
         let find = self.find_outdated_flags(subscriptions);
         for id in self.run(operation("find_outdated_flags"), find).await? {
@@ -312,9 +315,9 @@ impl Store {
         Ok(outdated.map(|subscription| subscription.id).collect())
     }
 
-    /// Extends a space's retention period to `until` (seconds since 1970), so that the space is not deleted
-    /// earlier even if nothing references it. Does not extend a period that ends later, and sets none if
-    /// the space has none.
+    /// Extends a space's retention period to `until` (seconds since 1970), so that the space is not
+    /// deleted earlier even if nothing references it. Does not extend a period that ends later, and
+    /// sets none if the space has none.
     pub fn retain_space<'a>(&'a self, space: &'a ContentId, until: u64) -> StoreFuture<'a, ()> {
         self.run(operation("retain_space"), async move {
             let mut tx = self.begin_hosting().await?;
@@ -341,9 +344,9 @@ pub(super) async fn make(
     let replaces: Option<u64> = tx.fetch_optional(REVISION, &[&key.id()]).await?;
     let previous = replaces.max(records::deleted_revision(tx, &record).await?);
     let decision = Decision {
-        // Use at least the current time as the revision. A database that was since lost may have backed up
-        // a decision with this key, at a revision that this database does not know. That revision was based
-        // on an earlier time, so the new one exceeds it.
+        // Use at least the current time as the revision. A database that was since lost may have
+        // backed up a decision with this key, at a revision that this database does not know. That
+        // revision was based on an earlier time, so the new one exceeds it.
         revision: at.max(previous.map_or(0, |previous| previous.saturating_add(1))),
         by: by.to_owned(),
         at,
@@ -381,8 +384,8 @@ async fn put_in_force(
     }
 }
 
-/// Implements [`Store::withdraw_up_to`] within a transaction. As for [`make`], the transaction must have
-/// the kind `TransactionKind::ChangeAllReferences`.
+/// Implements [`Store::withdraw_up_to`] within a transaction. As for [`make`], the transaction must
+/// have the kind `TransactionKind::ChangeAllReferences`.
 pub(super) async fn withdraw(
     tx: &mut Transaction<'_>,
     content: &DecisionContent,
@@ -461,8 +464,8 @@ async fn update_subscribers(
 
     if let Some(space) = space {
         hosting_state::recompute(tx, &[space], &locked).await?;
-        // For a space that is not hosted, a suspension may be the only reason to have a metadata backup.
-        // Raise the revision, so that the backup is brought up to date with this change.
+        // For a space that is not hosted, a suspension may be the only reason to have a metadata
+        // backup. Raise the revision, so that the backup is brought up to date with this change.
         let sql = "UPDATE spaces SET revision = revision + 1
             WHERE id = $1 AND revision = backup_revision AND NOT is_hosted";
         tx.execute(sql, &[&space]).await?;
@@ -471,8 +474,8 @@ async fn update_subscribers(
     Ok(())
 }
 
-/// Returns the subscription's account or, for a self-funded space, the space. At most one of the two is
-/// set.
+/// Returns the subscription's account or, for a self-funded space, the space. At most one of the
+/// two is set.
 fn subscriber(subscription: &Subscription) -> (Option<String>, Option<ContentId>) {
     match (subscription.id, &subscription.carry) {
         (SubscriptionId::Space(space), _) => (None, Some(space)),

@@ -1,8 +1,8 @@
 //! Erases subscriptions and spaces at an operator's request.
 //!
 //! An erasure is a decision that lists what it deletes. [`apply`] performs the deletions when the
-//! operator makes the decision, and again when a restore finds the decision in the bucket, so no older
-//! copy of the data comes back.
+//! operator makes the decision, and again when a restore finds the decision in the bucket, so no
+//! older copy of the data comes back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,10 @@ use crate::sql::row::{FromRow, Row};
 use crate::sql::states::pass_retains_space;
 use crate::sql::transaction::Transaction;
 
-/// An erasure records a revision limit for each subscription and space: its current revision plus this
-/// margin. Rows above the limit are not erased. The margin is needed because a database rollback brings the
-/// erased rows back, and their revisions may rise a few times before the erasure is applied again.
+/// An erasure records a revision limit for each subscription and space: its current revision plus
+/// this margin. Rows above the limit are not erased. The margin is needed because a database
+/// rollback brings the erased rows back, and their revisions may rise a few times before the
+/// erasure is applied again.
 const REVISION_MARGIN: u64 = 1_000;
 
 /// Selects a [`PlannedSpace`] for each of `$1`. `$2` has the carry spaces that lose their last
@@ -51,9 +52,9 @@ pub(crate) const PLANNED_SPACES: &str = concat!(
 
 const SPACES_IN_RANGE: &str = "SELECT id, revision FROM spaces WHERE id > $1 AND id <= $2";
 
-/// Starts erasing the space `$1`. The first statement marks the space for deletion, even if it is still
-/// referenced. The others clear the tables that refer to the space by its id. The tables that refer to it
-/// by its row number are cleared later, when the marked space is deleted.
+/// Starts erasing the space `$1`. The first statement marks the space for deletion, even if it is
+/// still referenced. The others clear the tables that refer to the space by its id. The tables that
+/// refer to it by its row number are cleared later, when the marked space is deleted.
 const ERASE_SPACE: [&str; 4] = [
     "UPDATE spaces SET by_operator = false, is_unclaimed = false, is_deletion_confirmed = true,
         deleting_since = coalesce(deleting_since, clock_timestamp()) WHERE id = $1",
@@ -62,8 +63,8 @@ const ERASE_SPACE: [&str; 4] = [
     "DELETE FROM shared_space_limits WHERE space = $1",
 ];
 
-/// Deletes the usage data about the subscription `$1`. The subscription's own row and its ledger are not
-/// affected. The account's quota notice stays while another subscription names the account.
+/// Deletes the usage data about the subscription `$1`. The subscription's own row and its ledger
+/// are not affected. The account's quota notice stays while another subscription names the account.
 const ERASE_USAGE: [&str; 4] = [
     "DELETE FROM payer_usage WHERE id = $1",
     "DELETE FROM usage_history WHERE id = $1",
@@ -91,12 +92,12 @@ impl Store {
         })
     }
 
-    /// Atomically deletes the subscriptions of the plan `expected` with their reminder addresses, and
-    /// starts deleting their spaces. Ledgers remain. As for [`Store::decide`], `by` is the operator and
-    /// `at` is the time in seconds since 1970.
+    /// Atomically deletes the subscriptions of the plan `expected` with their reminder addresses,
+    /// and starts deleting their spaces. Ledgers remain. As for [`Store::decide`], `by` is the
+    /// operator and `at` is the time in seconds since 1970.
     ///
-    /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out of
-    /// date or a subscription has a monthly payment.
+    /// Returns the key of the new decision. Returns `None`, and changes nothing, if the plan is out
+    /// of date or a subscription has a monthly payment.
     pub fn erase_subscriptions<'a>(
         &'a self,
         expected: &'a ErasurePlan,
@@ -135,9 +136,10 @@ impl Store {
                 spaces: describe_spaces(&mut tx, &spaces).await?,
             };
 
-            // Erasing an account's last subscription also ends the account's admission. But a stranger's
-            // subscription can name any account, and erasing that one must not end the admission. Only the
-            // account can write a pass, so consider only the carry spaces that have one.
+            // Erasing an account's last subscription also ends the account's admission. But a
+            // stranger's subscription can name any account, and erasing that one must not end the
+            // admission. Only the account can write a pass, so consider only the carry spaces that
+            // have one.
             let mut proven = Vec::new();
             for carry in plan.subscriptions.iter().flat_map(|erased| &erased.carry) {
                 let sql = "SELECT EXISTS (SELECT 1 FROM passes WHERE carry_space = $1)";
@@ -161,9 +163,9 @@ impl Store {
         })
     }
 
-    /// Starts deleting a space's data, even if the space is still referenced. Returns the key of the new
-    /// decision, or `None` if the space has no row. Suspend the space first, or its devices will upload it
-    /// again.
+    /// Starts deleting a space's data, even if the space is still referenced. Returns the key of
+    /// the new decision, or `None` if the space has no row. Suspend the space first, or its devices
+    /// will upload it again.
     pub fn erase_space<'a>(
         &'a self,
         space: &'a ContentId,
@@ -233,9 +235,10 @@ async fn describe_spaces(
     }))
 }
 
-/// Deletes the erased subscriptions, reminder addresses and spaces from the database. Leaves tombstones, so
-/// that a restore does not read them back from the bucket. Spaces that the subscriptions referenced, but
-/// that are not erased, are retained until `delete_at` (seconds since 1970).
+/// Deletes the erased subscriptions, reminder addresses and spaces from the database. Leaves
+/// tombstones, so that a restore does not read them back from the bucket. Spaces that the
+/// subscriptions referenced, but that are not erased, are retained until `delete_at` (seconds since
+/// 1970).
 pub(super) async fn apply(
     tx: &mut Transaction<'_>,
     erasure: &Erasure,
@@ -253,8 +256,8 @@ pub(super) async fn apply(
         tombstones::raise(tx, &erased.digest, erased.revision).await?;
     }
 
-    // Collect all affected spaces first and lock them in one call. A single call takes the row locks in the
-    // same order as commits do, so this transaction cannot deadlock with a commit.
+    // Collect all affected spaces first and lock them in one call. A single call takes the row
+    // locks in the same order as commits do, so this transaction cannot deadlock with a commit.
     let mut affected = spaces.clone();
     let mut rows = Vec::new();
     for erased in &erasure.subscriptions {
@@ -288,8 +291,8 @@ pub(super) async fn apply(
     outbox::enqueue(tx, &spaces, ChangeKind::Reset).await
 }
 
-/// Deletes a subscription with its usage data, and leaves a tombstone. `revision` is the revision of the
-/// subscription's row, or `None` if there is no row.
+/// Deletes a subscription with its usage data, and leaves a tombstone. `revision` is the revision
+/// of the subscription's row, or `None` if there is no row.
 async fn erase_subscription(
     tx: &mut Transaction<'_>,
     erased: &ErasedSubscription,

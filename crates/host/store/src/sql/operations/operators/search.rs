@@ -1,8 +1,9 @@
 //! Finds subscriptions by id, account, space and state.
 //!
-//! The filters by state must match `Subscription::state`. The statements `ALL_OR_ACTIVE` and `UNPAID` share
-//! these parameters: `$1` and `$2` are the bounds of the id, `$3` is the row limit, `$4` is the current
-//! time, `$5` is when the host began to charge, and `$6` is whether accounts have a free tier.
+//! The filters by state must match `Subscription::state`. The statements `ALL_OR_ACTIVE` and
+//! `UNPAID` share these parameters: `$1` and `$2` are the bounds of the id, `$3` is the row limit,
+//! `$4` is the current time, `$5` is when the host began to charge, and `$6` is whether accounts
+//! have a free tier.
 
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{State, SubscriptionId};
@@ -16,9 +17,9 @@ use crate::sql::operations::hosting::subscription_row::select_subscriptions;
 use crate::sql::operations::hosting::subscriptions::BY_ID;
 use crate::sql::param::Params;
 
-/// Selects a page of all subscriptions if `$7` is true, and otherwise of the active ones. The statement
-/// scans the subscriptions in id order and skips the inactive ones. It skips few, because the sweep deletes
-/// lapsed subscriptions, so it fills a page quickly.
+/// Selects a page of all subscriptions if `$7` is true, and otherwise of the active ones. The
+/// statement scans the subscriptions in id order and skips the inactive ones. It skips few, because
+/// the sweep deletes lapsed subscriptions, so it fills a page quickly.
 pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     "id > $1 AND id < $2 AND ($7 OR ($6 AND id < 'space:') OR depleted_at > $4
         OR greatest(paid_until, CASE WHEN id < 'space:' AND created_at < $8 THEN $8
@@ -26,10 +27,10 @@ pub(crate) const ALL_OR_ACTIVE: &str = select_subscriptions!(where
     ORDER BY id LIMIT $3"
 );
 
-/// Selects the subscriptions in their grace period if `$7` is true, and otherwise the lapsed ones. A
-/// subscription is still in grace if it was paid until `$9` or later. The statement should read only the
-/// unpaid part of the index `subscriptions_by_end`. It uses `id || ''` instead of `id`, so that the planner
-/// cannot scan the primary key instead.
+/// Selects the subscriptions in their grace period if `$7` is true, and otherwise the lapsed ones.
+/// A subscription is still in grace if it was paid until `$9` or later. The statement should read
+/// only the unpaid part of the index `subscriptions_by_end`. It uses `id || ''` instead of `id`, so
+/// that the planner cannot scan the primary key instead.
 pub(crate) const UNPAID: &str = "SELECT id
     FROM subscriptions /*sqlite INDEXED BY subscriptions_by_end*/
     WHERE substr(id, 1, 1) IN ('s', CASE WHEN $6 THEN 's' ELSE 'd' END)
@@ -66,8 +67,8 @@ impl Store {
         let op = Operation::new("search_subscriptions", "subscriptions");
         self.run(op, async move {
             let is_unpaid = search.state.is_some_and(|state| state != State::Active);
-            // Two searches can match nothing: one for text with a NUL, which Postgres would reject with an
-            // error, and one for unpaid subscriptions on a host that charges nobody.
+            // Two searches can match nothing: one for text with a NUL, which Postgres would reject
+            // with an error, and one for unpaid subscriptions on a host that charges nobody.
             if search.text.contains('\0') || (is_unpaid && policy.is_free) {
                 return Ok(Vec::new());
             }
@@ -120,8 +121,9 @@ impl Store {
 }
 
 impl Store {
-    /// Returns the ids that [`RELATED`] selects for `id`: the subscriptions of that account, or those that
-    /// reference that space. The ids are sorted, and only those after `after` are included.
+    /// Returns the ids that [`RELATED`] selects for `id`: the subscriptions of that account, or
+    /// those that reference that space. The ids are sorted, and only those after `after` are
+    /// included.
     async fn related_subscriptions(
         &self,
         id: SubscriptionId,
@@ -138,9 +140,9 @@ impl Store {
     }
 }
 
-/// Turns a search text into the prefix of a subscription id, by adding `did:key:` or `space:` if the text
-/// has neither. The first letter decides which is added: the key in a DID starts with `z`, and no space id
-/// does.
+/// Turns a search text into the prefix of a subscription id, by adding `did:key:` or `space:` if
+/// the text has neither. The first letter decides which is added: the key in a DID starts with `z`,
+/// and no space id does.
 fn id_prefix(text: &str) -> String {
     match text.chars().next() {
         None | Some('d' | 's') => text.to_owned(),

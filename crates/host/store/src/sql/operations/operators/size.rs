@@ -11,8 +11,8 @@ const DATABASE_BYTES: Sql = Sql::PerDatabase {
     sqlite: "SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()",
 };
 
-/// Selects the name and size of the largest table in the store's schema. The size of a table that is
-/// dropped meanwhile is NULL.
+/// Selects the name and size of the largest table in the store's schema. The size of a table that
+/// is dropped meanwhile is NULL.
 const LARGEST_PARTITION: Sql = Sql::PerDatabase {
     postgres: "SELECT relname::text, coalesce(pg_table_size(oid), 0) AS bytes FROM pg_class
         WHERE relkind = 'r'

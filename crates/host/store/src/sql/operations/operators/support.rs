@@ -46,9 +46,9 @@ const CONDITIONS: &str = concat!(
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
 );
 
-/// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by the time
-/// `$1`. A space must also have `waiting_bytes` above 0. That column counts only the waiting versions of
-/// members, so non-members cannot make a space look stalled.
+/// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by
+/// the time `$1`. A space must also have `waiting_bytes` above 0. That column counts only the
+/// waiting versions of members, so non-members cannot make a space look stalled.
 macro_rules! from_stalled {
     () => {
         "FROM (
@@ -72,8 +72,8 @@ pub(in crate::sql) const COUNT_STALLED: &str = concat!(
     from_stalled!()
 );
 
-/// Records the current time as the last connection to each of the spaces `$1`. Skips a space whose time
-/// was recorded within the last minute.
+/// Records the current time as the last connection to each of the spaces `$1`. Skips a space whose
+/// time was recorded within the last minute.
 const RECORD_CONNECTIONS: &str = "INSERT INTO last_connections (space, connected_at)
     SELECT s.space, extract(epoch FROM now())::bigint
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id
@@ -94,14 +94,15 @@ impl Store {
         })
     }
 
-    /// Returns a summary of a space for an operator, such as its size, last activity and pending work.
-    /// Returns `None` if the space has no row.
+    /// Returns a summary of a space for an operator, such as its size, last activity and pending
+    /// work. Returns `None` if the space has no row.
     pub fn space_facts<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<SpaceFacts>> {
         let find = async move { self.read_optional(FACTS, &[space]).await };
         self.run(read("space_facts"), find)
     }
 
-    /// Returns the condition of each of `spaces` that has a row, in any order and with one statement.
+    /// Returns the condition of each of `spaces` that has a row, in any order and with one
+    /// statement.
     pub fn space_conditions<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -124,8 +125,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` subscriptions that send reminders to one email address. `address_key` is the
-    /// keyed hash of that address.
+    /// Returns at most `limit` subscriptions that send reminders to one email address.
+    /// `address_key` is the keyed hash of that address.
     pub fn subscriptions_by_address<'a>(
         &'a self,
         address_key: &'a ContentId,
@@ -136,8 +137,8 @@ impl Store {
         self.run(read("subscriptions_by_address"), find)
     }
 
-    /// Returns the ids of at most `limit` subscriptions whose ledgers have an entry with the key `key`. A
-    /// ledger outlives its subscription, so the subscriptions may no longer exist.
+    /// Returns the ids of at most `limit` subscriptions whose ledgers have an entry with the key
+    /// `key`. A ledger outlives its subscription, so the subscriptions may no longer exist.
     pub fn subscriptions_by_ledger_key<'a>(
         &'a self,
         key: &'a str,

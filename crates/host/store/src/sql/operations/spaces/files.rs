@@ -21,8 +21,9 @@ use crate::sql::row::{FromRow, Row};
 use crate::sql::states::{file_is, file_stage};
 use crate::sql::transaction::Transaction;
 
-/// Selects a page of a space's files to fetch, one row per file. If there are none, it selects a single
-/// row whose file columns are NULL. The last column lists the uploaded parts, separated by commas.
+/// Selects a page of a space's files to fetch, one row per file. If there are none, it selects a
+/// single row whose file columns are NULL. The last column lists the uploaded parts, separated by
+/// commas.
 pub(crate) const TO_FETCH: Sql = Sql::PerDatabase {
     postgres: concat!(
         "SELECT s.file_bytes, f.id, f.size, f.since, (
@@ -60,8 +61,8 @@ pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_s
         AND restore_priority IS NULL AND (files_to_fetch_since, space) > ($2, $3)
     ORDER BY files_to_fetch_since, space LIMIT $4";
 
-/// Selects up to `$3` embargoed versions of the space `$1` after the version `$2`. Looks up the number of
-/// `$2` once, and then reads one page from the index.
+/// Selects up to `$3` embargoed versions of the space `$1` after the version `$2`. Looks up the
+/// number of `$2` once, and then reads one page from the index.
 pub(crate) const EMBARGOED_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH target AS MATERIALIZED (
             SELECT s.space, coalesce(
@@ -86,8 +87,8 @@ pub(crate) const EMBARGOED_VERSIONS: Sql = Sql::PerDatabase {
         ORDER BY w.version LIMIT $3",
 };
 
-/// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a single row
-/// whose part columns are NULL. The condition on the stage is applied after the lookup
+/// Selects a file's upload, with one row per uploaded part. If no part is uploaded, it selects a
+/// single row whose part columns are NULL. The condition on the stage is applied after the lookup
 /// by key, so that Postgres does not scan the index of files to fetch.
 pub(crate) const UPLOAD: &str = concat!(
     "WITH found AS MATERIALIZED (
@@ -121,11 +122,11 @@ const UPDATE_PART: &str = "UPDATE file_parts SET tag = $5
 const ADD_PART_BYTES: &str = "UPDATE files SET part_bytes = part_bytes + $4
     WHERE space = $1 AND id = $2 AND size = $3";
 
-/// Records that a file is complete in the bucket, and sets its `Stage` to `$4`. `$6` is whether that stage
-/// is `Stored`. Versions can claim different sizes for one file id, and each size has its own row, but only
-/// one size is true. So if `$6` is true, the rows with other sizes stop being fetched, and the statement
-/// returns their `part_bytes`. Postgres first finds those rows by id alone, so that it does not scan the
-/// index of files to fetch.
+/// Records that a file is complete in the bucket, and sets its `Stage` to `$4`. `$6` is whether
+/// that stage is `Stored`. Versions can claim different sizes for one file id, and each size has
+/// its own row, but only one size is true. So if `$6` is true, the rows with other sizes stop being
+/// fetched, and the statement returns their `part_bytes`. Postgres first finds those rows by id
+/// alone, so that it does not scan the index of files to fetch.
 const FINISH_UPLOAD: Sql = Sql::PerDatabase {
     postgres: concat!(
         "WITH parts AS (
@@ -198,8 +199,8 @@ pub(crate) const STORED_FILES: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Selects the first `$4` stored or lost files of the space `$1` whose id is at least `$2` and is not
-/// `$3`. The last column is true if the file is lost.
+/// Selects the first `$4` stored or lost files of the space `$1` whose id is at least `$2` and is
+/// not `$3`. The last column is true if the file is lost.
 pub(crate) const KEPT_FILES: &str = concat!(
     "SELECT id, size, writer, ",
     file_is!(ToFetch),
@@ -211,10 +212,10 @@ pub(crate) const KEPT_FILES: &str = concat!(
     ORDER BY id LIMIT $4"
 );
 
-/// Selects true if the file `$2` of the space `$1` is still to be fetched, but may have been in the bucket
-/// before. That is so if the file was once complete, or if it was already missing when its space was
-/// restored. The second case counts because a restore cannot tell a lost file from a file that was never
-/// uploaded.
+/// Selects true if the file `$2` of the space `$1` is still to be fetched, but may have been in the
+/// bucket before. That is so if the file was once complete, or if it was already missing when its
+/// space was restored. The second case counts because a restore cannot tell a lost file from a file
+/// that was never uploaded.
 pub(crate) const MAY_REAPPEAR: &str = concat!(
     "SELECT true
     FROM spaces s INNER JOIN files f ON f.space = s.space AND f.id = $2
@@ -223,8 +224,8 @@ pub(crate) const MAY_REAPPEAR: &str = concat!(
     " AND (f.is_complete OR f.since <= s.restored_at) LIMIT 1"
 );
 
-/// Marks a stored file to be fetched again. The row keeps its store writer, so that the replacement is
-/// uploaded to the same key.
+/// Marks a stored file to be fetched again. The row keeps its store writer, so that the replacement
+/// is uploaded to the same key.
 const MARK_LOST: &str = concat!(
     "UPDATE files SET stage = ",
     file_stage!(ToFetch),
@@ -266,8 +267,8 @@ pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Starts deleting the referenced files that have objects in the bucket. Has an effect only if the space
-/// itself is being deleted.
+/// Starts deleting the referenced files that have objects in the bucket. Has an effect only if the
+/// space itself is being deleted.
 const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
     postgres: concat!(
         "WITH due AS MATERIALIZED (
@@ -298,8 +299,8 @@ const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Finishes the deletion of files. Affects only files that are being deleted and were not uploaded again
-/// since. An unreferenced file loses its row, and a referenced one is fetched again.
+/// Finishes the deletion of files. Affects only files that are being deleted and were not uploaded
+/// again since. An unreferenced file loses its row, and a referenced one is fetched again.
 pub(crate) const FINISH_DELETING: Sql = Sql::PerDatabase {
     postgres: concat!(
         "WITH found AS MATERIALIZED (
@@ -363,11 +364,12 @@ pub(crate) const UPDATE_SPACE: &str = concat!(
     WHERE space = $1"
 );
 
-/// The upload, lookup and deletion of files. These methods do not change which versions reference a file.
-/// Commits do that: when a commit drops a version's body, it also drops the version's file references.
+/// The upload, lookup and deletion of files. These methods do not change which versions reference a
+/// file. Commits do that: when a commit drops a version's body, it also drops the version's file
+/// references.
 impl Store {
-    /// Returns at most `limit` files to fetch, continuing after `after`. The most recently wanted file
-    /// comes first; ties are in descending order of id and size.
+    /// Returns at most `limit` files to fetch, continuing after `after`. The most recently wanted
+    /// file comes first; ties are in descending order of id and size.
     pub fn files_to_fetch<'a>(
         &'a self,
         space: &'a ContentId,
@@ -382,9 +384,9 @@ impl Store {
                     file.file_ref.id.as_bytes(),
                     file.file_ref.size,
                 ),
-                // The first page needs a cursor that sorts after every file, because the files are listed
-                // in descending order. An id of 33 `0xff` bytes sorts after every real id, which has 32
-                // bytes.
+                // The first page needs a cursor that sorts after every file, because the files are
+                // listed in descending order. An id of 33 `0xff` bytes sorts after every real id,
+                // which has 32 bytes.
                 None => (u64::MAX, &[0xff; 33], u64::MAX),
             };
             let rows: Vec<Row> = self
@@ -405,8 +407,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` hosted spaces with files to fetch, continuing after `after`. The space
-    /// that has waited longest comes first, and spaces that await a restore are omitted.
+    /// Returns at most `limit` hosted spaces with files to fetch, continuing after `after`. The
+    /// space that has waited longest comes first, and spaces that await a restore are omitted.
     pub fn spaces_with_files_to_fetch(
         &self,
         shard: Shard,
@@ -436,8 +438,8 @@ impl Store {
         })
     }
 
-    /// Returns the progress of a file's upload. Returns `None` if none was started or the file is no
-    /// longer wanted.
+    /// Returns the progress of a file's upload. Returns `None` if none was started or the file is
+    /// no longer wanted.
     pub fn file_upload<'a>(
         &'a self,
         space: &'a ContentId,
@@ -465,9 +467,9 @@ impl Store {
         })
     }
 
-    /// Records the start of an upload, replacing any earlier upload, which the caller must have aborted.
-    /// The caller must also have verified the size against the id. Returns false, and changes nothing, if
-    /// the file is no longer wanted.
+    /// Records the start of an upload, replacing any earlier upload, which the caller must have
+    /// aborted. The caller must also have verified the size against the id. Returns false, and
+    /// changes nothing, if the file is no longer wanted.
     pub fn begin_file_upload<'a>(
         &'a self,
         lease: &'a Lease,
@@ -478,8 +480,8 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("begin_file_upload", "files").with_kind(Backup);
         self.run(op, async move {
-            // A bucket that is a local folder is usually on the same disk as the database. Start no upload
-            // if that disk is nearly full, so that room remains for backups.
+            // A bucket that is a local folder is usually on the same disk as the database. Start no
+            // upload if that disk is nearly full, so that room remains for backups.
             self.ensure_room(0).await?;
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let key: Params = &[&number, &file.id, &file.size];
@@ -502,8 +504,8 @@ impl Store {
         })
     }
 
-    /// Records an uploaded part, which then counts toward the space's size. Returns false if the file is
-    /// no longer wanted or `upload` is not the recorded upload.
+    /// Records an uploaded part, which then counts toward the space's size. Returns false if the
+    /// file is no longer wanted or `upload` is not the recorded upload.
     pub fn record_file_part<'a>(
         &'a self,
         lease: &'a Lease,
@@ -539,9 +541,10 @@ impl Store {
         })
     }
 
-    /// Records that a file and its chunk list are complete in the bucket. The whole file then counts toward
-    /// the space's size, and the host stops fetching any file with the same id but another claimed size.
-    /// Returns false if the file is unreferenced or being deleted, in which case it is queued for deletion.
+    /// Records that a file and its chunk list are complete in the bucket. The whole file then
+    /// counts toward the space's size, and the host stops fetching any file with the same id but
+    /// another claimed size. Returns false if the file is unreferenced or being deleted, in which
+    /// case it is queued for deletion.
     pub fn finish_file_upload<'a>(
         &'a self,
         lease: &'a Lease,
@@ -577,8 +580,8 @@ impl Store {
         })
     }
 
-    /// Looks up a stored file that a whole version references. The lookup takes the same time whether or
-    /// not the file exists.
+    /// Looks up a stored file that a whole version references. The lookup takes the same time
+    /// whether or not the file exists.
     pub fn stored_file<'a>(
         &'a self,
         space: &'a ContentId,
@@ -630,7 +633,8 @@ impl Store {
         })
     }
 
-    /// Whether a file that the space lacks may have been in the bucket before, and can reappear there.
+    /// Whether a file that the space lacks may have been in the bucket before, and can reappear
+    /// there.
     pub fn may_file_reappear<'a>(
         &'a self,
         space: &'a ContentId,
@@ -642,8 +646,9 @@ impl Store {
         })
     }
 
-    /// Records that a stored file is missing or damaged in the bucket. The file is fetched again, and its
-    /// objects stay until the upload replaces them. Returns false if the file was not stored.
+    /// Records that a stored file is missing or damaged in the bucket. The file is fetched again,
+    /// and its objects stay until the upload replaces them. Returns false if the file was not
+    /// stored.
     pub fn mark_file_lost<'a>(
         &'a self,
         lease: &'a Lease,
@@ -662,8 +667,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` spaces with files that lost their last reference at or before `cutoff`
-    /// (seconds since 1970). The space with the oldest such file comes first.
+    /// Returns at most `limit` spaces with files that lost their last reference at or before
+    /// `cutoff` (seconds since 1970). The space with the oldest such file comes first.
     pub fn spaces_with_dropped_files(
         &self,
         shard: Shard,
@@ -677,10 +682,11 @@ impl Store {
         })
     }
 
-    /// Marks at most `limit` files as being deleted, and returns them. It picks the files that lost their
-    /// last reference at or before `cutoff` (seconds since 1970), oldest first. Files whose deletion was
-    /// begun but not finished are returned again. If the space itself is being deleted, referenced files
-    /// with objects in the bucket are picked too, once no unreferenced ones are left.
+    /// Marks at most `limit` files as being deleted, and returns them. It picks the files that lost
+    /// their last reference at or before `cutoff` (seconds since 1970), oldest first. Files whose
+    /// deletion was begun but not finished are returned again. If the space itself is being
+    /// deleted, referenced files with objects in the bucket are picked too, once no unreferenced
+    /// ones are left.
     pub fn begin_deleting_files<'a>(
         &'a self,
         lease: &'a Lease,
@@ -701,9 +707,9 @@ impl Store {
         })
     }
 
-    /// Records that files were deleted from the bucket. A file that a version has referenced during the
-    /// deletion is fetched again. A file whose upload finished during the deletion stays queued for
-    /// deletion, so that the uploaded objects are removed too.
+    /// Records that files were deleted from the bucket. A file that a version has referenced during
+    /// the deletion is fetched again. A file whose upload finished during the deletion stays queued
+    /// for deletion, so that the uploaded objects are removed too.
     pub fn finish_deleting_files<'a>(
         &'a self,
         lease: &'a Lease,
@@ -719,9 +725,10 @@ impl Store {
                 &column(files, |file| file.size),
             ];
             tx.execute_batch(FINISH_DELETING, columns).await?;
-            // A delayed DELETE request from the shard's previous owner may still reach the bucket, and
-            // would remove a new upload of the same file at the same object key. Object keys contain the
-            // store writer, so stop using that owner's store writers. A new upload then gets another key.
+            // A delayed DELETE request from the shard's previous owner may still reach the bucket,
+            // and would remove a new upload of the same file at the same object key. Object keys
+            // contain the store writer, so stop using that owner's store writers. A new upload then
+            // gets another key.
             tx.fetch_rows(&close_writers(&[(number, lease.term)]))
                 .await?;
             add_file_bytes(&mut tx, number, 0).await?;
@@ -730,8 +737,8 @@ impl Store {
     }
 }
 
-/// Adds `bytes` to a space's `file_bytes`, and refreshes the times of its oldest files to fetch and to
-/// delete. Call this function after every change of a file's stage, even if `bytes` is 0.
+/// Adds `bytes` to a space's `file_bytes`, and refreshes the times of its oldest files to fetch and
+/// to delete. Call this function after every change of a file's stage, even if `bytes` is 0.
 async fn add_file_bytes(tx: &mut Transaction<'_>, space: i64, bytes: i64) -> StoreResult<()> {
     tx.execute(UPDATE_SPACE, &[&space, &bytes, &0_i64]).await?;
     Ok(())

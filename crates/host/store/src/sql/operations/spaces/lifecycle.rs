@@ -25,15 +25,16 @@ use crate::sql::param::id_cursor;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
-/// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing takes time, so
-/// skipping it for an unknown space would let the response time reveal whether the space exists.
+/// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing takes time,
+/// so skipping it for an unknown space would let the response time reveal whether the space exists.
 const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
 
 /// The approximate number of rows that one call of `delete_rows` deletes.
 const ROWS_PER_DELETE: u64 = 5_000;
 
-/// The tables that hold a space's rows, in the order in which the rows are deleted. A table comes before
-/// the tables that it refers to. Each name is paired with the column by which a batch of rows is selected.
+/// The tables that hold a space's rows, in the order in which the rows are deleted. A table comes
+/// before the tables that it refers to. Each name is paired with the column by which a batch of
+/// rows is selected.
 const SPACE_TABLES: [(&str, &str); 19] = [
     ("flush_queue", "version"),
     ("dropped_bodies", "version"),
@@ -64,12 +65,12 @@ const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
     sqlite: "",
 };
 
-/// Adds the operator's reference to the space `$1`, with the read key `$3`. Inserts the space's row if
-/// there is none. An existing row is written only if the reference or the read key is new.
+/// Adds the operator's reference to the space `$1`, with the read key `$3`. Inserts the space's row
+/// if there is none. An existing row is written only if the reference or the read key is new.
 ///
-/// A new row's revision starts at the current time, so that it exceeds the revision of any backup written
-/// from a database that was lost. A space that has versions and is hosted only for subscriptions ignores
-/// `$3`, and keeps the read key from its access history.
+/// A new row's revision starts at the current time, so that it exceeds the revision of any backup
+/// written from a database that was lost. A space that has versions and is hosted only for
+/// subscriptions ignores `$3`, and keeps the read key from its access history.
 const UPSERT: Sql = Sql::PerDatabase {
     postgres: "WITH written AS (
             INSERT INTO spaces AS s (id, shard, is_hosted, by_operator, read_key, revision)
@@ -102,14 +103,15 @@ pub(in crate::sql) const SET_CONSTITUTION: Sql = Sql::PerDatabase {
     sqlite: "UPDATE spaces SET constitution = $2 WHERE id = $1 AND constitution <> $2",
 };
 
-/// Selects one row for each requested pair of a space and an offered key, whether or not the space exists.
-/// The row says whether the space is hosted, gives its current read key, and says whether the table
-/// `read_keys` lists the offered key for the space.
+/// Selects one row for each requested pair of a space and an offered key, whether or not the space
+/// exists. The row says whether the space is hosted, gives its current read key, and says whether
+/// the table `read_keys` lists the offered key for the space.
 const READ_POLICIES: &str = "SELECT requested.position, coalesce(s.is_hosted, false), s.read_key,
         coalesce((SELECT true FROM read_keys WHERE space = s.space AND read_key = requested.key), false)
     FROM $rows LEFT JOIN spaces s ON s.id = requested.space";
 
-/// One input row of [`READ_POLICIES`]. A lookup has one row without a key, and one for each claimed key.
+/// One input row of [`READ_POLICIES`]. A lookup has one row without a key, and one for each claimed
+/// key.
 pub(crate) struct OfferedKey<'a> {
     lookup: usize,
     space: &'a ContentId,
@@ -124,9 +126,9 @@ pub(crate) fn read_policies_statement<'a>(offers: &'a [OfferedKey<'a>]) -> ListS
         .statement(READ_POLICIES)
 }
 
-/// Removes the operator's reference to the space `$1`. Also clears `retain_until`, the end of the space's
-/// retention period. A space without that date is never deleted automatically, so the data stays until
-/// another reference ends and sets a new date.
+/// Removes the operator's reference to the space `$1`. Also clears `retain_until`, the end of the
+/// space's retention period. A space without that date is never deleted automatically, so the data
+/// stays until another reference ends and sets a new date.
 const REMOVE_OPERATOR_REFERENCE: &str = "UPDATE spaces
     SET is_hosted = false, by_operator = false, revision = revision + 1, retain_until = NULL
     WHERE id = $1 AND by_operator";
@@ -205,8 +207,8 @@ impl Store {
         })
     }
 
-    /// Removes the operator's reference to a space, which stays hosted if a subscription references it.
-    /// Its data is kept either way. Returns false if there was no such reference.
+    /// Removes the operator's reference to a space, which stays hosted if a subscription references
+    /// it. Its data is kept either way. Returns false if there was no such reference.
     pub fn unhost_space<'a>(
         &'a self,
         lease: &'a Lease,
@@ -223,7 +225,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` hosted spaces with ids after `after`, ordered by the ids' binary form.
+    /// Returns at most `limit` hosted spaces with ids after `after`, ordered by the ids' binary
+    /// form.
     pub fn hosted_spaces(
         &self,
         after: Option<ContentId>,
@@ -236,7 +239,8 @@ impl Store {
         })
     }
 
-    /// Returns a space's read policy, or `None` if it is not hosted. Takes the same time in both cases.
+    /// Returns a space's read policy, or `None` if it is not hosted. Takes the same time in both
+    /// cases.
     pub fn read_policy<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<ReadPolicy>> {
         Box::pin(async move {
             let lookups = [PolicyLookup {
@@ -247,9 +251,9 @@ impl Store {
         })
     }
 
-    /// Like [`Store::read_policy`] for each of `lookups`, in order and with one statement. If a lookup's keys
-    /// lack the current read key but include an earlier read key of the space, the policy names that earlier
-    /// key.
+    /// Like [`Store::read_policy`] for each of `lookups`, in order and with one statement. If a
+    /// lookup's keys lack the current read key but include an earlier read key of the space, the
+    /// policy names that earlier key.
     pub fn read_policies<'a>(
         &'a self,
         lookups: &'a [PolicyLookup],
@@ -296,8 +300,8 @@ impl Store {
         })
     }
 
-    /// Marks a space for deletion. The space cannot be hosted again until the deletion has finished.
-    /// Returns false if the space is still hosted, or the operator still references it.
+    /// Marks a space for deletion. The space cannot be hosted again until the deletion has
+    /// finished. Returns false if the space is still hosted, or the operator still references it.
     pub fn begin_deleting<'a>(
         &'a self,
         lease: &'a Lease,
@@ -310,10 +314,10 @@ impl Store {
         })
     }
 
-    /// Returns what is being deleted under the id `space`: the space itself, or a quarantined copy of a
-    /// space. Returns `None` if no deletion is pending. A genuine deletion sets both `deleting_since` and
-    /// `is_deletion_confirmed`. A row with only the first is damaged, so this method clears that mark and
-    /// keeps the space.
+    /// Returns what is being deleted under the id `space`: the space itself, or a quarantined copy
+    /// of a space. Returns `None` if no deletion is pending. A genuine deletion sets both
+    /// `deleting_since` and `is_deletion_confirmed`. A row with only the first is damaged, so this
+    /// method clears that mark and keeps the space.
     pub fn pending_deletion<'a>(
         &'a self,
         lease: &'a Lease,
@@ -344,8 +348,8 @@ impl Store {
         })
     }
 
-    /// Deletes a few thousand rows of a space that is being deleted. Returns true if there was nothing to
-    /// delete, because only the space's row in `spaces` is left.
+    /// Deletes a few thousand rows of a space that is being deleted. Returns true if there was
+    /// nothing to delete, because only the space's row in `spaces` is left.
     pub fn delete_rows<'a>(
         &'a self,
         lease: &'a Lease,
@@ -353,8 +357,8 @@ impl Store {
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
         self.run(op, async move {
-            // Each deleted row can add several pages to the WAL, so delete fewer rows per transaction if
-            // the disk is nearly full.
+            // Each deleted row can add several pages to the WAL, so delete fewer rows per
+            // transaction if the disk is nearly full.
             let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
             let rows = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
             let kind = TransactionKind::DeleteVersions;
@@ -373,7 +377,8 @@ impl Store {
         })
     }
 
-    /// Replaces the space's row in `spaces` with a tombstone, and starts deleting its quarantined copies.
+    /// Replaces the space's row in `spaces` with a tombstone, and starts deleting its quarantined
+    /// copies.
     pub fn finish_deleting<'a>(
         &'a self,
         lease: &'a Lease,
@@ -390,8 +395,8 @@ impl Store {
             tx.execute(sql, &[space]).await?;
             let sql = "DELETE FROM hosted_links WHERE carry_space = $1";
             tx.execute(sql, &[space]).await?;
-            // The space may have gained a reference while it was being deleted. In that case, `recompute`
-            // creates a new row and hosts the space again, without any data.
+            // The space may have gained a reference while it was being deleted. In that case,
+            // `recompute` creates a new row and hosts the space again, without any data.
             hosting_state::recompute(&mut tx, &[*space], &HashSet::new()).await?;
             tx.commit().await
         })
@@ -429,8 +434,8 @@ pub(in crate::sql) async fn add_operator_reference(
     if tx.fetch_one(sql, &[&id]).await? {
         return Err(StoreError::Deleting);
     }
-    // Rewrite the constitution: a retained space's copy may be damaged, and such a space has no metadata
-    // backup from which to repair it.
+    // Rewrite the constitution: a retained space's copy may be damaged, and such a space has no
+    // metadata backup from which to repair it.
     tx.execute(SET_CONSTITUTION, &[&id, &space.constitution])
         .await?;
     tombstones::continue_revisions(tx, &[id]).await?;

@@ -1,5 +1,6 @@
-//! Strips a space that is now hosted only as a carry space: removes every collection outside `sys.*`
-//! (05 §10.1 "Removing"). Each transaction removes the versions of one run, which has up to 128 items.
+//! Strips a space that is now hosted only as a carry space: removes every collection outside
+//! `sys.*` (05 §10.1 "Removing"). Each transaction removes the versions of one run, which has up to
+//! 128 items.
 
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Sums;
@@ -25,8 +26,8 @@ pub(crate) const TO_STRIP: &str = "SELECT s.id FROM spaces s
     ) IS NOT NULL
     ORDER BY s.delete_at, s.space LIMIT $3";
 
-/// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is due for
-/// stripping at the time `$2`.
+/// Selects the [`FirstRun`] of the space with the number `$1`. Selects no row unless the space is
+/// due for stripping at the time `$2`.
 pub(crate) const FIRST_RUN: &str = concat!(
     "SELECT c.collection, c.items, c.sum, c.shallow,
         r.first, r.items AS run_items, r.sum AS run_sum, r.shallow AS run_shallow
@@ -41,8 +42,8 @@ pub(crate) const FIRST_RUN: &str = concat!(
     ORDER BY c.collection, r.first LIMIT 1"
 );
 
-/// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the size of
-/// the collection's first run, and so gets the versions of that run.
+/// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the
+/// size of the collection's first run, and so gets the versions of that run.
 pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key,
         v.body IS NOT NULL AS has_body, v.stub_bytes AS bytes_without_body
     FROM versions v /*sqlite INDEXED BY versions_by_item*/
@@ -152,8 +153,8 @@ impl_from_row!(StrippedVersion {
     bytes_without_body
 });
 
-/// Removes the versions of one run outside `sys.*`, in one transaction. Returns true if nothing is left
-/// to strip.
+/// Removes the versions of one run outside `sys.*`, in one transaction. Returns true if nothing is
+/// left to strip.
 pub(in crate::sql) async fn strip_one_run(
     store: &Store,
     lease: &Lease,
@@ -173,8 +174,8 @@ pub(in crate::sql) async fn strip_one_run(
 
     let params: Params = &[&number, &run.collection, &run.items];
     let versions: Vec<StrippedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
-    // Drop the bodies through the regular commit code, because that code also releases the files that the
-    // bodies reference.
+    // Drop the bodies through the regular commit code, because that code also releases the files
+    // that the bodies reference.
     let with_body = versions.iter().filter(|version| version.has_body);
     let batch = Batch {
         drop_bodies: with_body.map(|version| version.id).collect(),

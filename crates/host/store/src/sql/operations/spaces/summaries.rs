@@ -21,9 +21,9 @@ const MAX_COLLECTIONS: usize = 64;
 /// The most bytes of collection names that a summary includes.
 const MAX_NAME_BYTES: usize = 8 << 10;
 
-/// Selects one row for each collection of the spaces `$1`. Every row repeats the state of its space. A space
-/// has a single row without a collection if it has no collections, more than `$2` of them, or more than `$3`
-/// bytes of names.
+/// Selects one row for each collection of the spaces `$1`. Every row repeats the state of its
+/// space. A space has a single row without a collection if it has no collections, more than `$2` of
+/// them, or more than `$3` bytes of names.
 pub(crate) const SUMMARIES: &str = concat!(
     "WITH target AS MATERIALIZED (
         SELECT s.space, s.id, s.read_key, s.is_carry_space, s.ingest_mode, s.is_hosted,
@@ -51,9 +51,10 @@ pub(crate) const SUMMARIES: &str = concat!(
 
 /// Summaries of spaces.
 impl Store {
-    /// Returns the summary of each of `spaces`, in order, or `None` for a space that is neither hosted nor
-    /// awaiting a restore. One statement reads all summaries, so they come from one database snapshot. Pass
-    /// at most 1,000 spaces, because the result can take about 20 KiB for each.
+    /// Returns the summary of each of `spaces`, in order, or `None` for a space that is neither
+    /// hosted nor awaiting a restore. One statement reads all summaries, so they come from one
+    /// database snapshot. Pass at most 1,000 spaces, because the result can take about 20 KiB for
+    /// each.
     pub fn space_summaries<'a>(
         &'a self,
         spaces: &'a [ContentId],

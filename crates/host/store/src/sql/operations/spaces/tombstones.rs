@@ -1,5 +1,5 @@
-//! The tombstones of deleted spaces. When the bucket has data of a space that has no database row, a
-//! tombstone shows that the space was deleted on purpose, and that the row was not just lost.
+//! The tombstones of deleted spaces. When the bucket has data of a space that has no database row,
+//! a tombstone shows that the space was deleted on purpose, and that the row was not just lost.
 //!
 //! A tombstone's revision is higher than every revision that the deleted space had. If the space is
 //! hosted again, its revisions start at or above the tombstone's. Tombstones are never removed.
@@ -20,25 +20,26 @@ use crate::sql::operations::backup::records;
 use crate::sql::param::column;
 use crate::sql::transaction::Transaction;
 
-/// Writes the tombstone of the space with the number `$1`, under the key `$2` and with the deletion time
-/// `$3`. A quarantined copy of a space gets no tombstone, because the copy's id belongs to no real space.
+/// Writes the tombstone of the space with the number `$1`, under the key `$2` and with the deletion
+/// time `$3`. A quarantined copy of a space gets no tombstone, because the copy's id belongs to no
+/// real space.
 const RECORD: &str = "INSERT INTO tombstones (digest, revision, deleted_at)
     SELECT $2, revision + 1, $3 FROM spaces
     WHERE space = $1 AND deleting_since IS NOT NULL AND quarantine_of IS NULL
     ON CONFLICT (digest) DO UPDATE
     SET revision = greatest(tombstones.revision, excluded.revision), deleted_at = excluded.deleted_at";
 
-/// Selects a deletion time, or NULL if there is none. If the space `$1` has no row, the time comes from the
-/// tombstone with the key `$2`. A space that still has a row counts as deleted if it is not hosted and its
-/// retention has ended by the time `$3`.
+/// Selects a deletion time, or NULL if there is none. If the space `$1` has no row, the time comes
+/// from the tombstone with the key `$2`. A space that still has a row counts as deleted if it is
+/// not hosted and its retention has ended by the time `$3`.
 const DELETED_AT: &str = "SELECT CASE WHEN EXISTS (SELECT 1 FROM spaces WHERE id = $1)
     THEN (SELECT delete_at FROM spaces WHERE id = $1 AND NOT is_hosted AND delete_at <= $3)
     ELSE (SELECT deleted_at FROM tombstones WHERE digest = $2) END";
 
-/// Inserts a row for the space `$1` in the shard `$2`, already marked for deletion. The row's revision must
-/// exceed the revisions of the space's objects in the bucket, so that those objects count as deleted data.
-/// The statement uses the current time `$3` as the revision: a space's revision starts at its creation
-/// time, and is assumed to grow more slowly than the clock.
+/// Inserts a row for the space `$1` in the shard `$2`, already marked for deletion. The row's
+/// revision must exceed the revisions of the space's objects in the bucket, so that those objects
+/// count as deleted data. The statement uses the current time `$3` as the revision: a space's
+/// revision starts at its creation time, and is assumed to grow more slowly than the clock.
 const INSERT_DELETED: &str = "INSERT INTO spaces
         (id, shard, is_hosted, by_operator, revision, backup_revision, deleting_since,
         is_deletion_confirmed /*sqlite , constitution*/)
@@ -66,9 +67,9 @@ impl Store {
         })
     }
 
-    /// For an account's subscription, returns when the subscription was last deleted. For a self-funded
-    /// space's subscription, returns when the space was deleted, or `None` if the space is stored again.
-    /// Times are in seconds since 1970.
+    /// For an account's subscription, returns when the subscription was last deleted. For a
+    /// self-funded space's subscription, returns when the space was deleted, or `None` if the space
+    /// is stored again. Times are in seconds since 1970.
     pub fn deleted_at<'a>(
         &'a self,
         id: &'a SubscriptionId,
@@ -88,9 +89,10 @@ impl Store {
         })
     }
 
-    /// Returns those of `spaces` that have no row in the database. A caller that also needs the spaces'
-    /// tombstones must read them after this call. One transaction deletes a row and writes its tombstone,
-    /// so a caller that read the tombstones first could find neither the tombstone nor the row.
+    /// Returns those of `spaces` that have no row in the database. A caller that also needs the
+    /// spaces' tombstones must read them after this call. One transaction deletes a row and writes
+    /// its tombstone, so a caller that read the tombstones first could find neither the tombstone
+    /// nor the row.
     pub fn unknown_spaces<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -102,8 +104,9 @@ impl Store {
         )
     }
 
-    /// Starts deleting a space that exists in the bucket but not in the database, by inserting a row that
-    /// is marked for deletion. Returns false, and changes nothing, if the space already has a row.
+    /// Starts deleting a space that exists in the bucket but not in the database, by inserting a
+    /// row that is marked for deletion. Returns false, and changes nothing, if the space already
+    /// has a row.
     pub fn insert_deleted_space<'a>(
         &'a self,
         lease: &'a Lease,
@@ -144,8 +147,8 @@ pub(super) async fn record_deletion(
         .map(drop)
 }
 
-/// For each of the newly inserted `spaces` that was deleted before, raises the space's revision to that of
-/// its tombstone. The space's new data then does not count as deleted data.
+/// For each of the newly inserted `spaces` that was deleted before, raises the space's revision to
+/// that of its tombstone. The space's new data then does not count as deleted data.
 pub(in crate::sql) async fn continue_revisions(
     tx: &mut Transaction<'_>,
     spaces: &[ContentId],
@@ -169,8 +172,8 @@ pub(in crate::sql) async fn raise(
     tx.execute(sql, &[digest, &revision]).await.map(drop)
 }
 
-/// Returns the key of a space's tombstone. The key is a hash of the id, so that a tombstone does not
-/// reveal which space was deleted.
+/// Returns the key of a space's tombstone. The key is a hash of the id, so that a tombstone does
+/// not reveal which space was deleted.
 pub(in crate::sql) fn digest(space: &ContentId) -> ContentId {
     ContentId::from_digest(sha256(space.digest()))
 }

@@ -32,19 +32,19 @@ use crate::version_codec::{decode_body, decode_meta, decode_version, id_of_damag
 const SPACE: i64 = 0;
 const COLLECTION: i64 = 1;
 const ACCESS_VERSION: i64 = 2;
-/// The kind of a result row of `OPEN` that carries no data. Such a row shows that the space may have files
-/// to fetch: either a file is not stored yet, or the host has put off fetching the files of a version that
-/// does not stand.
+/// The kind of a result row of `OPEN` that carries no data. Such a row shows that the space may
+/// have files to fetch: either a file is not stored yet, or the host has put off fetching the files
+/// of a version that does not stand.
 const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
 
 /// Selects everything that the engine needs to open the spaces `$1`. `$2` lists the names of the
-/// collections that hold access changes. The first column is the row's kind, and the last column is the
-/// space's id. This is a single statement, so that all rows come from one database snapshot.
+/// collections that hold access changes. The first column is the row's kind, and the last column is
+/// the space's id. This is a single statement, so that all rows come from one database snapshot.
 ///
-/// `OFFSET 0` makes Postgres run a subquery once for each space. A plan that was made while a table was
-/// small could otherwise read the whole table for every list.
+/// `OFFSET 0` makes Postgres run a subquery once for each space. A plan that was made while a table
+/// was small could otherwise read the whole table for every list.
 pub(crate) const OPEN: Sql = Sql::PerDatabase {
     postgres: concat!(
         "SELECT part.*, target.id FROM spaces target CROSS JOIN LATERAL (
@@ -116,9 +116,10 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
     ),
 };
 
-/// Selects `$columns` from the versions `v` that are access changes of the space with the id `$space`, which
-/// is `$1` by default. `$2` lists the names of the collections that hold access changes. Postgres compares
-/// the hashes of the names, because its index is on the hash. SQLite compares the names themselves.
+/// Selects `$columns` from the versions `v` that are access changes of the space with the id
+/// `$space`, which is `$1` by default. `$2` lists the names of the collections that hold access
+/// changes. Postgres compares the hashes of the names, because its index is on the hash. SQLite
+/// compares the names themselves.
 macro_rules! select_access {
     ($columns:literal) => {
         select_access!($columns, "$1")
@@ -143,10 +144,10 @@ pub(crate) const ACCESS_IDS: &str = select_access!("v.id");
 const ACCESS_BYTES: &str =
     select_access!("CAST(coalesce(sum(v.stub_bytes + v.body_bytes), 0) AS bigint)");
 
-/// An SQL condition that is true if the space `target` has lost rows. The condition compares the space's
-/// version counter with the counts in `collections` and `runs`. It also checks two samples, the newest
-/// version and one file reference, for the rows that they refer to. These checks detect a table that was
-/// left out when a database dump was loaded, without reading all versions.
+/// An SQL condition that is true if the space `target` has lost rows. The condition compares the
+/// space's version counter with the counts in `collections` and `runs`. It also checks two samples,
+/// the newest version and one file reference, for the rows that they refer to. These checks detect
+/// a table that was left out when a database dump was loaded, without reading all versions.
 macro_rules! lacks_sampled_rows {
     () => {
         "(target.versions <> (SELECT coalesce(sum(items), 0) FROM collections WHERE space = target.space)
@@ -191,14 +192,15 @@ pub(crate) const LOAD_SIZE: &str = concat!(
     ") AS access WHERE target.id = $1 AND target.may_open"
 );
 
-/// [`Store::small_load_sizes`] measures a space only if it has fewer than this many access changes, runs
-/// and waiting versions. Every collection has a run, so the limit also applies to collections.
+/// [`Store::small_load_sizes`] measures a space only if it has fewer than this many access changes,
+/// runs and waiting versions. Every collection has a run, so the limit also applies to collections.
 const MAX_MEASURED_ROWS: usize = 256;
 
-/// Like [`LOAD_SIZE`] for the spaces `$1`, with the space's id as the last column. The other columns are
-/// NULL if the space has at least `$3` access changes, runs or waiting versions, or a constitution of more
-/// than `$4` bytes. The counts stop at `$3`, so a large space costs no more than a small one. SQLite
-/// also limits the versions, because it reads all of their index entries to find the newest one.
+/// Like [`LOAD_SIZE`] for the spaces `$1`, with the space's id as the last column. The other
+/// columns are NULL if the space has at least `$3` access changes, runs or waiting versions, or a
+/// constitution of more than `$4` bytes. The counts stop at `$3`, so a large space costs no more
+/// than a small one. SQLite also limits the versions, because it reads all of their index entries
+/// to find the newest one.
 pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
     "WITH target AS MATERIALIZED (
         SELECT head.id, head.space, head.versions, head.file_refs, head.is_damaged,
@@ -223,8 +225,9 @@ pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
     FROM target WHERE NOT (access_count < $3 AND is_rest_small)"
 );
 
-/// Selects the result of [`Store::bytes_used`]. The `sys.*` versions are summed only for a space that is
-/// hosted just as a carry space and still has other collections. Otherwise the space's counter is used.
+/// Selects the result of [`Store::bytes_used`]. The `sys.*` versions are summed only for a space
+/// that is hosted just as a carry space and still has other collections. Otherwise the space's
+/// counter is used.
 pub(crate) const BYTES_USED: &str = concat!(
     "SELECT CASE WHEN ",
     ingest_mode_is!(s, SystemOnly),
@@ -242,8 +245,9 @@ pub(crate) const BYTES_USED: &str = concat!(
     FROM spaces s WHERE s.id = $1 AND s.is_hosted"
 );
 
-/// Selects the id and the [`CarrySpaceState`] of each of the spaces `$1`. The size is NULL unless the space
-/// has fewer than `$2` collections, all of them in `sys.*`. [`BYTES_USED`] then uses the same counters.
+/// Selects the id and the [`CarrySpaceState`] of each of the spaces `$1`. The size is NULL unless
+/// the space has fewer than `$2` collections, all of them in `sys.*`. [`BYTES_USED`] then uses the
+/// same counters.
 pub(crate) const CARRY_SPACE_STATES: &str = "SELECT s.id,
         CASE WHEN s.is_hosted AND (
             SELECT count(*) < $2 AND count(*) = count(CASE WHEN substr(name, 1, 4) = 'sys.' THEN 1 END)
@@ -252,13 +256,13 @@ pub(crate) const CARRY_SPACE_STATES: &str = "SELECT s.id,
         coalesce((SELECT true FROM changed_passes WHERE carry_space = s.id ORDER BY key LIMIT 1), false)
     FROM spaces s WHERE s.id = ANY ($1)";
 
-// The statements below materialize the requested keys together with their space, so that Postgres looks up
-// each row by its whole key. Without that, a query plan that Postgres made while the tables were empty
-// could scan any index that contains the id column.
+// The statements below materialize the requested keys together with their space, so that Postgres
+// looks up each row by its whole key. Without that, a query plan that Postgres made while the
+// tables were empty could scan any index that contains the id column.
 
-/// Selects each requested version, and the current version of each requested record. The last three columns
-/// describe the requested record: whether the selected version is its current version, whether the selected
-/// version has its key, and the id of its first version.
+/// Selects each requested version, and the current version of each requested record. The last three
+/// columns describe the requested record: whether the selected version is its current version,
+/// whether the selected version has its key, and the id of its first version.
 const READ: &str = "WITH keys AS MATERIALIZED (
         SELECT requested.position, s.space, requested.id, requested.key
         FROM $rows INNER JOIN spaces s ON s.id = requested.space
@@ -278,9 +282,9 @@ const READ: &str = "WITH keys AS MATERIALIZED (
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
     LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
 
-/// One input row of the [`READ`] statement. The row holds at most one version id and at most one record key
-/// that a query asks for. The id and the key are unrelated. They share a row so that the query for a new
-/// record, which has one of each, needs only one row.
+/// One input row of the [`READ`] statement. The row holds at most one version id and at most one
+/// record key that a query asks for. The id and the key are unrelated. They share a row so that the
+/// query for a new record, which has one of each, needs only one row.
 pub(crate) struct RowKeys<'a> {
     query: usize,
     space: &'a ContentId,
@@ -297,8 +301,8 @@ pub(crate) fn read_statement<'a>(keys: &'a [RowKeys<'a>]) -> ListStatement<'a> {
         .statement(READ)
 }
 
-/// Selects the bodies of the versions `$2` in the space `$1`. The engine requests only bodies that are
-/// never dropped, so this statement need not see the same database snapshot as [`READ`].
+/// Selects the bodies of the versions `$2` in the space `$1`. The engine requests only bodies that
+/// are never dropped, so this statement need not see the same database snapshot as [`READ`].
 pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
@@ -306,8 +310,9 @@ pub(crate) const BODIES: &str = "WITH ids AS MATERIALIZED (
     SELECT v.id, v.body FROM ids INNER JOIN versions v ON v.space = ids.space AND same_id(v.id, ids.id)
     WHERE v.body IS NOT NULL";
 
-/// Selects a single value that has 64 bytes for each of the versions `$2` in the space `$1`: its id, and
-/// the id of its chain's first version. Fetching a row for each version would cost several times more.
+/// Selects a single value that has 64 bytes for each of the versions `$2` in the space `$1`: its
+/// id, and the id of its chain's first version. Fetching a row for each version would cost several
+/// times more.
 pub(crate) const CHAINS: &str = "WITH ids AS MATERIALIZED (
         SELECT s.space, requested.id
         FROM spaces s CROSS JOIN unnest($2::bytea[]) AS requested (id) WHERE s.id = $1
@@ -327,8 +332,8 @@ pub(crate) const WAITING_VERSIONS: &str = "WITH ids AS MATERIALIZED (
     WHERE w.version IS NOT NULL";
 
 impl Store {
-    /// Runs `sql` with the parameters `space` and `ids`. The statement must select an id and a byte string
-    /// in each row. Returns the byte strings by id.
+    /// Runs `sql` with the parameters `space` and `ids`. The statement must select an id and a byte
+    /// string in each row. Returns the byte strings by id.
     async fn read_by_id(
         &self,
         sql: &'static str,
@@ -361,17 +366,17 @@ impl Store {
     }
 }
 
-/// Selects the spaces of the versions in the shard `$1` that have waited since before `$2`. The statement
-/// uses subqueries, because with a join Postgres may start from the shard's spaces and read all their
-/// waiting versions.
+/// Selects the spaces of the versions in the shard `$1` that have waited since before `$2`. The
+/// statement uses subqueries, because with a join Postgres may start from the shard's spaces and
+/// read all their waiting versions.
 pub(crate) const WAITING_SINCE: &str = "SELECT (SELECT id FROM spaces WHERE space = w.space)
     FROM waiting w WHERE since < $2 AND (SELECT shard FROM spaces WHERE space = w.space) = $1
     ORDER BY since LIMIT $3";
 
 /// Reads and commits of a space's versions.
 impl Store {
-    /// Returns the size of the data that [`Store::open_space`] would load, or `None` if the space cannot
-    /// be opened.
+    /// Returns the size of the data that [`Store::open_space`] would load, or `None` if the space
+    /// cannot be opened.
     pub fn load_size<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<LoadSize>> {
         let op = Operation::new("load_size", "lookup").with_kind(Read);
         self.run(op, async move {
@@ -381,9 +386,10 @@ impl Store {
         })
     }
 
-    /// Like [`Store::load_size`] for each of `spaces`, in order and with one statement. The work per space is
-    /// bounded: a space with hundreds of access changes, runs or waiting versions, or with a constitution of
-    /// more than [`SMALL_CONSTITUTION_BYTES`], is reported as too large and is not measured.
+    /// Like [`Store::load_size`] for each of `spaces`, in order and with one statement. The work
+    /// per space is bounded: a space with hundreds of access changes, runs or waiting versions, or
+    /// with a constitution of more than [`SMALL_CONSTITUTION_BYTES`], is reported as too large and
+    /// is not measured.
     pub fn small_load_sizes<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -409,8 +415,8 @@ impl Store {
         })
     }
 
-    /// Returns what opening a carry space needs in addition to [`Store::open_space`], for each of `spaces`,
-    /// in order and with one statement. The result is `None` for an unknown space.
+    /// Returns what opening a carry space needs in addition to [`Store::open_space`], for each of
+    /// `spaces`, in order and with one statement. The result is `None` for an unknown space.
     pub fn carry_space_states<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -449,8 +455,8 @@ impl Store {
         })
     }
 
-    /// Returns the spaces of a shard that have a version which has waited since before `before` (seconds
-    /// since 1970). Only the `limit` oldest such versions are considered.
+    /// Returns the spaces of a shard that have a version which has waited since before `before`
+    /// (seconds since 1970). Only the `limit` oldest such versions are considered.
     pub fn spaces_waiting_since(
         &self,
         shard: Shard,
@@ -480,8 +486,8 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let sql = "DELETE FROM waiting WHERE space = $1 AND since < $2";
             if tx.execute(sql, &[&number, &before]).await? > 0 {
-                // Lower `waiting_bytes` to an estimate of the size of the remaining waiting versions. The
-                // space's next commit records the exact size.
+                // Lower `waiting_bytes` to an estimate of the size of the remaining waiting
+                // versions. The space's next commit records the exact size.
                 let sql = "UPDATE spaces SET waiting_bytes = least(waiting_bytes, (
                         SELECT coalesce(sum(octet_length(version)), 0) FROM waiting WHERE space = $1
                     )) WHERE space = $1";
@@ -491,15 +497,15 @@ impl Store {
         })
     }
 
-    /// Returns the state that the engine needs to open a space, or `None` if the space is neither hosted
-    /// nor awaiting a restore. The state includes the whole access history, so check [`Store::load_size`]
-    /// first.
+    /// Returns the state that the engine needs to open a space, or `None` if the space is neither
+    /// hosted nor awaiting a restore. The state includes the whole access history, so check
+    /// [`Store::load_size`] first.
     pub fn open_space<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, Option<OpenedSpace>> {
         self.read_space(space, &ACCESS_COLLECTIONS)
     }
 
-    /// Like [`Store::open_space`] for each of `spaces`, in order and with one statement. The caller bounds
-    /// the size of the result, by checking [`Store::small_load_sizes`] first.
+    /// Like [`Store::open_space`] for each of `spaces`, in order and with one statement. The caller
+    /// bounds the size of the result, by checking [`Store::small_load_sizes`] first.
     pub fn open_spaces<'a>(
         &'a self,
         spaces: &'a [ContentId],
@@ -547,8 +553,9 @@ impl Store {
         })
     }
 
-    /// Like [`Store::read`], but for several spaces. Returns one result for each query, in order. A single
-    /// statement reads all requested versions and the current versions of all requested records.
+    /// Like [`Store::read`], but for several spaces. Returns one result for each query, in order. A
+    /// single statement reads all requested versions and the current versions of all requested
+    /// records.
     pub fn read_many<'a>(
         &'a self,
         queries: &'a [(ContentId, &'a RowQuery)],
@@ -608,9 +615,9 @@ impl Store {
         })
     }
 
-    /// Returns the runs of each of `collections`, in order and from one database snapshot. `depth` chooses
-    /// between the full set of items and the shallow set. Runs have the same boundaries in both sets, so a
-    /// run of the shallow set may be empty.
+    /// Returns the runs of each of `collections`, in order and from one database snapshot. `depth`
+    /// chooses between the full set of items and the shallow set. Runs have the same boundaries in
+    /// both sets, so a run of the shallow set may be empty.
     pub fn runs<'a>(
         &'a self,
         space: &'a ContentId,
@@ -624,8 +631,8 @@ impl Store {
         )
     }
 
-    /// Returns one list for each of `spans`, with the collection's items in that range. The items are
-    /// sorted by timestamp and then by id.
+    /// Returns one list for each of `spans`, with the collection's items in that range. The items
+    /// are sorted by timestamp and then by id.
     pub fn items<'a>(
         &'a self,
         space: &'a ContentId,
@@ -642,9 +649,9 @@ impl Store {
         )
     }
 
-    /// Returns the stored versions among `ids`, in the order requested. The result ends before its total
-    /// size would exceed `max_bytes`, but always includes the first stored version. Some returned versions
-    /// may be [damaged](StoredVersion::is_damaged).
+    /// Returns the stored versions among `ids`, in the order requested. The result ends before its
+    /// total size would exceed `max_bytes`, but always includes the first stored version. Some
+    /// returned versions may be [damaged](StoredVersion::is_damaged).
     pub fn versions<'a>(
         &'a self,
         space: &'a ContentId,
@@ -658,9 +665,9 @@ impl Store {
         )
     }
 
-    /// Returns the size of a space's stored and waiting versions, which counts toward its size limit. If
-    /// the space is hosted just as a carry space, stored versions outside `sys.*` do not count. Returns 0
-    /// if the space is not hosted.
+    /// Returns the size of a space's stored and waiting versions, which counts toward its size
+    /// limit. If the space is hosted just as a carry space, stored versions outside `sys.*` do not
+    /// count. Returns 0 if the space is not hosted.
     pub fn bytes_used<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, u64> {
         let op = Operation::new("bytes_used", "read").with_kind(Read);
         self.run(op, async move {
@@ -668,10 +675,10 @@ impl Store {
         })
     }
 
-    /// Commits `batches` in one transaction, and returns a result for each batch, in order. Each batch's
-    /// space must be in the shard of one of `leases`. A rejected batch does not affect the other batches.
-    /// The outer error applies to all batches. It is [`Fenced`](crate::StoreError::Fenced) if any lease is
-    /// no longer current.
+    /// Commits `batches` in one transaction, and returns a result for each batch, in order. Each
+    /// batch's space must be in the shard of one of `leases`. A rejected batch does not affect the
+    /// other batches. The outer error applies to all batches. It is
+    /// [`Fenced`](crate::StoreError::Fenced) if any lease is no longer current.
     pub fn commit<'a>(
         &'a self,
         leases: &'a [Lease],
@@ -683,8 +690,9 @@ impl Store {
         })
     }
 
-    /// Like [`Store::commit`], but does not wait for a space that another transaction has locked. That
-    /// space's batch is rejected with [`BatchError::Busy`], so that it does not delay the other batches.
+    /// Like [`Store::commit`], but does not wait for a space that another transaction has locked.
+    /// That space's batch is rejected with [`BatchError::Busy`], so that it does not delay the
+    /// other batches.
     pub fn try_commit<'a>(
         &'a self,
         leases: &'a [Lease],
@@ -696,8 +704,8 @@ impl Store {
         })
     }
 
-    /// Looks up the stored data that an inbound batch refers to: versions, the current version of each
-    /// record, and bodies.
+    /// Looks up the stored data that an inbound batch refers to: versions, the current version of
+    /// each record, and bodies.
     pub fn read<'a>(
         &'a self,
         space: &'a ContentId,
@@ -747,8 +755,8 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
             ACCESS_VERSION => access.push(decode_version(space, &row, 1)),
             OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
             PENDING_FILE => has_pending_files = true,
-            // A damaged waiting version is left out. It was never acknowledged, so its device sends it
-            // again.
+            // A damaged waiting version is left out. It was never acknowledged, so its device sends
+            // it again.
             WAITING_VERSION => waiting.extend(match (row.get(1), row.get(4)) {
                 (Ok(id), Ok(metadata)) => waiting::decode(id, metadata, &mut dids),
                 _ => None,
@@ -774,8 +782,8 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     }))
 }
 
-/// Decodes one result row of [`READ`] and adds it to `found`. Returns `None` if the stored version or the
-/// stored record is damaged.
+/// Decodes one result row of [`READ`] and adds it to `found`. Returns `None` if the stored version
+/// or the stored record is damaged.
 fn add_row(found: &mut RowSet, row: &Row) -> Option<()> {
     let version = decode_meta(row, 1)?;
     if row.get(11).ok()? {

@@ -6,8 +6,8 @@ use super::*;
 
 const LIMIT: usize = 2 << 20;
 
-/// Requests memory for a small space. These requests all have the same payer, so they never cause an
-/// eviction.
+/// Requests memory for a small space. These requests all have the same payer, so they never cause
+/// an eviction.
 fn request<K: Copy + Hash + Ord>(budget: &mut Budget<K>, space: K) {
     budget.request(space, PayerId(0), 0);
 }

@@ -1,5 +1,6 @@
 //! Whatever happens to plans, quotas and payers, a new device can read everything that a device has
-//! counted as kept. A full, a shallow and a partial copy take turns, and may leave right after a write.
+//! counted as kept. A full, a shallow and a partial copy take turns, and may leave right after a
+//! write.
 
 use std::ops::Range;
 

@@ -143,7 +143,8 @@ async fn retained_data_slows_uploads_but_does_not_stop_them() {
     assert_eq!(fixture.warnings(&account).await, [LimitWarning::Retained]);
     assert!(fixture.store.stored_size(&first.id()).await.unwrap() > 3_700_000);
 
-    // With the burst used up, a small write still passes, and a large one waits for the minimum rate.
+    // With the burst used up, a small write still passes, and a large one waits for the minimum
+    // rate.
     fixture = fixture.use_up(&account, Traffic::Egress, &[], 121).await;
     let backlog = fixture
         .store

@@ -1,4 +1,5 @@
-//! Beyond an allowance, traffic is slowed and sockets stay open. Nobody uses up another's allowance.
+//! Beyond an allowance, traffic is slowed and sockets stay open. Nobody uses up another's
+//! allowance.
 
 use minca_hosting::allowances::{Scope, Traffic};
 use minca_hosting::limits_report::LimitWarning;
