@@ -34,6 +34,7 @@ struct Session {
     random: StdRng,
     /// Whether `watch` runs, and so may apply other users' deletions at any moment.
     is_live: bool,
+    has_exclusions: bool,
     /// The lines that nobody has replaced or deleted.
     wanted: BTreeSet<String>,
     written: usize,
@@ -311,15 +312,29 @@ impl Session {
     /// version.
     fn sync(&mut self, device: &Device) -> String {
         let arguments = ["sync", "--confirm-deletions"];
-        let attempt = device.command(&arguments).arg("--json").output().unwrap();
-        if attempt.status.success() {
-            let report: serde_json::Value = serde_json::from_slice(&attempt.stdout).unwrap();
-            return text(&report["version"]);
+        for _ in 0..2 {
+            let attempt = device.command(&arguments).arg("--json").output().unwrap();
+            self.share_withheld_files(device);
+            if attempt.status.success() {
+                let report: serde_json::Value = serde_json::from_slice(&attempt.stdout).unwrap();
+                return text(&report["version"]);
+            }
+
+            let error = String::from_utf8_lossy(&attempt.stderr);
+            if !(self.has_exclusions && error.contains("`hub unignore`")) {
+                assert!(error.contains("has pruned this folder"), "{error}");
+                self.prune(device);
+            }
         }
-        let error = String::from_utf8_lossy(&attempt.stderr);
-        assert!(error.contains("has pruned this folder"), "{error}");
-        self.prune(device);
         text(&device.run(&arguments)["version"])
+    }
+
+    /// Accepts the files that the user has put under an excluded name. hub withholds them when
+    /// another user's change ends that exclusion.
+    fn share_withheld_files(&self, device: &Device) {
+        if self.has_exclusions {
+            device.run(&["unignore", "--all"]);
+        }
     }
 
     /// Prunes or follows a prune. The log then no longer shows which lines were copied into
@@ -328,6 +343,7 @@ impl Session {
         self.copied.extend(sibling_lines(device));
         let before = lines_below(&device.root);
         device.shell("hub record --confirm-deletions; hub prune --yes");
+        self.share_withheld_files(device);
         let set_aside = "find .hub -path '.hub/set-aside/*' -type f -exec cat {} +";
         let mut after: BTreeSet<String> = lines_below(&device.root).into_iter().collect();
         after.extend(device.shell(set_aside).lines().map(str::to_owned));
@@ -429,9 +445,11 @@ impl Session {
 }
 
 fn run(host: &Host, seed: u64, is_live: bool) {
+    let has_exclusions = !is_live && seed % 2 == 1;
     let mut session = Session {
         random: StdRng::seed_from_u64(seed),
         is_live,
+        has_exclusions,
         wanted: BTreeSet::new(),
         written: 0,
         unsynced: Default::default(),
@@ -456,7 +474,6 @@ fn run(host: &Host, seed: u64, is_live: bool) {
         .filter(|_| is_live)
         .map(Device::watch)
         .collect();
-    let has_exclusions = !is_live && seed % 2 == 1;
 
     for _ in 0..STEPS {
         let user = session.random.random_range(0..3);
