@@ -18,7 +18,7 @@ use super::files::is_absent;
 use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
 use super::index::Entry;
 use super::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};
-use super::plan::Occupant;
+use super::occupant::Occupant;
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Reason, STATE_DIRECTORY, Worktree, probes};
 

@@ -6,20 +6,18 @@
 //! remaining steps.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::io;
 use std::path::Path;
-use std::time::SystemTime;
 
-use hub_core::{BlobId, Kind, NodeId, Projection};
-use rustix::fs::FileType;
+use hub_core::{Kind, NodeId, Projection};
 
 use super::directory::Cursor;
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
 use super::moves::RenamedTree;
 use super::names::{self, Folding, ancestors, split};
+use super::occupant::Occupant;
 use super::scan::{self, Content};
-use super::stat::{self, Stat};
+use super::stat::Stat;
 use super::walk::walk;
 use super::{Error, IGNORE_FILE, Index, LocalChanges, Reason, Target, Worktree, probes};
 
@@ -243,54 +241,6 @@ pub(super) fn rebuild_index(
         }
     }
     Ok(index)
-}
-
-/// What is on disk at a path.
-pub(super) enum Occupant {
-    Missing,
-    Directory(Stat),
-    File {
-        stat: Stat,
-        blob: BlobId,
-    },
-    /// A symlink or special file.
-    Other,
-}
-
-impl Occupant {
-    /// Returns what is on disk at `path`. A file is hashed to identify its content, unless its stat
-    /// equals the one cached in the index entry `entry`.
-    pub(super) fn of(cursor: &mut Cursor, path: &str, entry: Option<&Entry>) -> io::Result<Self> {
-        match cursor.file_type(path)? {
-            None => return Ok(Self::Missing),
-            Some(FileType::RegularFile | FileType::Directory) => {}
-            Some(_) => return Ok(Self::Other),
-        }
-
-        let time = SystemTime::now();
-        let file = cursor.open(path)?;
-        let metadata = file.metadata()?;
-        let stat = Stat::of(&metadata);
-        if !metadata.is_file() {
-            return Ok(if metadata.is_dir() {
-                Self::Directory(stat)
-            } else {
-                Self::Other
-            });
-        }
-
-        let blob = match entry
-            .filter(|entry| entry.stat == stat)
-            .and_then(|entry| entry.blob)
-        {
-            Some(blob) => blob,
-            None => stat::hash(&file)?,
-        };
-        Ok(Self::File {
-            stat: stat.cached_at(time),
-            blob,
-        })
-    }
 }
 
 enum Action {

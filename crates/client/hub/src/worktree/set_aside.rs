@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
 use super::directory::Cursor;
 use super::files::open_regular;
 use super::names::{ancestors, split};
-use super::plan::Occupant;
+use super::occupant::Occupant;
 use super::{Error, Index, Worktree, probes, stat};
 
 const DIRECTORY: &str = "set-aside";
