@@ -155,6 +155,12 @@ impl Worktree {
         Ok(withheld)
     }
 
+    /// Keeps the paths of `old` on this device that its [translation](Index::translate) `new` no
+    /// longer tracks. Call this before `new` replaces `old`.
+    pub fn withhold_untracked(&self, old: &Index, new: &Index) -> Result<(), Error> {
+        IgnoreRules::load(self, old)?.follow_translation(old, new)
+    }
+
     /// Returns the paths that the user deleted while they were ignored, and that are still ignored
     /// and missing.
     pub fn ignored_deletions(&self, index: &Index) -> Result<Vec<String>, Error> {

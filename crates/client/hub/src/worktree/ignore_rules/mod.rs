@@ -373,6 +373,18 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
+    /// Withholds the paths of `old` that its translation `new` no longer tracks, unless a rule
+    /// matches them. Their rule may arrive only with the next checkout, or never.
+    pub(super) fn follow_translation(&mut self, old: &Index, new: &Index) -> Result<(), Error> {
+        let is_dropped = |path: &str| old.node_at(path).is_some() && new.node_at(path).is_none();
+        let paths = old.entries.iter().map(|entry| &entry.path);
+        let outermost = paths.filter(|path| is_dropped(path) && !is_dropped(split(path).0));
+        self.untracked.extend(outermost.cloned());
+
+        self.withhold_untracked(new);
+        self.save()
+    }
+
     /// Withholds the untracked paths that no rule matches, because the next recording would track
     /// them again. The rule of `hub rm --cached` misses a path whose rename this device had not
     /// checked out.
@@ -423,11 +435,22 @@ impl<'a> IgnoreRules<'a> {
                     self.move_clauses(&from, &to);
                 }
                 self.withhold_ignored_arrivals();
+                self.forget_matched_paths(index);
             }
             self.withhold_untracked(index);
         }
         self.forget_vanished_paths(index);
         self.save()
+    }
+
+    /// Forgets the withheld paths that are untracked and that a pattern now ignores. If another
+    /// device removes that pattern, it stays in force as a former rule.
+    fn forget_matched_paths(&mut self, index: &Index) {
+        let paths = self.former.paths();
+        let matched =
+            paths.filter(|path| index.node_at(path).is_none() && self.matches_a_pattern(path));
+        let matched: BTreeSet<String> = matched.map(str::to_owned).collect();
+        self.former.retain_paths(|path| !matched.contains(path));
     }
 
     fn withhold_ignored_arrivals(&mut self) {

@@ -136,6 +136,36 @@ fn unsynced_changes_merge_after_two_missed_prunes() {
     assert_eq!(bob.shell("cat contested* | sort"), "alice\nbob\n");
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_move_never_records_a_path_that_was_untracked() {
+    for (script, kept, has_rule) in [
+        ("hub rm --cached notes", "notes", true),
+        ("hub mv d e; hub rm --cached e/f", "e/f", true),
+        ("hub mv notes mine; hub rm --cached mine", "notes", false),
+        ("hub mv d mine; hub rm --cached mine", "d/f", false),
+        ("hub rm --cached notes; rm .hubignore notes", "notes", false),
+    ] {
+        let host = Host::start(&[]);
+        let alice = host.init("alice");
+        alice.shell("mkdir d; echo f > d/f; echo notes > notes");
+        let bob = host.join("bob", &alice);
+        alice.shell(script);
+        prune(&alice);
+        let version = alice.sync();
+
+        // Without a rule, each command names the withheld path and fails.
+        bob.shell("hub prune --yes || true");
+        let sync = bob.command(&["sync"]).output().unwrap();
+        assert_eq!(sync.status.success(), has_rule, "{script}: {sync:?}");
+        let status = bob.shell("hub status 2>&1");
+        assert_eq!(status.contains("hub unignore"), !has_rule, "{status}");
+        assert_eq!(alice.sync(), version, "{script}");
+        assert!(bob.read(kept).is_some(), "{script}");
+        assert_eq!(bob.space(), alice.space());
+    }
+}
+
 /// Bob moves with an edit of a file that Carol has deleted in the new space. Alice has not seen
 /// that delete when she changes the file. Returns Alice's device after all have synced.
 fn move_with_an_edit_of_a_deleted_file(host: &Host, by_carol: &str, by_alice: &str) -> Device {
