@@ -249,6 +249,35 @@ fn a_killed_exclusion_or_inclusion_records_nothing_and_can_be_repeated() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_killed_sync_that_ends_an_exclusion_shares_no_file_under_its_name() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    let bob = host.join("bob", &alice);
+    kill_repeatedly(75, |round, kill_at| {
+        let videos = format!("videos-{round}");
+        let private = format!("{videos}/private");
+        alice.write(&format!("{videos}/film"), "film");
+        alice.sync();
+        bob.sync();
+        bob.run(&["exclude", &videos]);
+        bob.write(&private, "secret");
+        alice.run(&["rm", &videos]);
+        alice.sync();
+
+        let trace = trace(&bob, &["sync"], kill_at);
+        // Once the file is withheld, every further sync names it and fails.
+        bob.shell("hub sync || true; ! hub sync");
+        alice.sync();
+        assert!(alice.tree().0.is_empty());
+        assert_eq!(bob.read(&private).unwrap(), "secret");
+
+        fs::remove_dir_all(bob.root.join(videos)).unwrap();
+        trace
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_restore_is_completed_by_the_next_one() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
