@@ -141,6 +141,8 @@ impl FrontHandle {
             self.shared.enter(Phase::Stopped);
             self.connections.wait().await;
         }
+
+        self.shared.router.end_sessions().await;
     }
 
     /// Refuses new sockets from now on. Returns the deadline that the first call set.

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_millis(25);
@@ -60,6 +61,7 @@ pub(crate) struct Router {
     retry: watch::Sender<()>,
     refresh: Notify,
     stop: CancellationToken,
+    session_tasks: TaskTracker,
     /// How long a shard's previous owner may finish its work.
     grace: Duration,
     metrics: FrontMetrics,
@@ -77,6 +79,7 @@ impl Router {
             retry: watch::Sender::new(()),
             refresh: Notify::new(),
             stop: CancellationToken::new(),
+            session_tasks: TaskTracker::new(),
             grace,
             metrics,
         }
@@ -112,6 +115,14 @@ impl Router {
         };
 
         futures::future::join(follow_map, coalesce_refreshes).await;
+    }
+
+    /// Ends all sessions for good, and waits for their tasks. A link that closes afterwards does
+    /// not count as lost.
+    pub(crate) async fn end_sessions(&self) {
+        self.stop.cancel();
+        self.session_tasks.close();
+        self.session_tasks.wait().await;
     }
 
     /// Whether a different worker now owns the space's shard. A shard without an owner has not
@@ -279,7 +290,8 @@ impl Router {
         let mut sessions = self.sessions.lock();
         let session = sessions.entry(worker.clone()).or_insert_with(|| {
             let task = Arc::clone(self).maintain_session(worker.clone());
-            tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
+            let task = self.stop.clone().run_until_cancelled_owned(task);
+            self.session_tasks.spawn(task);
             None
         });
         session.clone()
@@ -349,19 +361,21 @@ impl Router {
         self.retry.send_replace(());
         self.directory.set_connected(worker, true);
 
+        let dispatch = async {
+            while let Some(message) = receiver.recv().await {
+                session.dispatch(message);
+            }
+        };
+        let maintain = async {
+            while !session.is_idle() || self.directory.workers().contains(worker) {
+                sleep(SESSION_TICK).await;
+                session.queue().free_overdue_places();
+            }
+        };
         tokio::select! {
-                    () = async {
-                        while let Some(message) = receiver.recv().await {
-                            session.dispatch(message);
-                        }
-                    } => {}
-                    () = async {
-                        while !session.is_idle() || self.directory.workers().contains(worker) {
-                            sleep(SESSION_TICK).await;
-        session.queue().free_overdue_places();
-                        }
-                    } => {}
-                }
+            () = dispatch => {}
+            () = maintain => {}
+        }
 
         self.sessions.lock().insert(worker.clone(), None);
         self.directory.set_connected(worker, false);

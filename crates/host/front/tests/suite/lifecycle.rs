@@ -32,6 +32,16 @@ async fn shutdown_closes_1001_after_queued_output() {
     assert!(TcpStream::connect(host.address).await.is_err());
 }
 
+/// A worker in the same process closes the link next, which a session would report as a fault.
+#[tokio::test]
+async fn no_link_session_outlasts_the_shutdown() {
+    let host = Host::start(|_| {}).await;
+    eventually!(host.metrics.link_sessions.get() == 1);
+
+    host.handle.shutdown().await;
+    assert_eq!(host.metrics.link_sessions.get(), 0);
+}
+
 #[tokio::test]
 async fn health_and_new_upgrades_get_503_during_shutdown() {
     let mut host = Host::start(|config| config.timeouts.close = Duration::from_secs(10)).await;
