@@ -344,6 +344,11 @@ impl<S: ObjectStore + MultipartStore + ?Sized> FlakyBucket<S> {
         self.state().denied_reads = Some(pattern.to_owned());
     }
 
+    /// Ends [`FlakyBucket::deny_reads`].
+    pub fn allow_reads(&self) {
+        self.state().denied_reads = None;
+    }
+
     /// Injects `fault` into every PUT whose key contains `pattern`, until [`FlakyBucket::release`].
     pub fn break_puts(&self, pattern: &str, fault: PutFault) {
         self.state().put_faults.push((pattern.to_owned(), fault));

@@ -10,7 +10,12 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt, stream};
+use object_store::ObjectStoreExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use tempfile::TempDir;
+
+use crate::signer;
 
 use crate::services;
 
@@ -134,6 +139,38 @@ impl Garage {
 
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.address)
+    }
+
+    /// A client for the whole bucket, with the owner's key.
+    pub fn client(&self) -> AmazonS3 {
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+        let builder = AmazonS3Builder::new()
+            .with_endpoint(self.endpoint())
+            .with_allow_http(true)
+            .with_region(REGION)
+            .with_bucket_name(BUCKET)
+            .with_access_key_id(OWNER.0)
+            .with_secret_access_key(OWNER.1);
+        builder.build().unwrap()
+    }
+
+    /// Adds the metadata backups of `count` empty spaces to the host's bucket under `prefix`.
+    pub async fn add_spaces(&self, prefix: &str, count: usize) {
+        let client = self.client();
+        let side = count.isqrt() + 1;
+        let keys: Vec<_> = (0..2 * side as u64).map(signer::key).collect();
+        let put = async |number: usize| {
+            let founders = [&keys[number % side], &keys[side + number / side]];
+            let constitution = signer::space(&founders, &[]);
+            let id = constitution.id();
+            let json = String::from_utf8(constitution.canonical()).unwrap();
+            let members = &json[1..];
+            let document = format!(r#"{{"v":1,"rev":1,"space":{{"id":"{id}",{members}}}"#);
+
+            let key = format!("{prefix}/host/carried/{id}.json");
+            client.put(&key.into(), document.into()).await.unwrap();
+        };
+        stream::iter(0..count).for_each_concurrent(16, put).await;
     }
 }
 

@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub mod accounts;
+pub mod bucket_proxy;
 pub mod cgroup;
 pub mod cluster;
 pub mod evm_node;

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use minca_record::base64url;
 use object_store::ObjectStore;
-use object_store::aws::AmazonS3Builder;
 use object_store::prefix::PrefixStore;
 use tempfile::TempDir;
 
@@ -201,18 +200,7 @@ impl Cluster {
 
     /// Direct access to the cluster's objects.
     pub fn bucket(&self) -> Box<dyn ObjectStore> {
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        let bucket = AmazonS3Builder::new()
-            .with_endpoint(garage().endpoint())
-            .with_allow_http(true)
-            .with_region(REGION)
-            .with_bucket_name(BUCKET)
-            .with_access_key_id(OWNER.0)
-            .with_secret_access_key(OWNER.1);
-        Box::new(PrefixStore::new(
-            bucket.build().unwrap(),
-            self.prefix.as_str(),
-        ))
+        Box::new(PrefixStore::new(garage().client(), self.prefix.as_str()))
     }
 
     /// Replaces the flags that override the cluster's from a node's next start on.

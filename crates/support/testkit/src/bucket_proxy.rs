@@ -1,0 +1,183 @@
+//! An HTTP proxy that gives any S3 server the conditions of a provider: a limit on the request
+//! rate, and objects whose requests fail.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, to_bytes};
+use futures::FutureExt;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+
+/// A running proxy. It has its own thread, so a test may block while it waits for a command.
+pub struct BucketProxy {
+    address: SocketAddr,
+    state: Arc<Mutex<State>>,
+    runtime: Option<Runtime>,
+}
+
+/// The requests that a [`BucketProxy`] has received.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProxyCounts {
+    /// The requests that reached the server.
+    pub forwarded: u64,
+    /// The requests that exceeded the rate.
+    pub throttled: u64,
+}
+
+#[derive(Default)]
+struct State {
+    /// In requests per second.
+    limit: Option<usize>,
+    /// The times of all requests of the last second, including the refused ones.
+    recent: VecDeque<Instant>,
+    /// Reads whose URL contains the text get the status.
+    failures: Vec<(String, StatusCode)>,
+    counts: ProxyCounts,
+}
+
+impl State {
+    /// Returns the status with which the proxy refuses `request`, if it does.
+    fn refusal(&mut self, request: &Request<Incoming>) -> Option<StatusCode> {
+        let now = Instant::now();
+        let is_old = |at: &mut Instant| now - *at >= Duration::from_secs(1);
+        while self.recent.pop_front_if(is_old).is_some() {}
+        self.recent.push_back(now);
+        if self.limit.is_some_and(|limit| self.recent.len() > limit) {
+            self.counts.throttled += 1;
+            return Some(StatusCode::SERVICE_UNAVAILABLE);
+        }
+
+        let url = request.uri().to_string();
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let mut failures = self.failures.iter();
+        let failure = failures.find(|(pattern, _)| is_read && url.contains(pattern));
+        self.counts.forwarded += u64::from(failure.is_none());
+        failure.map(|(_, status)| *status)
+    }
+}
+
+impl BucketProxy {
+    /// Starts a proxy that forwards every request to `server`.
+    pub fn start(server: SocketAddr) -> BucketProxy {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).enable_all().build().unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address = listener.local_addr().unwrap();
+
+        let state = Arc::default();
+        runtime.spawn(accept(listener, server, Arc::clone(&state)));
+        BucketProxy {
+            address,
+            state,
+            runtime: Some(runtime),
+        }
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    pub fn endpoint(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Answers `503 SlowDown` while the last second has had more than `limit` requests. The refused
+    /// requests count too.
+    pub fn limit_rate(&self, limit: Option<usize>) {
+        self.state().limit = limit;
+    }
+
+    /// Answers each read whose URL contains `pattern` with `status`, until [`BucketProxy::heal`].
+    /// A 503 says `SlowDown`. Writes and deletions still reach the server.
+    pub fn fail_reads(&self, pattern: &str, status: u16) {
+        let status = StatusCode::from_u16(status).unwrap();
+        self.state().failures.push((pattern.to_owned(), status));
+    }
+
+    /// Ends the failures of reads.
+    pub fn heal(&self) {
+        self.state().failures.clear();
+    }
+
+    /// Returns the counts of requests, and resets them.
+    pub fn take_counts(&self) -> ProxyCounts {
+        std::mem::take(&mut self.state().counts)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+impl Drop for BucketProxy {
+    fn drop(&mut self) {
+        // Dropping a runtime blocks, which Tokio forbids inside another runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+async fn accept(listener: std::net::TcpListener, server: SocketAddr, state: Arc<Mutex<State>>) {
+    let listener = TcpListener::from_std(listener).unwrap();
+    while let Ok((client, _)) = listener.accept().await {
+        // An error only means that one side has closed its connection.
+        tokio::spawn(serve(client, server, Arc::clone(&state)));
+    }
+}
+
+/// Forwards the requests of one connection over one connection to `server`.
+async fn serve(client: TcpStream, server: SocketAddr, state: Arc<Mutex<State>>) -> io::Result<()> {
+    let upstream = TcpStream::connect(server).await?;
+    client.set_nodelay(true)?;
+    upstream.set_nodelay(true)?;
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(upstream));
+    let (sender, upstream) = handshake.await.map_err(io::Error::other)?;
+    tokio::spawn(upstream);
+
+    let sender = Arc::new(tokio::sync::Mutex::new(sender));
+    let service = service_fn(move |request| {
+        let refusal = state.lock().unwrap().refusal(&request);
+        respond(request, refusal, Arc::clone(&sender)).boxed()
+    });
+    let connection = hyper::server::conn::http1::Builder::new();
+    let served = connection.serve_connection(TokioIo::new(client), service);
+    served.await.map_err(io::Error::other)
+}
+
+async fn respond(
+    request: Request<Incoming>,
+    refusal: Option<StatusCode>,
+    sender: Arc<tokio::sync::Mutex<SendRequest<Incoming>>>,
+) -> hyper::Result<Response<Body>> {
+    if let Some(status) = refusal {
+        // The connection cannot be used again before the body is read.
+        let _ = to_bytes(Body::new(request.into_body()), usize::MAX).await;
+        return Ok(error_response(status));
+    }
+
+    let mut sender = sender.lock().await;
+    sender.ready().await?;
+    Ok(sender.send_request(request).await?.map(Body::new))
+}
+
+fn error_response(status: StatusCode) -> Response<Body> {
+    let code = match status {
+        StatusCode::FORBIDDEN => "AccessDenied",
+        StatusCode::SERVICE_UNAVAILABLE => "SlowDown",
+        _ => "InternalError",
+    };
+    let mut response = Response::new(format!("<Error><Code>{code}</Code></Error>").into());
+    *response.status_mut() = status;
+    response
+}
