@@ -326,6 +326,9 @@ pub struct LoadSize {
     pub waiting: Extent,
     /// Whether rows are known to be missing or corrupt, so that the space must not be opened.
     pub is_damaged: bool,
+    /// Whether a restore has yet to merge the space's metadata backup. The read key may be outdated
+    /// until then, so the space must not be opened.
+    pub is_deferred: bool,
 }
 
 /// A number of rows and their total size.

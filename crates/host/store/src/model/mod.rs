@@ -6,6 +6,7 @@ mod clock;
 mod cluster;
 mod control;
 mod decision;
+mod deferral;
 mod file;
 mod lease;
 mod mailbox;
@@ -39,6 +40,7 @@ pub use control::{ChangeKind, FlushStatus, PauseState, Scope, SpaceChange};
 pub use decision::{
     Decision, DecisionContent, DecisionKey, Erasure, Operator, Role, SuspensionTarget,
 };
+pub use deferral::{DeferredPart, DeferredSpace, FailedObject};
 pub use file::{DroppedFile, FetchingSpace, FileUpload, KeptFile, StoredFile};
 pub use lease::{AcquireOutcome, Holder, LeaderLease, Lease, Shard};
 pub use mailbox::{MailboxUsage, NewMail};

@@ -9,7 +9,7 @@ use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{Binding, ListStatement};
 use crate::sql::operations::backup::{
-    compaction, flush, quarantine, records, recovery, restore, scrub, scrub_schedule,
+    compaction, deferrals, flush, quarantine, records, recovery, restore, scrub, scrub_schedule,
 };
 use crate::sql::operations::hosting::{
     attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
@@ -165,6 +165,9 @@ async fn statements_read_only_the_requested_rows() {
         recovery::TO_INVALIDATE,
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
+        deferrals::IN_SHARD,
+        deferrals::IS_SUBSCRIPTION_DEFERRED,
+        deferrals::MAY_HIDE_REFERENCES,
         reviews::HISTORY,
         reviews::POSTPONE_RANGE,
         reviews::RANGE_END,

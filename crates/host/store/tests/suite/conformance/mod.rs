@@ -7,6 +7,7 @@ pub(crate) mod batches;
 pub(crate) mod cluster;
 pub(crate) mod compaction;
 pub(crate) mod control;
+pub(crate) mod deferrals;
 pub(crate) mod deletion;
 pub(crate) mod files;
 pub(crate) mod files_model;
@@ -124,6 +125,12 @@ macro_rules! conformance_tests {
             control::changes_stay_in_their_scope_until_completed,
             control::operator_changes_need_no_lease,
             control::a_flush_does_not_answer_a_later_request,
+            deferrals::a_deferred_space_stays_closed_and_delays_no_restore,
+            deferrals::a_deferred_backup_is_compared_with_the_row_as_it_was,
+            deferrals::a_row_that_is_created_during_a_deferral_takes_the_backups_key,
+            deferrals::a_deferred_backup_does_not_undo_an_erasure,
+            deferrals::a_deferred_carry_space_defers_its_subscription,
+            deferrals::a_deferred_record_is_listed_until_it_is_merged,
             deletion::an_unhosted_space_is_deleted_and_others_are_not,
             files::a_file_is_stored_while_a_version_references_it,
             files::files_are_embargoed_until_they_are_released,

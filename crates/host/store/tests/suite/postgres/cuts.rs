@@ -53,6 +53,8 @@ const CLEAR_TABLES: &str = "DO $$
         DELETE FROM audit_log;
         DELETE FROM decisions;
         DELETE FROM wallet_records;
+        DELETE FROM deferred_spaces;
+        DELETE FROM deferred_records;
         DELETE FROM mail;
         DELETE FROM hosted_links;
         UPDATE mailbox SET bytes = 0;

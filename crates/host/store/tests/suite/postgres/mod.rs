@@ -6,6 +6,7 @@ mod cluster;
 mod conformance;
 mod connections;
 mod cuts;
+mod deferral_cuts;
 mod failover;
 mod failures;
 mod fencing;

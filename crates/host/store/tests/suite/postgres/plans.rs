@@ -34,7 +34,7 @@ use crate::conformance::model::{commit, did, insert_batch, stub, version, waitin
 use crate::conformance::subscriptions::{at_revision, id, request, write};
 use crate::conformance::wallet;
 use crate::conformance::{AN_HOUR, holder, host_space, new_space, space};
-use crate::conformance::{mailbox, recipients};
+use crate::conformance::{deferrals, mailbox, recipients};
 use testkit::postgres_server::Server;
 
 /// Runs every statement on spaces, using `count` versions starting at number `from`.
@@ -708,6 +708,7 @@ async fn every_data_table_is_accessed_by_index() {
     exercise_hosting(&store, 6_000, 20).await;
     wallet::an_amount_has_one_invoice_until_that_is_deleted(&store).await;
     wallet::transfers_change_by_revision_and_are_listed_by_amount(&store).await;
+    deferrals::a_deferred_record_is_listed_until_it_is_merged(&store).await;
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
@@ -729,7 +730,7 @@ async fn every_data_table_is_accessed_by_index() {
     .await
     .unwrap();
 
-    assert_eq!(searched.len(), 50);
+    assert_eq!(searched.len(), 52);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));
@@ -750,7 +751,7 @@ fn migration_scans(table: &str) -> i64 {
         "versions" | "passes" | "hosted_links" | "decisions" | "ledger_entries" => 3,
         "carry_spaces" | "reviews" | "usage_history" | "quota_notices" | "space_users" => 2,
         "accepted_requests" | "audit_log" | "changed_passes" => 2,
-        "payer_usage" | "waiting" => 2,
+        "payer_usage" | "waiting" | "deferred_spaces" => 2,
         "collections" | "accounts" | "notes" | "store_writers" => 2,
         _ => 1,
     }

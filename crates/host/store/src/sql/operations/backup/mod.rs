@@ -1,6 +1,7 @@
 //! The state of the backups in the bucket: flushes, compaction, scrubs, restores and host records.
 
 pub(crate) mod compaction;
+pub(crate) mod deferrals;
 pub(crate) mod flush;
 pub(crate) mod quarantine;
 pub(crate) mod records;

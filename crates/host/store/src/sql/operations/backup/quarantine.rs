@@ -326,7 +326,7 @@ impl Store {
     }
 }
 
-async fn move_to_quarantine(
+pub(super) async fn move_to_quarantine(
     tx: &mut Transaction<'_>,
     space: &ContentId,
     number: i64,

@@ -214,23 +214,7 @@ impl Store {
         self.run(op, async move {
             let ids = column(spaces, |backup| backup.space.space);
             let mut tx = self.begin_merge(leases, &ids).await?;
-            let existing = tx.fenced_spaces(&ids).await?;
-            let has_row = |backup: &&BackedUpSpace| existing.contains_key(&backup.space.space);
-            let backups: Vec<_> = spaces.iter().filter(has_row).collect();
-
-            let mut updated = Vec::new();
-            let mut deleting = Vec::new();
-            for row in tx.fetch_rows(&update_stale_statement(&backups)).await? {
-                let (id, is_deleting) = <(ContentId, bool)>::from_row(row)?;
-                if is_deleting {
-                    deleting.push(id);
-                } else {
-                    updated.push(id);
-                }
-            }
-            if !updated.is_empty() {
-                hosting_state::recompute_locked(&mut tx, &updated).await?;
-            }
+            let deleting = update_stale(&mut tx, spaces).await?;
             tx.commit().await?;
             Ok(deleting)
         })
@@ -270,6 +254,32 @@ impl Store {
             tx.commit().await
         })
     }
+}
+
+/// [`Store::update_stale_spaces`] within a transaction from [`Store::begin_merge`].
+pub(super) async fn update_stale(
+    tx: &mut Transaction<'_>,
+    spaces: &[BackedUpSpace],
+) -> StoreResult<Vec<ContentId>> {
+    let ids = column(spaces, |backup| backup.space.space);
+    let existing = tx.fenced_spaces(&ids).await?;
+    let has_row = |backup: &&BackedUpSpace| existing.contains_key(&backup.space.space);
+    let backups: Vec<_> = spaces.iter().filter(has_row).collect();
+
+    let mut updated = Vec::new();
+    let mut deleting = Vec::new();
+    for row in tx.fetch_rows(&update_stale_statement(&backups)).await? {
+        let (id, is_deleting) = <(ContentId, bool)>::from_row(row)?;
+        if is_deleting {
+            deleting.push(id);
+        } else {
+            updated.push(id);
+        }
+    }
+    if !updated.is_empty() {
+        hosting_state::recompute_locked(tx, &updated).await?;
+    }
+    Ok(deleting)
 }
 
 impl_from_row!(Watermark {

@@ -3,6 +3,7 @@
 use minca_hosting::pass::pass_key;
 use minca_record::content_id::ContentId;
 
+use super::deferrals;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read, Space};
@@ -56,6 +57,7 @@ const RESET_IN_BUCKET: Sql = Sql::PerDatabase {
 
 pub(crate) const TO_RESTORE: &str = "SELECT id FROM spaces
     WHERE shard = $1 AND is_kept AND restore_priority IS NOT NULL
+        AND (SELECT true FROM deferred_spaces d WHERE d.id = spaces.id) IS NULL
     ORDER BY restore_priority DESC, space DESC LIMIT $2";
 
 pub(crate) const RECORD_DROPPED_BODIES: &str = "WITH selected AS MATERIALIZED (
@@ -110,28 +112,9 @@ impl Store {
     ) -> StoreFuture<'a, u64> {
         let op = Operation::new("schedule_restores", "recovery").with_kind(Space);
         self.run(op, async move {
-            let include_known = selection == SpacesToRestore::UnknownAndKept;
             let ids = column(spaces, |backup| backup.space.space);
             let mut tx = self.begin_merge(leases, &ids).await?;
-            let params: Params = &[
-                &column(&ids, |id| self.shard_of(id)),
-                &include_known,
-                &ids,
-                &column(spaces, |backup| backup.by_operator),
-                &column(&ids, pass_key),
-                &column(spaces, |backup| backup.space.read_key),
-                &column(spaces, |backup| backup.revision),
-                &column(spaces, |backup| backup.last_written_at),
-                &column(spaces, |backup| &backup.space.constitution),
-            ];
-            let scheduled = tx.execute_batch(SCHEDULE, params).await?;
-            tombstones::continue_revisions(&mut tx, &ids).await?;
-            if include_known {
-                reset_in_bucket(&mut tx, &ids).await?;
-            }
-            // Recompute the hosting states, because some of the spaces may already be referenced or
-            // suspended.
-            hosting_state::recompute_locked(&mut tx, &ids).await?;
+            let scheduled = schedule(&mut tx, spaces, selection).await?;
             tx.commit().await?;
             Ok(scheduled)
         })
@@ -154,7 +137,8 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` spaces that need a restore, most recently written first.
+    /// Returns at most `limit` spaces that need a restore, most recently written first. Omits the
+    /// [deferred](Store::deferred_spaces) spaces.
     pub fn spaces_to_restore(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_restore", "recovery").with_kind(Read);
         self.run(op, async move {
@@ -194,9 +178,40 @@ impl Store {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             tx.execute(MARK_RESTORED, &[&number, &unrestorable.join(" ")])
                 .await?;
+            deferrals::end_if_restored(&mut tx, space).await?;
             tx.commit().await
         })
     }
+}
+
+/// [`Store::schedule_restores`] within a transaction from [`Store::begin_merge`].
+pub(super) async fn schedule(
+    tx: &mut Transaction<'_>,
+    spaces: &[BackedUpSpace],
+    selection: SpacesToRestore,
+) -> StoreResult<u64> {
+    let include_known = selection == SpacesToRestore::UnknownAndKept;
+    let ids = column(spaces, |backup| backup.space.space);
+    let params: Params = &[
+        &column(&ids, |id| tx.shard_of(id)),
+        &include_known,
+        &ids,
+        &column(spaces, |backup| backup.by_operator),
+        &column(&ids, pass_key),
+        &column(spaces, |backup| backup.space.read_key),
+        &column(spaces, |backup| backup.revision),
+        &column(spaces, |backup| backup.last_written_at),
+        &column(spaces, |backup| &backup.space.constitution),
+    ];
+    let scheduled = tx.execute_batch(SCHEDULE, params).await?;
+    tombstones::continue_revisions(tx, &ids).await?;
+    if include_known {
+        reset_in_bucket(tx, &ids).await?;
+    }
+    // Recompute the hosting states, because some of the spaces may already be referenced or
+    // suspended.
+    hosting_state::recompute_locked(tx, &ids).await?;
+    Ok(scheduled)
 }
 
 /// Clears the `in_bucket` flags of the spaces' queued versions before another restore. The flag

@@ -64,13 +64,15 @@ const BEGIN_DELETING_ORPHAN: &str = "UPDATE spaces
 
 pub(crate) const IS_RESTORE_COMPLETE: &str = "SELECT NOT EXISTS (
         SELECT 1 FROM spaces WHERE is_hosted AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
+            AND (SELECT true FROM deferred_spaces d WHERE d.id = spaces.id) IS NULL
     )";
 
 pub(crate) const ARE_REFERENCES_CURRENT: &str = "SELECT NOT EXISTS (
         SELECT 1 FROM spaces WHERE is_hosted AND restore_priority IS NOT NULL /*sqlite AND shard = 0*/
+            AND (SELECT true FROM deferred_spaces d WHERE d.id = spaces.id) IS NULL
     ) AND NOT EXISTS (
         SELECT 1 FROM changed_passes queued INNER JOIN spaces s ON s.id = queued.carry_space
-        WHERE s.is_hosted
+        WHERE s.is_hosted AND (SELECT true FROM deferred_spaces d WHERE d.id = s.id) IS NULL
     )";
 
 /// Selects up to `$1` unclaimed spaces: restored spaces that no subscription has referenced yet.
@@ -119,7 +121,8 @@ impl Store {
     }
 
     /// Returns true if no hosted space needs a restore or has unprocessed passes. While the result
-    /// is false, a space that looks unreferenced may still have a reference.
+    /// is false, a space that looks unreferenced may still have a reference. Deferred spaces do not
+    /// count; see [`Self::may_deferrals_hide_references`].
     pub fn are_references_current(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("are_references_current", "subscriptions");
         self.run(op, async move {
@@ -127,7 +130,7 @@ impl Store {
         })
     }
 
-    /// Whether no hosted space needs a restore.
+    /// Whether no hosted space needs a restore, apart from the deferred ones.
     pub fn is_restore_complete(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restore_complete", "subscriptions");
         self.run(

@@ -57,7 +57,7 @@ macro_rules! request {
 
 /// Requests reviews of the subscription `$1`, and of the subscriptions that have attached the carry
 /// space `$2`. Either parameter may be NULL.
-const REQUEST: &str = request!(
+pub(in crate::sql) const REQUEST: &str = request!(
     changed_now!(),
     "SELECT CAST($1 AS text) AS id WHERE $1 IS NOT NULL
     UNION SELECT id FROM subscriptions WHERE carry_space = $2"

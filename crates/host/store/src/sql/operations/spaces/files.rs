@@ -236,7 +236,7 @@ const MARK_LOST: &str = concat!(
 );
 
 pub(crate) const SPACES_WITH_DROPPED_FILES: &str = "SELECT id FROM spaces
-    WHERE shard = $1 AND is_hosted AND files_to_delete_since <= $2
+    WHERE shard = $1 AND is_hosted AND files_to_delete_since <= $2 AND restore_priority IS NULL
     ORDER BY files_to_delete_since, space LIMIT $3";
 
 pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {

@@ -176,6 +176,7 @@ macro_rules! other_size_columns {
             (SELECT count(*) FROM waiting WHERE space = target.space) AS waiting_count,
             (SELECT coalesce(sum(octet_length(metadata)), 0) FROM waiting WHERE space = target.space)
                 AS waiting_bytes,
+            (SELECT lacks_metadata FROM deferred_spaces WHERE id = target.id) IS TRUE AS is_deferred,
             target.is_damaged OR ",
             lacks_sampled_rows!(),
             " AS is_damaged"
@@ -221,7 +222,7 @@ pub(crate) const SMALL_LOAD_SIZES: &str = concat!(
     other_size_columns!(),
     ", target.id FROM target WHERE access_count < $3 AND is_rest_small
     UNION ALL
-    SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, target.id
+    SELECT NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, target.id
     FROM target WHERE NOT (access_count < $3 AND is_rest_small)"
 );
 
@@ -733,6 +734,7 @@ fn decode_load_size(row: &Row) -> StoreResult<LoadSize> {
             bytes: row.get("waiting_bytes")?,
         },
         is_damaged: row.get("is_damaged")?,
+        is_deferred: row.get("is_deferred")?,
     })
 }
 
