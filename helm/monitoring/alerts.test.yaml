@@ -583,6 +583,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="HoldfastScrubFoundDamage", severity="warning", job="holdfast"}', value: 1}
 
+  - name: a scrub cannot read an object
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_scrubs_total{job="holdfast", instance="a", result="unreadable"}', values: 0x4 1x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="HoldfastObjectsUnreadable", severity="warning", job="holdfast"}', value: 1}
+
   - name: the bucket is replaced by an older copy
     interval: 1m
     input_series:

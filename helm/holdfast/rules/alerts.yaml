@@ -720,6 +720,21 @@ groups:
           description: "{{ $labels.job }} repaired damaged or missing data in the last 6 hours."
           runbook_url: docs/operations/runbooks.md#holdfastscrubfounddamage
 
+      - alert: HoldfastObjectsUnreadable
+        expr: |
+          sum by (job) (
+            increase(minca_host_scrubs_total{job=~"holdfast.*", result="unreadable"}[6h]) > 0
+            or
+            minca_host_scrubs_total{job=~"holdfast.*", result="unreadable"} > 0
+              and on (job, instance) time() - process_start_time_seconds{job=~"holdfast.*"} < 6 * 3600
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: The bucket fails to read some objects
+          description: A scrub of {{ $labels.job }} could not read some objects in the last 6 hours.
+          runbook_url: docs/operations/runbooks.md#holdfastobjectsunreadable
+
       - alert: HoldfastBucketOutdated
         expr: |
           sum by (job) (

@@ -7,6 +7,7 @@ mod deletion;
 mod kills;
 mod outages;
 mod ownership;
+mod provider_faults;
 mod released_data;
 mod repair;
 mod rollback;

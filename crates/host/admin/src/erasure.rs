@@ -119,6 +119,7 @@ impl Admin {
         }
 
         let mut plan = self.store.plan_erasure(&[id]).await?;
+        self.ensure_not_deferred(&plan).await?;
         self.keep_spaces_of_others(&mut plan).await?;
         if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
             return Err(AdminError::not_found(
@@ -152,6 +153,26 @@ impl Admin {
         Ok((plan, view))
     }
 
+    /// Fails if a restore has deferred anything that `plan` names, because the plan may then be
+    /// incomplete or may rest on an outdated list of members.
+    async fn ensure_not_deferred(&self, plan: &ErasurePlan) -> Result<(), AdminError> {
+        let mut is_deferred = false;
+        for id in &plan.ids {
+            is_deferred |= self.store.is_subscription_deferred(id).await?;
+        }
+        for planned in &plan.spaces {
+            is_deferred |= self.store.deferred_space(&planned.space).await?.is_some();
+        }
+
+        if is_deferred {
+            return Err(AdminError::unavailable(
+                "the restore of this account waits for an object that the bucket fails to read: \
+                 `holdfast doctor` prints its key",
+            ));
+        }
+        Ok(())
+    }
+
     /// Excludes from the erasure the spaces that may belong to other people, by setting their
     /// `kept_because` in `plan`. Those spaces stay until their retention period ends.
     async fn keep_spaces_of_others(&self, plan: &mut ErasurePlan) -> Result<(), AdminError> {
@@ -170,6 +191,7 @@ impl Admin {
         }
 
         let now = (self.clock)();
+        let may_hide_references = self.store.may_deferrals_hide_references().await?;
         for planned in &mut plan.spaces {
             if planned.kept_because.is_some() {
                 continue;
@@ -182,10 +204,10 @@ impl Admin {
                 Membership::NotAMember => Some(KeepReason::NotAMember),
                 // Keep a space whose retention period has not ended. The host does not record to
                 // whom it promised that period, so erasing the space now could break a promise to
-                // another member.
-                Membership::Member | Membership::Unknown => {
-                    (planned.retain_until > now).then_some(KeepReason::Retained)
-                }
+                // another member. A deferred account may be hosting the space too.
+                Membership::Member | Membership::Unknown => (planned.retain_until > now
+                    || may_hide_references)
+                    .then_some(KeepReason::Retained),
             };
         }
         Ok(())

@@ -297,9 +297,8 @@ impl Admin {
             let Some(versions) = archive.add_stored_space(readers, &space, writer).await? else {
                 continue;
             };
-            let files = archive
-                .add_files(self.records.bucket(), &space, writer)
-                .await?;
+            let bucket = self.records.bucket().for_bulk_jobs();
+            let files = archive.add_files(&bucket, &space, writer).await?;
             gaps += ExportGaps::new(&versions, &files);
 
             summaries.push(json!({

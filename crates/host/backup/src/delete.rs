@@ -14,7 +14,7 @@ use crate::error::{BackupError, BucketError};
 use crate::files::delete_dropped_files;
 use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::FileLocation;
-use crate::metadata::Writers;
+use crate::metadata::{Writers, ensure_metadata_merged};
 
 /// The number of objects that are deleted after each check of the shard's lease. It is the most
 /// that one bulk delete request accepts.
@@ -50,9 +50,10 @@ pub async fn delete_space(
         Err(error) => return Err(error.into()),
     }
 
-    // Stop if the database was rolled back and the metadata backup is unreadable. That backup may
-    // be the only evidence that the space is hosted again. If there was no rollback, an unreadable
-    // backup is deleted like any other object.
+    // Stop if the database was rolled back and the metadata backup cannot be read. That backup may
+    // be the only evidence that the space is hosted again. If there was no rollback, such a backup
+    // is deleted like any other object.
+    ensure_metadata_merged(store, space).await?;
     if let Err(error @ BucketError::InvalidDocument(_)) = bucket.get_metadata(space).await
         && store.needs_restore(space).await?
     {

@@ -26,11 +26,3 @@ impl From<BackupError> for BucketError {
         }
     }
 }
-
-impl BackupError {
-    /// Returns whether the bucket has refused a request. A provider does that for all objects if
-    /// the credentials are wrong, and for single objects that it has archived.
-    pub fn is_denial(&self) -> bool {
-        matches!(self, BackupError::Bucket(BucketError::Denied(_)))
-    }
-}

@@ -45,18 +45,23 @@ pub use history::{
 };
 pub use host_bucket::{
     AddressReader, BucketGuard, BucketProbe, CheckpointStatus, DatabaseSharing, DeletionKind,
-    DeletionLog, FolderIdentity, HostBucket, Installation, LastRun, OwnerRecord, StorageLocation,
+    DeletionLog, FailedObjects, FolderIdentity, HostBucket, Installation, LastRun, OwnerRecord,
+    ReadAttempts, StorageLocation, failed_object,
 };
 pub use keys::{FileLocation, OWNER_KEY, WriterId};
-pub use metadata::{MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer};
+pub use metadata::{
+    ListedMetadata, MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer,
+};
 pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
-    Backup, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records, encrypt_document,
+    Backup, FailedRecord, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records,
+    encrypt_document,
 };
 pub use restore::{
     Migration, MigrationReport, ReferenceBilling, RehearsalReport, Restore, RestoreError,
     RestoreSummary, RestoredRecords, SecretError, UnknownSpaceOutcome, adopt_files,
-    forget_missing_segments, listed_spaces, resolve_unknown_space, restore_records,
+    forget_missing_segments, listed_spaces, merge_deferred_space, resolve_unknown_space,
+    restore_records,
 };
 pub use scrub::{
     CompletedChecks, Difference, FileFault, Findings, Inconsistency, InconsistencyKind, Repair,

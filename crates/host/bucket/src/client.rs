@@ -9,11 +9,11 @@ use futures::{StreamExt, TryStreamExt};
 use object_store::path::{Path, PathPart};
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutOptions, PutPayload};
 
-use crate::backend::remote::{HedgedPut, OpenError, RemoteBucket};
+use crate::backend::remote::HedgedPut;
 use crate::backend::{
     BucketMetrics, FolderStore, GuardedBackend, InstrumentedBackend, ObjectBackend, WriteGuard,
 };
-use crate::error::BucketError;
+use crate::error::{BucketError, Failure};
 use crate::placeholder::{self, Obstacle, is_placeholder};
 use crate::spelling::{Spelling, possible_keys};
 
@@ -76,6 +76,8 @@ pub struct Bucket {
     prefix: Path,
     /// The same objects as `store`, by the names that they have in the storage.
     verbatim: Arc<dyn ObjectBackend>,
+    /// The same objects as `store`, through the client for bulk jobs. A folder has none.
+    bulk: Option<Arc<dyn ObjectBackend>>,
     native: Spelling,
     folder: Option<FolderStore>,
     /// Guards the changes through `folder`. `store` and `verbatim` consult the guard themselves.
@@ -95,6 +97,7 @@ impl Bucket {
             store,
             prefix,
             verbatim,
+            bulk: None,
             native,
             folder,
             guard: None,
@@ -106,16 +109,41 @@ impl Bucket {
         Self::new(folder, "")
     }
 
+    pub(crate) fn with_bulk_store(self, bulk: Arc<dyn ObjectBackend>) -> Self {
+        let bulk = Some(bulk);
+        Self { bulk, ..self }
+    }
+
+    /// Returns a handle for bulk jobs, such as a restore or a scrub. If the provider limits the
+    /// request rate, this handle's requests wait instead of failing. They fail only once the
+    /// provider has accepted none of them for two minutes.
+    ///
+    /// A request can wait for ten minutes, so do not use this handle for a write that must not
+    /// outlive a lease.
+    #[must_use]
+    pub fn for_bulk_jobs(&self) -> Self {
+        let mut handle = self.clone();
+        if let Some(bulk) = &self.bulk {
+            handle.store = Arc::clone(bulk);
+            handle.verbatim = Arc::clone(bulk);
+        }
+        handle
+    }
+
     /// Records this handle's requests in `metrics`.
     #[must_use]
     pub fn with_metrics(self, metrics: BucketMetrics) -> Self {
-        let instrument = |inner| {
+        self.wrapped(|inner| {
             let metrics = metrics.clone();
             Arc::new(InstrumentedBackend { inner, metrics })
-        };
+        })
+    }
+
+    fn wrapped(self, wrap: impl Fn(Arc<dyn ObjectBackend>) -> Arc<dyn ObjectBackend>) -> Self {
         Self {
-            store: instrument(self.store),
-            verbatim: instrument(self.verbatim),
+            store: wrap(self.store),
+            verbatim: wrap(self.verbatim),
+            bulk: self.bulk.map(wrap),
             ..self
         }
     }
@@ -125,11 +153,11 @@ impl Bucket {
     /// request.
     #[must_use]
     pub fn with_guard(self, guard: Arc<dyn WriteGuard>) -> Self {
+        let guarded =
+            self.wrapped(|inner| Arc::new(GuardedBackend::new(inner, Arc::clone(&guard))));
         Self {
-            store: Arc::new(GuardedBackend::new(self.store, Arc::clone(&guard))),
-            verbatim: Arc::new(GuardedBackend::new(self.verbatim, Arc::clone(&guard))),
             guard: Some(guard),
-            ..self
+            ..guarded
         }
     }
 
@@ -196,7 +224,7 @@ impl Bucket {
         put.map_err(|error| match error {
             // On a write, `NotFound` means that the bucket itself is missing.
             object_store::Error::NotFound { .. } => {
-                BucketError::Unavailable(crate::error::describe(&error, &path))
+                BucketError::Unavailable(Failure::of_request(&error, &path))
             }
             error => BucketError::from_request(error, &path),
         })?;
@@ -481,12 +509,5 @@ async fn delete(store: &dyn ObjectBackend, path: &Path) -> Result<(), BucketErro
     match deleted.map_err(|error| BucketError::from_request(error, path)) {
         Err(BucketError::NotFound) => Ok(()),
         deleted => deleted,
-    }
-}
-
-impl RemoteBucket {
-    /// Builds the client without sending a request.
-    pub fn open(&self) -> Result<Bucket, OpenError> {
-        Ok(Bucket::new(self.open_store()?, &self.prefix)?)
     }
 }

@@ -20,6 +20,6 @@ pub use backend::{
 };
 pub use checks::{Check, CheckError, PROBE_PREFIX, ProbeError, ProbeStep};
 pub use client::{Bucket, ListedName, PART_BYTES, READ_ATTEMPTS, ReadOutcome};
-pub use error::BucketError;
+pub use error::{BucketError, Failure};
 pub use placeholder::Obstacle;
 pub use spelling::possible_keys;

@@ -313,11 +313,12 @@ impl WorkerMetrics {
             )?,
             scrubs: registry.counters(
                 "minca_host_scrubs_total",
-                "Spaces compared with their backups, by a scrub or after a failed read. Repaired and \
-                 damaged host records count too. A damaged space or record needs an operator.",
+                "Spaces compared with their backups, by a scrub or after a failed read. Repaired, \
+                 damaged and unreadable host records count too. A damaged or unreadable space or \
+                 record needs an operator.",
                 &[(
                     "result",
-                    &["ok", "skipped", "repaired", "damaged", "error"],
+                    &["ok", "skipped", "repaired", "damaged", "unreadable", "error"],
                 )],
             )?,
             oldest_scrub: registry.gauge(

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bucket::Failure;
 use bytes::{Bytes, BytesMut};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -63,7 +64,8 @@ impl HostBucket {
                 return Ok(Some(bytes.boxed()));
             }
             Ok(_) => {
-                BucketError::Unavailable("the response does not match the requested range".into())
+                let cause = "the response does not match the requested range";
+                BucketError::Unavailable(Failure::new(path.to_string(), cause.to_owned()))
             }
             Err(error) => BucketError::from_request(error, &path),
         };

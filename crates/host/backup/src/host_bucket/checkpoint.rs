@@ -214,7 +214,7 @@ impl CheckpointStatus {
             if matches!(read.await?, ReadOutcome::Valid(found) if found > self.watermark.checkpoint)
             {
                 let changed = "a checkpoint changed while it was being repaired";
-                return Err(BucketError::Unavailable(changed.to_owned()));
+                return Err(BucketError::Unavailable(changed.into()));
             }
             tracing::warn!(slot, "rewriting a damaged checkpoint in the bucket");
             bucket.write_slot(slot, self.watermark.checkpoint).await?;
@@ -301,7 +301,7 @@ impl HostBucket {
 
     async fn confirm_reads_work(&self) -> Result<(), BucketError> {
         let probe = Box::pin(self.objects().probe()).await;
-        probe.map_err(|error| BucketError::Unavailable(error.to_string()))
+        probe.map_err(|error| BucketError::Unavailable(error.to_string().into()))
     }
 
     /// Reads the checkpoint in a slot. Returns 0 if the slot was never written, and `None` if it is

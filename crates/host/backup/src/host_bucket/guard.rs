@@ -359,7 +359,7 @@ impl BucketGuard {
     async fn check_unless(&self, is_done: impl Fn() -> bool) -> Result<(), BackupError> {
         if self.store.detector().is_unverified() {
             let cause = "it has been unreachable since this process started";
-            return Err(BucketError::Unavailable(cause.to_owned()).into());
+            return Err(BucketError::Unavailable(cause.into()).into());
         }
         let check = async {
             let _checking = self.checking.lock().await;
@@ -368,7 +368,7 @@ impl BucketGuard {
             }
             self.update(None).await
         };
-        let timed_out = BucketError::Unavailable("reading its owner record timed out".to_owned());
+        let timed_out = BucketError::Unavailable("reading its owner record timed out".into());
         timeout(CHECK_TIMEOUT, check)
             .await
             .unwrap_or(Err(timed_out.into()))

@@ -6,6 +6,7 @@
 
 mod checkpoint;
 mod deletion_log;
+mod failed_objects;
 mod guard;
 mod installation;
 mod owner;
@@ -18,12 +19,12 @@ use bucket::{BucketError, ObjectBackend, WriteGuard};
 use bytes::Bytes;
 use store::Store;
 
-use crate::keys::OWNER_KEY;
 use checkpoint::Checkpointer;
 
 pub(crate) use bucket::{READ_ATTEMPTS, ReadOutcome};
 pub use checkpoint::{CheckpointStatus, DatabaseSharing};
 pub use deletion_log::{DeletionKind, DeletionLog};
+pub use failed_objects::{FailedObjects, ReadAttempts, failed_object};
 pub use guard::{AddressReader, BucketGuard, LastRun};
 pub use installation::{FolderIdentity, Installation, StorageLocation};
 pub use owner::OwnerRecord;
@@ -68,6 +69,16 @@ impl HostBucket {
     /// that client pass the ownership check, but write no checkpoint.
     pub fn objects(&self) -> &bucket::Bucket {
         &self.objects
+    }
+
+    /// Returns a handle whose requests wait while the provider limits their rate. See
+    /// [`bucket::Bucket::for_bulk_jobs`].
+    #[must_use]
+    pub fn for_bulk_jobs(&self) -> Self {
+        Self {
+            objects: self.objects.for_bulk_jobs(),
+            ..self.clone()
+        }
     }
 
     /// Makes this handle write a checkpoint before it deletes anything, and before it writes a
@@ -178,26 +189,4 @@ impl HostBucket {
         }
         self.objects.delete_all(keys.into_iter(), folder).await
     }
-}
-
-/// Calls `read`, with retries, to read one object. Returns `None` if every attempt fails while the
-/// bucket answers other requests. The caller can then treat that one object as damaged, instead of
-/// failing a whole scrub or restore. A refusal is an error, because it says nothing about the
-/// object's content.
-pub(crate) async fn read_object<T, F: Future<Output = Result<T, BucketError>>>(
-    bucket: &HostBucket,
-    read: impl Fn() -> F,
-) -> Result<Option<T>, BucketError> {
-    for _ in 0..READ_ATTEMPTS {
-        match read().await {
-            Ok(found) => return Ok(Some(found)),
-            Err(error @ BucketError::Denied(_)) => return Err(error),
-            Err(error) => tracing::info!(%error, "an object could not be read"),
-        }
-        match bucket.objects().get(OWNER_KEY, 0).await {
-            Ok(_) | Err(BucketError::NotFound) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(None)
 }

@@ -41,7 +41,7 @@ impl BucketProbe {
         self.delete_leftovers().await?;
         // Each run has new keys, because a versioned bucket may limit the writes to one key.
         let nonce =
-            getrandom::u64().map_err(|error| BucketError::Unavailable(error.to_string()))?;
+            getrandom::u64().map_err(|error| BucketError::Unavailable(error.to_string().into()))?;
         let space = keys::probe_space();
         let name = hex::encode(&nonce.to_be_bytes());
         let segment = keys::segment(&space, &[0; 16], &format!("000001-{name}.seg"));

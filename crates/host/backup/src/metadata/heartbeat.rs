@@ -13,14 +13,20 @@ use crate::keys::HEARTBEATS;
 const MAX_DOCUMENT_BYTES: u64 = 1_024;
 
 impl HostBucket {
-    /// Returns the time of the latest readable heartbeat, in seconds since 1970.
+    /// Returns the time of the latest heartbeat that is not damaged, in seconds since 1970.
     pub async fn heartbeat(&self, secret: &BucketSecret) -> Result<Option<u64>, BucketError> {
         for at in self.heartbeat_times().await?.into_iter().rev() {
             let key = format!("{HEARTBEATS}/{at}");
             let parse = |sealed: Bytes| secret.decrypt(&key, &sealed);
-            let read = self.objects().get_parsed(&key, MAX_DOCUMENT_BYTES, parse);
-            if matches!(read.await?, ReadOutcome::Valid(_)) {
-                return Ok(Some(at));
+            let read = || self.objects().get_parsed(&key, MAX_DOCUMENT_BYTES, parse);
+            match self.read_object(read).await {
+                Ok(ReadOutcome::Missing | ReadOutcome::Corrupt) => {}
+                // The content only authenticates the name. An older time would credit all
+                // subscribers for an outage that did not happen.
+                Ok(ReadOutcome::Valid(_)) | Err(BucketError::ObjectFailed(_)) => {
+                    return Ok(Some(at));
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(None)

@@ -20,7 +20,8 @@ use crate::host_bucket::HostBucket;
 use crate::keys;
 use crate::records::parse_document_id;
 
-pub use spaces::{SpaceMetadata, back_up_metadata};
+pub(crate) use spaces::ensure_metadata_merged;
+pub use spaces::{ListedMetadata, SpaceMetadata, back_up_metadata};
 use spaces::{encode_document, parse_document};
 pub use writers::{MarkerTimes, Writers, store_writer};
 pub(crate) use writers::{encode_writer_marker, ensure_marked_writer};
@@ -68,19 +69,6 @@ impl HostBucket {
         self.objects()
             .list_parsed(folder, |key, _| keys::parse_space_document(key))
     }
-}
-
-/// Ends the stream after the first error other than [`BucketError::InvalidDocument`].
-fn stop_after_fatal_error<T: Send + 'static>(
-    found: BoxStream<'_, Result<T, BucketError>>,
-) -> BoxStream<'_, Result<T, BucketError>> {
-    let truncated = found.scan(false, |has_failed, item| {
-        let should_yield = !*has_failed;
-        *has_failed =
-            matches!(&item, Err(error) if !matches!(error, BucketError::InvalidDocument(_)));
-        futures::future::ready(should_yield.then_some(item))
-    });
-    truncated.boxed()
 }
 
 /// Buffers up to `capacity` items of `source`. A listing then requests its next page while the

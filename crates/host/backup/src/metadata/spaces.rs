@@ -1,5 +1,6 @@
 //! Backs up the metadata of hosted spaces, so that a restore knows their constitutions (08 §14.1).
 
+use bucket::Failure;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use minca_record::constitution::Constitution;
@@ -8,11 +9,14 @@ use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::hex;
 use minca_record::json::{self, Object, Value};
-use store::{BackedUpSpace, HostedSpace, Lease, NewSpace, PendingMetadata, Store, StoreError};
+use store::{
+    BackedUpSpace, DeferredPart, FailedObject, HostedSpace, Lease, NewSpace, PendingMetadata,
+    Store, StoreError,
+};
 
-use super::{DOCUMENT_FORMAT, read_ahead, stop_after_fatal_error};
+use super::{DOCUMENT_FORMAT, read_ahead};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{DeletionKind, HostBucket, READ_ATTEMPTS};
+use crate::host_bucket::{DeletionKind, HostBucket, READ_ATTEMPTS, failed_object};
 use crate::keys;
 
 /// Size limit of a metadata document. Larger objects are rejected as invalid.
@@ -45,6 +49,27 @@ pub struct SpaceMetadata {
     /// True if the operator asked the host to host the space. False if only subscriptions reference
     /// it.
     pub by_operator: bool,
+}
+
+/// One space in [`HostBucket::list_metadata`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ListedMetadata {
+    /// The document was read.
+    Valid(SpaceMetadata),
+    /// The document is damaged, or has a newer format.
+    Invalid,
+    /// The requests for this space's document fail, so its content is unknown.
+    Failed(ContentId, FailedObject),
+}
+
+impl ListedMetadata {
+    /// Returns the document, if it was read.
+    pub fn into_valid(self) -> Option<SpaceMetadata> {
+        match self {
+            ListedMetadata::Valid(document) => Some(document),
+            ListedMetadata::Invalid | ListedMetadata::Failed(..) => None,
+        }
+    }
 }
 
 impl From<&HostedSpace> for SpaceMetadata {
@@ -142,6 +167,7 @@ pub async fn back_up_metadata(
     pending: &PendingMetadata,
 ) -> Result<(), BackupError> {
     let row = &pending.row;
+    ensure_metadata_merged(store, &row.space).await?;
     bucket
         .write_metadata(&SpaceMetadata::from(row), pending.is_referenced)
         .await?;
@@ -153,6 +179,21 @@ pub async fn back_up_metadata(
         // to mark.
         Err(StoreError::NotHosted) if !pending.is_referenced => Ok(()),
         marked => Ok(marked?),
+    }
+}
+
+/// Fails if the space's metadata backup has yet to be merged. Call this before the backup is
+/// written or deleted, because the backup may be the only record of a member's removal.
+pub(crate) async fn ensure_metadata_merged(
+    store: &Store,
+    space: &ContentId,
+) -> Result<(), BackupError> {
+    match store.deferred_space(space).await? {
+        Some(deferred) if deferred.part == DeferredPart::Metadata => {
+            let failure = Failure::new(deferred.object.key, deferred.object.cause);
+            Err(BucketError::ObjectFailed(failure).into())
+        }
+        _ => Ok(()),
     }
 }
 
@@ -299,21 +340,22 @@ impl HostBucket {
         self.spaces_with_document(keys::SPACE_METADATA)
     }
 
-    /// The metadata of all spaces, in no order. An unreadable document yields
-    /// [`BucketError::InvalidDocument`] and the stream continues; any other error ends it.
-    pub fn list_metadata(&self) -> BoxStream<'_, Result<SpaceMetadata, BucketError>> {
+    /// Reads the metadata of all spaces, in no order. An error means that the bucket has failed.
+    pub fn list_metadata(&self) -> BoxStream<'_, Result<ListedMetadata, BucketError>> {
         let listed = read_ahead(self.hosted_space_ids(), LISTED_AHEAD);
-        let fetches = listed.map(async |space| match space {
-            // A document that is not found was deleted after the listing.
-            Ok(space) => match self.get_metadata(&space).await {
+        let reads = listed.map_ok(async |space| {
+            Ok(match self.read_object(|| self.get_metadata(&space)).await {
+                Ok(document) => Some(ListedMetadata::Valid(document)),
+                // A document that is not found was deleted after the listing.
                 Err(BucketError::NotFound) => None,
-                result => Some(result),
-            },
-            Err(error) => Some(Err(error)),
+                Err(BucketError::InvalidDocument(_)) => Some(ListedMetadata::Invalid),
+                Err(BucketError::ObjectFailed(failure)) => {
+                    Some(ListedMetadata::Failed(space, failed_object(&failure)))
+                }
+                Err(error) => return Err(error),
+            })
         });
-        let found = fetches
-            .buffer_unordered(self.concurrent_reads())
-            .filter_map(async |result| result);
-        stop_after_fatal_error(found.boxed())
+        let found = reads.try_buffer_unordered(self.concurrent_reads());
+        found.try_filter_map(futures::future::ok).boxed()
     }
 }

@@ -6,8 +6,8 @@ use store::{PendingBackup, RecordKey, RecordState, StoreError};
 use super::Records;
 use super::history::{Backup, BackupSnapshot, ExistingObject, History, UNREADABLE};
 use super::kind::{Kind, Outcome, RecordMode, Row};
-use super::pass::run_all;
-use crate::error::BackupError;
+use super::pass::try_run_all;
+use crate::error::{BackupError, BucketError};
 use crate::host_bucket::DeletionKind;
 
 /// The maximum number of attempts to compare or repair a record that is being changed concurrently.
@@ -64,24 +64,31 @@ impl<'a, K: Kind> Comparison<'a, K> {
 
     /// Like [`Comparison::read`] for a page of records, `concurrency` of them at once. `page` has
     /// each record's id and its state from [`read_rows`]. The results are in no order.
+    ///
+    /// # Errors
+    /// The database or the bucket as a whole failed.
     pub(super) async fn read_page(
         records: &'a Records<'a>,
         page: Vec<(String, Option<RowState<K::Value>>)>,
         concurrency: usize,
-    ) -> Result<Vec<Result<Self, BackupError>>, StoreError> {
+    ) -> Result<Vec<Result<Self, RecordError>>, BackupError> {
         let mut reads = Vec::new();
         let mut one_by_one = Vec::new();
         for (id, state) in page {
             match state {
                 Some(state) => {
-                    reads.push(async move { Self::read_backup(records, &id, state).await }.boxed());
+                    let read = async move {
+                        let read = Self::read_backup(records, &id, state).await;
+                        stop_at_outage(id, read)
+                    };
+                    reads.push(read.boxed());
                 }
                 None => one_by_one.push(id),
             }
         }
         let mut results = Vec::new();
         let mut unconfirmed = Vec::new();
-        for read in run_all(reads, concurrency).await {
+        for read in try_run_all(reads, concurrency).await? {
             match read {
                 Ok(found) if found.needs_confirmation() => unconfirmed.push(found),
                 read => results.push(read),
@@ -101,9 +108,12 @@ impl<'a, K: Kind> Comparison<'a, K> {
             }
         }
 
-        let read = |id: String| async move { Self::read(records, &id).await }.boxed();
-        let reads = one_by_one.into_iter().map(read).collect();
-        results.extend(run_all(reads, concurrency).await);
+        let read = |id: String| async move {
+            let read = Self::read(records, &id).await;
+            stop_at_outage(id, read)
+        };
+        let reads = one_by_one.into_iter().map(|id| read(id).boxed()).collect();
+        results.extend(try_run_all(reads, concurrency).await?);
         Ok(results)
     }
 
@@ -114,7 +124,7 @@ impl<'a, K: Kind> Comparison<'a, K> {
         state: RowState<K::Value>,
     ) -> Result<Self, BackupError> {
         let history = History::<K>::new(records.bucket, records.secret, id)?;
-        let snapshot = history.read().await?;
+        let snapshot = records.bucket.read_object(|| history.read()).await?;
         let action = decide::<K>(records, &state, &snapshot).await?;
         Ok(Comparison {
             records,
@@ -268,6 +278,23 @@ impl<'a, K: Kind> Comparison<'a, K> {
             }
         }
         Ok(())
+    }
+}
+
+/// The id of a record whose check failed, and the cause.
+pub(super) type RecordError = (String, BackupError);
+
+/// Separates a failure of the whole bucket, which every further read would repeat, from a failure
+/// of the record `id`.
+pub(super) fn stop_at_outage<T>(
+    id: String,
+    read: Result<T, BackupError>,
+) -> Result<Result<T, RecordError>, BackupError> {
+    match read {
+        Err(outage @ BackupError::Bucket(BucketError::Unavailable(_) | BucketError::Denied(_))) => {
+            Err(outage)
+        }
+        read => Ok(read.map_err(|error| (id, error))),
     }
 }
 

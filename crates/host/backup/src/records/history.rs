@@ -440,7 +440,7 @@ pub(super) fn unescape<K: Kind>(name: &str) -> Option<String> {
 pub(crate) fn random<const N: usize>() -> Result<[u8; N], BucketError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| {
-        BucketError::Unavailable(format!("the random number generator failed: {error}"))
+        BucketError::Unavailable(format!("the random number generator failed: {error}").into())
     })?;
     Ok(bytes)
 }

@@ -155,8 +155,9 @@ impl Kind for LedgerEntries {
             // wrong, and the balance must not be recomputed from it.
             let mut pass = RecordPass::default();
             Box::pin(pass.compare::<Self>(records, &listed, Selection::All, mode)).await?;
+            pass.ensure_none_failed()?;
             if pass.total(|counts| counts.damaged) > 0 {
-                return pass.take_failure().map_or(Ok(Outcome::Damaged), Err);
+                return Ok(Outcome::Damaged);
             }
         }
         // Do not recompute the balance if the bucket has more entries than the database. The stored
@@ -197,13 +198,13 @@ pub(super) async fn list_ledger(
     id: &SubscriptionId,
 ) -> Result<Vec<String>, BucketError> {
     let folder = format!("{LEDGER}/{}", escape(&id.to_string()));
-    let names = bucket
-        .objects()
-        .list_parsed(&folder, |name, _| ContentId::parse(name).ok());
-    names
-        .map_ok(|name| format!("{id}/{name}"))
-        .try_collect()
-        .await
+    let list = || {
+        let names = bucket
+            .objects()
+            .list_parsed(&folder, |name, _| ContentId::parse(name).ok());
+        names.map_ok(|name| format!("{id}/{name}")).try_collect()
+    };
+    bucket.read_object(list).await
 }
 
 impl HostBucket {

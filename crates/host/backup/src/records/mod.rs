@@ -9,6 +9,7 @@
 //!   restore differ only in their [`RecordMode`].
 //! - `recovery` merges the records before the host serves, and skips those that a listing shows to
 //!   be current.
+//! - `deferred` merges the records whose backups could not be read then.
 
 /// Dispatches on a `RecordKind`: evaluates `$body` with `$type` as an alias of the type that
 /// implements [`Kind`](kind::Kind) for `$kind`.
@@ -46,6 +47,7 @@ macro_rules! with_kind {
 mod audit;
 mod comparison;
 mod decisions;
+mod deferred;
 mod history;
 mod kind;
 mod ledger;
@@ -66,6 +68,7 @@ use crate::error::{BackupError, BucketError};
 use crate::host_bucket::HostBucket;
 use crate::keys;
 
+pub use deferred::FailedRecord;
 pub use history::Backup;
 pub(crate) use history::{escape, random};
 pub use kind::RecordMode;

@@ -1,18 +1,19 @@
 //! The paged comparison of all host records with their backups.
 
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use minca_hosting::document::BucketSecret;
 use serde::{Deserialize, Serialize};
 use store::{RecordKind, StoreError, StoreFuture};
 
-use super::comparison::{Comparison, read_rows};
+use super::comparison::{Comparison, RecordError, read_rows};
+use super::deferred::FailedRecord;
 use super::history::{self, Backup, History, IdStream};
 use super::kind::{Kind, Outcome, Row};
 use super::subscriptions::Subscriptions;
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{FailedObjects, HostBucket, failed_object};
 
 const PAGE_SIZE: usize = 200;
 
@@ -39,8 +40,11 @@ pub struct RecordCounts {
     pub wrong_in_database: u64,
     /// Records that were repaired, as confirmed by a second comparison.
     pub repaired: u64,
-    /// Records that cannot be repaired, or whose check failed.
+    /// Records that cannot be repaired, or whose check failed in the database.
     pub damaged: u64,
+    /// Records that were not checked or repaired, because a request to the bucket failed.
+    #[serde(default)]
+    pub failed: u64,
 }
 
 /// Which of the given records [`RecordPass::compare`] compares.
@@ -72,6 +76,12 @@ pub struct RecordPass {
     /// A possibly transient error that occurred while a record was being checked.
     #[serde(skip)]
     failure: Option<BackupError>,
+    /// The records with a failing object, since the caller last took them.
+    #[serde(skip)]
+    failed_records: Vec<FailedRecord>,
+    /// The failing objects since this pass was created or deserialized.
+    #[serde(skip)]
+    failed_objects: FailedObjects,
     /// The number of concurrent bucket requests, if the host does not serve during this pass.
     #[serde(skip)]
     requests: Option<usize>,
@@ -82,10 +92,12 @@ impl RecordPass {
     /// continues with the others.
     ///
     /// # Errors
-    /// A listing failed, or the database is unavailable.
+    /// The bucket or the database is unavailable.
     pub async fn run(records: &Records<'_>, mode: RecordMode) -> Result<RecordPass, BackupError> {
         let mut pass = RecordPass::default();
-        while pass.next_page(records, mode).await? {}
+        while pass.next_page(records, mode).await? {
+            pass.failed_records.clear();
+        }
         Ok(pass)
     }
 
@@ -122,7 +134,14 @@ impl RecordPass {
         for (kind, counts) in RecordKind::ALL.into_iter().zip(&mut pass.counts) {
             with_kind!(kind, K => {
                 let mut backups = read_all::<K>(bucket, secret);
-                while let Some(backup) = backups.try_next().await? {
+                while let Some(read) = backups.next().await {
+                    let backup = match read {
+                        Err(BucketError::ObjectFailed(failure)) => {
+                            pass.failed_objects.add(failed_object(&failure));
+                            continue;
+                        }
+                        backup => backup?,
+                    };
                     counts.backed_up += u64::from(matches!(backup, Backup::Present(_)));
                     counts.damaged += u64::from(matches!(backup, Backup::Unreadable(_)));
                 }
@@ -134,7 +153,7 @@ impl RecordPass {
     /// Compares the next page. Returns whether more remain. `mode` must not change during a pass.
     ///
     /// # Errors
-    /// A listing failed, or the database is unavailable. After an error, discard this pass and
+    /// The bucket or the database is unavailable. After an error, discard this pass and
     /// resume from a serialized copy.
     pub async fn next_page(
         &mut self,
@@ -221,10 +240,26 @@ impl RecordPass {
     }
 
     /// Removes and returns a possibly transient error that has occurred in a record's check since
-    /// the last call. The error is a denial only if all were. The affected record was counted as
-    /// damaged.
+    /// the last call. The failure of a single object is not such an error.
     pub fn take_failure(&mut self) -> Option<BackupError> {
         self.failure.take()
+    }
+
+    /// Removes and returns the records with a failing object that were found since the last call.
+    pub fn take_failed_records(&mut self) -> Vec<FailedRecord> {
+        std::mem::take(&mut self.failed_records)
+    }
+
+    /// Returns the failing objects that this pass has found since it was created or deserialized.
+    pub fn failed_objects(&self) -> &FailedObjects {
+        &self.failed_objects
+    }
+
+    /// Fails if any record's check has failed since the last call, for whatever reason.
+    pub(super) fn ensure_none_failed(&mut self) -> Result<(), BackupError> {
+        let failed = self.take_failed_records().pop();
+        let error = self.take_failure().or(failed.map(FailedRecord::into_error));
+        error.map_or(Ok(()), Err)
     }
 
     /// Compares the records among `ids` that `selection` covers with their backups, repairs them as
@@ -274,7 +309,7 @@ impl RecordPass {
                     lost.push(row);
                     inserted.push(comparison);
                 }
-                _ => repairs.push(comparison.resolve(mode).boxed()),
+                _ => repairs.push(resolve(comparison, mode)),
             }
         }
 
@@ -294,7 +329,7 @@ impl RecordPass {
             if state.is_some_and(|state| comparison.is_restored_in(&state, mode)) {
                 self.count(K::KIND, Ok(Outcome::Repaired))?;
             } else {
-                repairs.push(comparison.resolve(mode).boxed());
+                repairs.push(resolve(comparison, mode));
             }
         }
 
@@ -303,7 +338,7 @@ impl RecordPass {
                 // Some records are missing from the database, and this error may have kept one of
                 // them from being inserted. Record the error as a failure of the restore, because
                 // the host must not serve without a record whose backup is intact.
-                Err(error @ BackupError::Store(_))
+                Err((_, error @ BackupError::Store(_)))
                     if mode == RecordMode::Restore && !lost.is_empty() =>
                 {
                     self.counts[K::KIND as usize].damaged += 1;
@@ -322,21 +357,30 @@ impl RecordPass {
         mode: RecordMode,
     ) -> Result<(), BackupError> {
         let groups = ids.chunk_by(|a, b| a.split('/').next() == b.split('/').next());
-        let ids: Vec<_> = groups.filter_map(|group| K::parse_id(&group[0])).collect();
-        let checks = ids.iter().map(|id| K::check_derived(records, id, mode));
+        let checks = groups.filter_map(|group| {
+            let text = &group[0];
+            let id = K::parse_id(text)?;
+            let check = async move {
+                let outcome = K::check_derived(records, &id, mode).await;
+                outcome.map_err(|error| (text.clone(), error))
+            };
+            Some(check.boxed())
+        });
         for outcome in run_all(checks.collect(), CONCURRENT_WRITES).await {
             self.count(K::KIND, outcome)?;
         }
         Ok(())
     }
 
-    /// Adds one record's outcome to the counts. An error counts as a damaged record, unless it
-    /// would affect every record (the database is unavailable or the process is fenced), in which
-    /// case it is returned.
-    fn count(
+    /// Adds one record's outcome to the counts.
+    ///
+    /// # Errors
+    /// The outcome is an error that would affect every record: the database is unavailable, or the
+    /// process is fenced.
+    pub(super) fn count(
         &mut self,
         kind: RecordKind,
-        outcome: Result<Outcome, BackupError>,
+        outcome: Result<Outcome, RecordError>,
     ) -> Result<(), BackupError> {
         let counts = &mut self.counts[kind as usize];
         match outcome {
@@ -345,25 +389,53 @@ impl RecordPass {
             Ok(Outcome::WrongInDatabase) => counts.wrong_in_database += 1,
             Ok(Outcome::Repaired) => counts.repaired += 1,
             Ok(Outcome::Damaged) => counts.damaged += 1,
-            Err(error @ BackupError::Store(StoreError::Unavailable(_) | StoreError::Fenced)) => {
-                return Err(error);
+            Err((id, error)) => self.count_error(kind, &id, error)?,
+        }
+        Ok(())
+    }
+
+    fn count_error(
+        &mut self,
+        kind: RecordKind,
+        id: &str,
+        error: BackupError,
+    ) -> Result<(), BackupError> {
+        if let BackupError::Store(StoreError::Unavailable(_) | StoreError::Fenced) = error {
+            return Err(error);
+        }
+        tracing::warn!(kind = kind.name(), %error, "could not check a record's backup");
+
+        let counts = &mut self.counts[kind as usize];
+        match &error {
+            BackupError::Store(StoreError::Corrupt(_))
+            | BackupError::Bucket(BucketError::InvalidDocument(_)) => counts.damaged += 1,
+            BackupError::Bucket(BucketError::ObjectFailed(failure)) => {
+                counts.failed += 1;
+                let object = failed_object(failure);
+                self.failed_objects.add(object.clone());
+                self.failed_records
+                    .push(FailedRecord::new(kind, id, object));
             }
-            Err(error) => {
-                tracing::warn!(kind = kind.name(), %error, "could not check a record's backup");
+            BackupError::Bucket(_) => {
+                counts.failed += 1;
+                self.failure.get_or_insert(error);
+            }
+            BackupError::Store(_) => {
                 counts.damaged += 1;
-                let is_permanent = matches!(
-                    error,
-                    BackupError::Store(StoreError::Corrupt(_))
-                        | BackupError::Bucket(BucketError::InvalidDocument(_))
-                );
-                // A caller may pass over a denial, so a denial must not hide another failure.
-                if !is_permanent && self.failure.as_ref().is_none_or(BackupError::is_denial) {
-                    self.failure = Some(error);
-                }
+                self.failure.get_or_insert(error);
             }
         }
         Ok(())
     }
+}
+
+fn resolve<'a, K: Kind>(
+    comparison: Comparison<'a, K>,
+    mode: RecordMode,
+) -> BoxFuture<'a, Result<Outcome, RecordError>> {
+    let id = comparison.id().to_owned();
+    let outcome = comparison.resolve(mode);
+    outcome.map_err(|error| (id, error)).boxed()
 }
 
 /// Reads the backup of every record of one kind, in no order.
@@ -372,7 +444,8 @@ pub(super) fn read_all<'a, K: Kind>(
     secret: &'a BucketSecret,
 ) -> stream::BoxStream<'a, Result<Backup<K::Value>, BucketError>> {
     let read = move |id: String| async move {
-        Ok(History::<K>::new(bucket, secret, &id)?.read().await?.backup)
+        let history = History::<K>::new(bucket, secret, &id)?;
+        Ok(bucket.read_object(|| history.read()).await?.backup)
     };
     let reads = history::list::<K>(bucket).map_ok(read);
     reads.try_buffer_unordered(CONCURRENT_CHECKS).boxed()
@@ -407,4 +480,13 @@ pub(super) fn run_all<'a, T: Send + 'a>(
 ) -> BoxFuture<'a, Vec<T>> {
     let checks = stream::iter(checks).buffer_unordered(concurrency);
     checks.collect().boxed()
+}
+
+/// Like [`run_all`], but stops at the first error.
+pub(super) fn try_run_all<'a, T: Send + 'a>(
+    checks: Vec<BoxFuture<'a, Result<T, BackupError>>>,
+    concurrency: usize,
+) -> BoxFuture<'a, Result<Vec<T>, BackupError>> {
+    let checks = stream::iter(checks).buffer_unordered(concurrency);
+    checks.try_collect().boxed()
 }

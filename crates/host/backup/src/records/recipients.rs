@@ -6,7 +6,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{TryStreamExt, future};
+use futures::{StreamExt, TryStreamExt};
 use minca_hosting::document::BucketSecret;
 use minca_record::base64url::is_base64url;
 use minca_record::content_id::ContentId;
@@ -18,7 +18,7 @@ use super::pass::write_all;
 use super::recipient_document::ReferenceRequest;
 use super::{Recipient, RecordMode, Records};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{HostBucket, ReadOutcome};
+use crate::host_bucket::{FailedObjects, HostBucket, ReadOutcome, failed_object};
 use crate::keys::{DOCUMENT_SUFFIX, RECIPIENTS, REFERENCE_REMINDERS};
 
 /// The protocol's reference implementation stores each request for reminders in an object that is
@@ -132,15 +132,29 @@ impl HostBucket {
 impl Records<'_> {
     /// Imports the confirmed reminder addresses that the protocol's reference implementation left
     /// in the bucket. Skips any that this host has already stored or removed. Returns the number of
-    /// unreadable documents.
-    pub(crate) async fn import_reference_recipients(&self) -> Result<u64, BackupError> {
+    /// damaged documents, and adds those that cannot be read to `failed`.
+    pub(crate) async fn import_reference_recipients(
+        &self,
+        failed: &mut FailedObjects,
+    ) -> Result<u64, BackupError> {
         let tokens = self.bucket.reference_tokens().err_into::<BackupError>();
-        let imports = tokens
-            .map_ok(|token| self.import_reference_recipient(token))
-            .try_buffer_unordered(self.bucket.concurrent_reads());
-        let count =
-            |unreadable, is_readable: bool| future::ok(unreadable + u64::from(!is_readable));
-        imports.try_fold(0, count).await
+        let import = |token: String| async move {
+            let import = || self.import_reference_recipient(token.clone());
+            self.bucket.read_objects(import).await
+        };
+        let imports = tokens.map_ok(import);
+        let mut imports = imports.try_buffer_unordered(self.bucket.concurrent_reads());
+
+        let mut damaged = 0;
+        while let Some(imported) = imports.next().await {
+            match imported {
+                Err(BackupError::Bucket(BucketError::ObjectFailed(failure))) => {
+                    failed.add(failed_object(&failure));
+                }
+                is_readable => damaged += u64::from(!is_readable?),
+            }
+        }
+        Ok(damaged)
     }
 
     /// Imports one reminder request. Returns `false` if its document is unreadable.
@@ -163,7 +177,8 @@ impl Records<'_> {
         };
         if let Some(recipient) = request.into_recipient() {
             let sealed = recipient.seal(&id, secret);
-            let sealed = sealed.map_err(|error| BucketError::Unavailable(error.to_string()))?;
+            let sealed =
+                sealed.map_err(|error| BucketError::Unavailable(error.to_string().into()))?;
             let row = recipient.to_row(id, sealed, secret);
             self.store
                 .restore_recipient(&row, store::BackupState::NeedsBackup)

@@ -6,6 +6,8 @@
 //!
 //! A subscription is merged only after its ledger. A subscription that an interrupted recovery has
 //! merged therefore has its ledger too, and the next recovery may skip both.
+//!
+//! A record with a failing object is deferred, unless it is a decision (docs/decisions/0058).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +15,11 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use minca_hosting::subscription::SubscriptionId;
 use store::RecordKind;
 
-use super::comparison::{RowState, read_rows};
+use super::comparison::{RowState, read_rows, stop_at_outage};
 use super::history::{self, HistoryEntry, IdDigest, ListedObject, id_digest};
 use super::kind::{Kind, Row};
 use super::ledger::{LedgerEntries, list_ledger};
-use super::pass::{Selection, run_all};
+use super::pass::{Selection, try_run_all};
 use super::subscriptions::Subscriptions;
 use super::{RecordMode, RecordPass, Records};
 use crate::error::BackupError;
@@ -71,7 +73,7 @@ impl<'a> RecordRecovery<'a> {
     /// the pass that has counted the results.
     ///
     /// # Errors
-    /// The store or the bucket failed. No kind is merged after a failure in an earlier kind.
+    /// The store, the bucket or the object of a decision failed. No kind is merged after a failure in an earlier kind.
     pub(crate) async fn run(mut self, kinds: &[RecordKind]) -> Result<RecordPass, BackupError> {
         for &kind in kinds {
             self.progress.begin(RestorePhase::Records(kind));
@@ -80,11 +82,26 @@ impl<'a> RecordRecovery<'a> {
             } else if self.ledgers == LedgerScope::All {
                 Box::pin(self.merge_all_ledgers()).await?;
             }
-            if let Some(error) = self.pass.take_failure() {
-                return Err(error);
-            }
+            self.settle_failures().await?;
         }
         Ok(self.pass)
+    }
+
+    /// Defers the records whose objects have failed, and fails after any other failure.
+    async fn settle_failures(&mut self) -> Result<(), BackupError> {
+        if let Some(error) = self.pass.take_failure() {
+            return Err(error);
+        }
+
+        let failed = self.pass.take_failed_records();
+        // A decision may be an erasure or a takedown, and only its content tells whose.
+        let mut decisions = failed
+            .iter()
+            .filter(|failed| failed.key.kind == RecordKind::Decision);
+        if let Some(decision) = decisions.next() {
+            return Err(decision.clone().into_error());
+        }
+        self.records.defer(&failed).await
     }
 
     /// Merges the records of a kind that has revisions: first the listed ones, and then the rows
@@ -126,17 +143,19 @@ impl<'a> RecordRecovery<'a> {
     }
 
     async fn compare<K: Kind>(&mut self, ids: &[String]) -> Result<(), BackupError> {
-        let pass = &mut self.pass;
         if K::KIND == RecordKind::Subscription
             && self.ledgers == LedgerScope::OfChangedSubscriptions
         {
-            Box::pin(pass.merge_ledgers(self.records, ids)).await?;
+            Box::pin(self.pass.merge_ledgers(self.records, ids)).await?;
             // A later recovery would skip the ledger of a subscription that is merged now.
-            if let Some(error) = pass.take_failure() {
-                return Err(error);
-            }
+            self.settle_failures().await?;
         }
-        Box::pin(pass.compare::<K>(self.records, ids, Selection::All, MODE)).await
+        Box::pin(
+            self.pass
+                .compare::<K>(self.records, ids, Selection::All, MODE),
+        )
+        .await?;
+        self.settle_failures().await
     }
 
     /// Merges all ledgers. An entry never changes, so no entry has to be remembered: its row alone
@@ -176,11 +195,11 @@ impl<'a> RecordRecovery<'a> {
 }
 
 impl RecordPass {
-    /// Merges the ledgers of the subscriptions `ids`. The pass keeps the failure of a single entry
-    /// for [`RecordPass::take_failure`].
+    /// Merges the ledgers of the subscriptions `ids`. The pass keeps the failure of a single ledger
+    /// or entry.
     ///
     /// # Errors
-    /// A listing failed, or the database is unavailable.
+    /// The bucket or the database is unavailable.
     pub(super) async fn merge_ledgers(
         &mut self,
         records: &Records<'_>,
@@ -192,12 +211,17 @@ impl RecordPass {
             .collect();
         let concurrency = self.concurrency::<LedgerEntries>();
         for ledgers in ids.chunks(concurrency) {
-            let listings = ledgers
-                .iter()
-                .map(|id| list_ledger(records.bucket, id).boxed());
+            let list = |id| async move {
+                let listed = list_ledger(records.bucket, id).await;
+                stop_at_outage(id.to_string(), listed.map_err(BackupError::from))
+            };
+            let listings = ledgers.iter().map(|id| list(id).boxed());
             let mut entries = Vec::new();
-            for listed in run_all(listings.collect(), concurrency).await {
-                entries.extend(listed?);
+            for listed in try_run_all(listings.collect(), concurrency).await? {
+                match listed {
+                    Ok(ids) => entries.extend(ids),
+                    Err(error) => self.count(RecordKind::LedgerEntry, Err(error))?,
+                }
             }
 
             for page in entries.chunks(self.page_size()) {

@@ -206,12 +206,11 @@ impl Records<'_> {
         let mode = RecordMode::Restore;
         let ids = [id.to_string()];
         Box::pin(pass.merge_ledgers(self, &ids)).await?;
-        if let Some(error) = pass.take_failure() {
-            return Err(error);
-        }
+        pass.ensure_none_failed()?;
         Box::pin(pass.compare::<Subscriptions>(self, &ids, Selection::All, mode)).await?;
+        pass.ensure_none_failed()?;
         if pass.total(|counts| counts.damaged) > 0 {
-            return Err(pass.take_failure().unwrap_or(UNREADABLE.into()));
+            return Err(UNREADABLE.into());
         }
         Ok(pass.total(|counts| counts.repaired) > 0)
     }

@@ -9,19 +9,20 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, try_join};
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use minca_record::content_id::ContentId;
+use parking_lot::Mutex;
 use store::{
-    BackedUpSpace, ConcurrencyLimit, Lease, Shard, SpaceRecoveryState, SpacesToRestore, Store,
-    StoreError,
+    BackedUpSpace, ConcurrencyLimit, DeferredPart, FailedObject, Lease, Shard, SpaceRecoveryState,
+    SpacesToRestore, Store, StoreError,
 };
 
 use super::records::{merge_records, restore_decisions};
-use super::unknown::resolve_unknown_space;
+use super::unknown::{resolve_unknown_space, resume_deletion};
 use super::{PAGE_SIZE, POLL_INTERVAL, Restore, RestoreError, RestoreSummary, Result};
-use crate::error::BucketError;
-use crate::host_bucket::HostBucket;
-use crate::metadata::{MarkerTimes, SpaceMetadata};
+use crate::error::{BackupError, BucketError};
+use crate::host_bucket::{FailedObjects, HostBucket, failed_object};
+use crate::metadata::{ListedMetadata, MarkerTimes, SpaceMetadata};
 use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::Records;
 use crate::segments::{SegmentBudget, unrecorded_segments_within};
@@ -76,7 +77,8 @@ impl Priorities {
 struct SpaceMerge {
     scope: MergeScope,
     priorities: Priorities,
-    /// The spaces whose metadata backup has been read. A B-tree needs no second copy to grow.
+    /// The spaces whose metadata backup has been read or deferred. A B-tree needs no second copy to
+    /// grow.
     listed: BTreeSet<ContentId>,
     /// The spaces without a row whose metadata backup is older than their tombstone.
     deleted: Vec<ContentId>,
@@ -95,6 +97,8 @@ pub(super) struct Merge<'a> {
     progress: &'a RestoreProgress,
     /// The leases of all shards, indexed by shard number.
     leases: Vec<Lease>,
+    /// The objects for which this merge has deferred a space.
+    failed: Mutex<FailedObjects>,
 }
 
 impl<'a> Merge<'a> {
@@ -128,6 +132,7 @@ impl<'a> Merge<'a> {
             bucket,
             progress: &restore.progress,
             leases,
+            failed: Mutex::default(),
         })
     }
 
@@ -212,6 +217,8 @@ impl<'a> Merge<'a> {
         restored.restored_subscriptions = merged.restored;
         restored.ledger_entries = merged.ledger_entries;
         restored.unreadable += merged.unreadable;
+        restored.failed = std::mem::take(&mut self.failed.lock());
+        restored.failed.append(merged.failed);
         Ok(restored)
     }
 
@@ -261,39 +268,82 @@ impl<'a> Merge<'a> {
         Box::pin(results.try_collect())
     }
 
+    /// Runs a check of one space that reads the bucket. If one of the space's objects fails, defers
+    /// the space and returns `None`.
+    async fn check_or_defer<T, F: Future<Output = Result<T, BackupError>>>(
+        &self,
+        space: ContentId,
+        part: DeferredPart,
+        check: impl Fn() -> F,
+    ) -> Result<Option<T>> {
+        match self.bucket.read_objects(check).await {
+            Err(BackupError::Bucket(BucketError::ObjectFailed(failure))) => {
+                self.defer(space, part, failed_object(&failure)).await?;
+                Ok(None)
+            }
+            checked => Ok(Some(checked?)),
+        }
+    }
+
+    async fn defer(
+        &self,
+        space: ContentId,
+        part: DeferredPart,
+        object: FailedObject,
+    ) -> Result<()> {
+        let lease = self.lease(&space);
+        self.queued
+            .defer_space(lease, &space, part, &object)
+            .await?;
+        self.failed.lock().add(object);
+        Ok(())
+    }
+
     /// Reads every metadata backup. Each page is merged while the next page is read.
     async fn merge_listed_spaces(&self, state: &mut SpaceMerge) -> Result<()> {
         self.progress.begin(RestorePhase::Spaces);
         let mut documents = self.bucket.list_metadata().fuse().boxed();
-        let mut unreadable = 0;
-        let mut page = self.read_page(&mut documents, &mut unreadable).await?;
+        let mut page = self.read_page(&mut documents).await?;
         while !page.is_empty() {
-            let next = self.read_page(&mut documents, &mut unreadable);
+            let next = self.read_page(&mut documents);
             // The merge is polled first, so that the reads do not keep its transaction idle.
-            ((), page) = try_join(self.merge_page(state, page), next).await?;
+            ((), page) = try_join(self.merge_listed_page(state, page), next).await?;
         }
-        state.summary.unreadable += unreadable;
         Ok(())
     }
 
-    /// Returns the next page of readable documents, which is empty at the end of the listing.
+    /// Returns the next page of documents, which is empty at the end of the listing.
     async fn read_page(
         &self,
-        documents: &mut BoxStream<'_, Result<SpaceMetadata, BucketError>>,
-        unreadable: &mut u64,
-    ) -> Result<Vec<SpaceMetadata>> {
+        documents: &mut BoxStream<'_, Result<ListedMetadata, BucketError>>,
+    ) -> Result<Vec<ListedMetadata>> {
         let mut page = Vec::new();
         while page.len() < PAGE_SIZE
-            && let Some(document) = documents.next().await
+            && let Some(document) = documents.try_next().await?
         {
-            match document {
-                Ok(document) => page.push(document),
-                Err(BucketError::InvalidDocument(_)) => *unreadable += 1,
-                Err(error) => return Err(error.into()),
-            }
+            page.push(document);
             self.progress.add(1);
         }
         Ok(page)
+    }
+
+    async fn merge_listed_page(
+        &self,
+        state: &mut SpaceMerge,
+        page: Vec<ListedMetadata>,
+    ) -> Result<()> {
+        let mut documents = Vec::new();
+        for listed in page {
+            match listed {
+                ListedMetadata::Valid(document) => documents.push(document),
+                ListedMetadata::Invalid => state.summary.unreadable += 1,
+                ListedMetadata::Failed(space, object) => {
+                    state.listed.insert(space);
+                    self.defer(space, DeferredPart::Metadata, object).await?;
+                }
+            }
+        }
+        self.merge_page(state, documents).await
     }
 
     /// Merges a page of metadata backups into the database. Makes no request to the bucket.
@@ -387,8 +437,11 @@ impl<'a> Merge<'a> {
     ) -> BoxFuture<'b, Result<bool>> {
         Box::pin(async move {
             let store = &self.queued;
-            let unrecorded = unrecorded_segments_within(store, self.bucket, &space, budget).await?;
-            let differs = !unrecorded.newer.is_empty();
+            let list = || unrecorded_segments_within(store, self.bucket, &space, budget);
+            let unrecorded = self
+                .check_or_defer(space, DeferredPart::Contents, list)
+                .await?;
+            let differs = unrecorded.is_none_or(|unrecorded| !unrecorded.newer.is_empty());
             if differs {
                 store.schedule_restore(self.lease(&space), &space).await?;
             }
@@ -426,9 +479,9 @@ impl<'a> Merge<'a> {
         &self,
         row: SpaceRecoveryState,
     ) -> BoxFuture<'_, Result<UnlistedSpace>> {
-        Box::pin(async move {
-            let store = &self.queued;
-            let lease = self.lease(&row.space);
+        let store = &self.queued;
+        let lease = self.lease(&row.space);
+        let check = move || async move {
             // Listings can be stale, so fetch the document directly.
             match self.bucket.get_metadata(&row.space).await {
                 Ok(document) => return Ok(UnlistedSpace::Found(Box::new(document))),
@@ -444,30 +497,34 @@ impl<'a> Merge<'a> {
                 Err(error) => return Err(error.into()),
             }
             Ok(UnlistedSpace::Kept)
-        })
+        };
+
+        let checked = self.check_or_defer(row.space, DeferredPart::Metadata, check);
+        Box::pin(checked.map_ok(|found| found.unwrap_or(UnlistedSpace::Kept)))
     }
 
     /// Restores a space that has a tombstone and no row, or deletes it again.
     fn resolve_deleted_space(&self, space: ContentId) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            resolve_unknown_space(&self.queued, self.bucket, self.lease(&space), space).await?;
-            Ok(())
-        })
+        let lease = self.lease(&space);
+        let resolve = move || resolve_unknown_space(&self.queued, self.bucket, lease, space);
+        Box::pin(
+            self.check_or_defer(space, DeferredPart::Metadata, resolve)
+                .map_ok(drop),
+        )
     }
 
     /// Handles a space that has a purge marker. Returns whether its deletion will be resumed.
     fn resume_deletion(&self, space: ContentId) -> BoxFuture<'_, Result<bool>> {
-        Box::pin(async move {
+        let lease = self.lease(&space);
+        let resume = move || async move {
             match self.bucket.get_metadata(&space).await {
-                Err(BucketError::NotFound) if !self.bucket.may_resume_purge(&space).await? => {
+                Err(BucketError::NotFound) => {
+                    if resume_deletion(&self.queued, self.bucket, lease, space).await? {
+                        return Ok(true);
+                    }
                     tracing::warn!(
                         "keeping a space whose marker in host/purge/ is unreadable or outdated"
                     );
-                }
-                Err(BucketError::NotFound) => {
-                    let lease = self.lease(&space);
-                    self.queued.insert_deleted_space(lease, &space).await?;
-                    return Ok(self.queued.begin_deleting(lease, &space).await?);
                 }
                 // The space was hosted again after an interrupted deletion.
                 Ok(_) => self.bucket.delete_purge_marker(&space).await?,
@@ -477,7 +534,10 @@ impl<'a> Merge<'a> {
                 Err(error) => return Err(error.into()),
             }
             Ok(false)
-        })
+        };
+
+        let resumed = self.check_or_defer(space, DeferredPart::Metadata, resume);
+        Box::pin(resumed.map_ok(|is_resumed| is_resumed == Some(true)))
     }
 }
 

@@ -13,9 +13,13 @@
 //!    which segments and files the bucket has.
 //! 5. Meanwhile, the leader's backstop compares the host records that step 3 has skipped.
 //!
+//! A space or a host record is deferred if the bucket fails to read one of its objects. The other
+//! steps continue, and `deferred` merges such a space later.
+//!
 //! `rehearsal` reads the objects that a restore would read, and changes nothing.
 
 mod adoption;
+mod deferred;
 mod merge;
 mod migration;
 mod reconciliation;
@@ -28,15 +32,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
-use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError};
+use store::{AcquireOutcome, Holder, Lease, Shard, Store, StoreError, Watermark};
 
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{FailedObjects, HostBucket};
 use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::LedgerScope;
 use merge::{Merge, MergeScope};
 
 pub use adoption::adopt_files;
+pub use deferred::merge_deferred_space;
 pub use migration::{Migration, MigrationReport, ReferenceBilling};
 pub use reconciliation::forget_missing_segments;
 pub use records::{RestoredRecords, restore_records};
@@ -99,8 +104,10 @@ pub struct RestoreSummary {
     pub restored_subscriptions: u64,
     /// Ledger entries that were missing from the database.
     pub ledger_entries: u64,
-    /// The number of metadata backups and host records in the bucket that cannot be read.
+    /// The number of metadata backups and host records that are damaged or have a newer format.
     pub unreadable: u64,
+    /// The objects whose requests fail. Their spaces and host records are deferred.
+    pub failed: FailedObjects,
     /// A summary of the bucket's contents, if the protocol's reference implementation wrote the
     /// bucket. If the summary lists unreadable objects, the bucket was not converted and nothing
     /// was restored.
@@ -179,12 +186,7 @@ impl Restore<'_> {
                     continue;
                 }
 
-                // Only one process may run the recovery: the one that acquires the lease of
-                // shard 0.
-                let first = store.acquire_lease(Shard(0), holder, self.lease_ttl);
-                let AcquireOutcome::Acquired(first) = first.await? else {
-                    self.progress.begin(RestorePhase::Waiting);
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                let Some(first) = self.wait_for_turn(holder, watermark).await? else {
                     continue;
                 };
                 if store.watermark().await? != watermark {
@@ -203,6 +205,25 @@ impl Restore<'_> {
                 restored = Some(merge.with_leases(Box::pin(steps)).await?);
             }
         })
+    }
+
+    /// Acquires the lease of shard 0, whose holder is the only process that may run the recovery.
+    /// Returns `None` once the database's watermark is no longer `watermark`.
+    ///
+    /// Only the database is polled, because the recovery needs all requests that the bucket allows.
+    async fn wait_for_turn(&self, holder: Holder, watermark: Watermark) -> Result<Option<Lease>> {
+        loop {
+            let first = self.store.acquire_lease(Shard(0), holder, self.lease_ttl);
+            if let AcquireOutcome::Acquired(first) = first.await? {
+                return Ok(Some(first));
+            }
+
+            self.progress.begin(RestorePhase::Waiting);
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if self.store.watermark().await? != watermark {
+                return Ok(None);
+            }
+        }
     }
 
     /// Schedules a restore of every space that has newer data in the bucket than in the database,

@@ -5,12 +5,12 @@ use minca_hosting::policy::Policy;
 use store::{BACKSTOP_PROGRESS, Milestone, RecordKind, Store};
 
 use crate::error::BackupError;
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{FailedObjects, HostBucket};
 use crate::progress::RestoreProgress;
 use crate::records::{LedgerScope, RecordRecovery, Records};
 
 /// The outcome of [`restore_records`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoredRecords {
     /// Subscriptions found in the bucket.
     pub listed: u64,
@@ -20,6 +20,8 @@ pub struct RestoredRecords {
     pub ledger_entries: u64,
     /// Records that are unreadable, and subscriptions whose carry space or pass is invalid.
     pub unreadable: u64,
+    /// The objects whose requests fail. Their records are deferred.
+    pub failed: FailedObjects,
 }
 
 /// Restores and applies the operators' decisions. Call this before merging the spaces, so that no
@@ -97,12 +99,14 @@ pub(super) async fn merge_records(
 
     let recovery = RecordRecovery::new(records, ledgers, progress);
     let pass = recovery.run(&RecordKind::ALL).await?;
-    let unreadable = Box::pin(records.import_reference_recipients()).await?;
+    let mut failed = pass.failed_objects().clone();
+    let unreadable = Box::pin(records.import_reference_recipients(&mut failed)).await?;
     let subscriptions = pass.counts(RecordKind::Subscription);
     Ok(RestoredRecords {
         listed: subscriptions.backed_up,
         restored: subscriptions.repaired,
         ledger_entries: pass.counts(RecordKind::LedgerEntry).repaired,
         unreadable: unreadable + pass.total(|counts| counts.damaged),
+        failed,
     })
 }

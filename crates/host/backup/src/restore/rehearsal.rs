@@ -10,7 +10,7 @@ use minca_record::version::Version;
 use store::RecordKind;
 
 use crate::error::BucketError;
-use crate::host_bucket::HostBucket;
+use crate::host_bucket::{FailedObjects, HostBucket, failed_object};
 use crate::progress::{RestorePhase, RestoreProgress};
 use crate::records::RecordPass;
 use crate::segments::{SegmentBudget, parse_segment};
@@ -21,7 +21,7 @@ const MAX_LISTINGS: usize = 5;
 
 /// The result of a rehearsal: counts of what a restore would recover, and of what it could not
 /// read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RehearsalReport {
     /// Spaces with a readable metadata backup.
     pub spaces: u64,
@@ -53,6 +53,22 @@ pub struct RehearsalReport {
     /// retained, or its metadata backup was lost. Such a space is restored when it is hosted again.
     /// This report's counts of versions and files include these spaces.
     pub unlisted_spaces: u64,
+    /// The objects whose requests fail. The other counts leave out what they hold.
+    pub failed: FailedObjects,
+}
+
+impl RehearsalReport {
+    /// Returns the result of a read, or `None` after it has recorded that the object fails.
+    fn record_failure<T>(
+        &mut self,
+        read: Result<T, BucketError>,
+    ) -> Result<Option<T>, BucketError> {
+        let Err(BucketError::ObjectFailed(failure)) = &read else {
+            return read.map(Some);
+        };
+        self.failed.add(failed_object(failure));
+        Ok(None)
+    }
 }
 
 impl HostBucket {
@@ -71,20 +87,22 @@ impl HostBucket {
         let mut ids: BTreeSet<ContentId> = listed.try_collect().await?;
 
         progress.begin(RestorePhase::Deletions);
+        let mut total = RehearsalReport::default();
         let purges = stream::iter(self.pending_purges().await?).map(|space| async move {
-            let may_resume = self.may_resume_purge(&space).await;
-            may_resume.map(|may_resume| (space, may_resume))
+            (
+                space,
+                self.read_object(|| self.may_resume_purge(&space)).await,
+            )
         });
         let mut purges = purges.buffer_unordered(self.concurrent_reads());
-        while let Some((space, may_resume)) = purges.try_next().await? {
+        while let Some((space, may_resume)) = purges.next().await {
             progress.add(1);
-            if may_resume {
+            if total.record_failure(may_resume)? == Some(true) {
                 ids.remove(&space);
             }
         }
 
         progress.begin(RestorePhase::Spaces);
-        let mut total = RehearsalReport::default();
         let budget = &SegmentBudget::new();
         let spaces =
             stream::iter(ids).map(|space| async move { self.rehearse_space(&space, budget).await });
@@ -101,6 +119,7 @@ impl HostBucket {
             total.damaged_files += space.damaged_files;
             total.absent_files += space.absent_files;
             total.empty_spaces += space.empty_spaces;
+            total.failed.append(space.failed);
         }
 
         progress.begin(RestorePhase::Records(RecordKind::Subscription));
@@ -109,6 +128,7 @@ impl HostBucket {
         total.ledger_entries = records.counts(RecordKind::LedgerEntry).backed_up;
         total.recipients = records.counts(RecordKind::Recipient).backed_up;
         total.unreadable_documents += records.total(|counts| counts.damaged);
+        total.failed.append(records.failed_objects().clone());
         Ok(total)
     }
 
@@ -119,8 +139,9 @@ impl HostBucket {
     ) -> Result<RehearsalReport, BucketError> {
         let mut found = RehearsalReport::default();
         let mut versions = HashSet::new();
-        match self.get_metadata(space).await {
-            Ok(_) => found.spaces = 1,
+        let metadata = self.read_object(|| self.get_metadata(space)).await;
+        match found.record_failure(metadata) {
+            Ok(document) => found.spaces = u64::from(document.is_some()),
             Err(BucketError::NotFound) => found.unlisted_spaces = 1,
             Err(BucketError::InvalidDocument(_)) => found.unreadable_documents = 1,
             Err(error) => return Err(error),
@@ -131,7 +152,8 @@ impl HostBucket {
         for _ in 0..MAX_LISTINGS {
             let mut missing = 0;
             found.unreadable_segments = 0;
-            let segments = self.list_segments(space).await?;
+            let segments = self.read_object(|| self.list_segments(space)).await;
+            let segments = found.record_failure(segments)?.unwrap_or_default();
             if reserved.is_none() {
                 // The reservation covers the whole space, because the sets of ids grow with it.
                 let bytes = segments.iter().map(|segment| segment.bytes).sum();
@@ -139,11 +161,10 @@ impl HostBucket {
             }
 
             for segment in segments {
-                let entries = match self
-                    .get_segment(space, &segment.writer, &segment.name)
-                    .await
-                {
-                    Ok(bytes) => parse_segment(&bytes),
+                let read = || self.get_segment(space, &segment.writer, &segment.name);
+                let entries = match found.record_failure(self.read_object(read).await) {
+                    Ok(Some(bytes)) => parse_segment(&bytes),
+                    Ok(None) => continue,
                     Err(BucketError::CorruptSegment) => None,
                     Err(BucketError::NotFound) => {
                         missing += 1;
@@ -167,19 +188,25 @@ impl HostBucket {
 
         // Skip a file that lacks its chunk list or its content, because its upload may still be in
         // progress.
-        let listed = self.list_files(space).await?;
+        let listed = self.read_object(|| self.list_files(space)).await;
+        let listed = found.record_failure(listed)?.unwrap_or_default();
         for file in listed.iter().filter(|file| file.has_list && file.size > 0) {
             referenced.remove(&file.location.file);
-            if self.chunk_list(&file.location, file.size).await?.is_some() {
-                found.files += 1;
-                found.file_bytes += file.size;
-            } else {
-                found.damaged_files += 1;
+            let read = || self.chunk_list(&file.location, file.size);
+            match found.record_failure(self.read_object(read).await)? {
+                Some(Some(_)) => {
+                    found.files += 1;
+                    found.file_bytes += file.size;
+                }
+                Some(None) => found.damaged_files += 1,
+                None => {}
             }
         }
 
-        found.absent_files = referenced.len() as u64;
-        found.empty_spaces = u64::from(versions.is_empty());
+        if found.failed.count == 0 {
+            found.absent_files = referenced.len() as u64;
+            found.empty_spaces = u64::from(versions.is_empty());
+        }
         found.versions = versions.len() as u64;
         Ok(found)
     }

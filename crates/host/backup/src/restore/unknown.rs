@@ -89,3 +89,18 @@ pub async fn resolve_unknown_space(
         Ok(UnknownSpaceOutcome::Unchanged)
     }
 }
+
+/// Resumes the deletion of a space that has no metadata backup, if a purge marker allows that.
+/// Returns whether the space is now marked for deletion.
+pub(super) async fn resume_deletion(
+    store: &Store,
+    bucket: &HostBucket,
+    lease: &Lease,
+    space: ContentId,
+) -> Result<bool, BackupError> {
+    if !bucket.may_resume_purge(&space).await? {
+        return Ok(false);
+    }
+    store.insert_deleted_space(lease, &space).await?;
+    Ok(store.begin_deleting(lease, &space).await?)
+}

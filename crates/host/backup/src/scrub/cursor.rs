@@ -69,6 +69,11 @@ impl ScrubCursor {
         self.current.is_empty()
     }
 
+    /// Whether this pass has found anything so far, apart from objects that it could not read.
+    pub fn has_damage(&self) -> bool {
+        self.current.has_damage()
+    }
+
     /// Whether this is the last pass that the scrub may make. No further pass would check a restore
     /// or a rebuild that started now.
     pub fn is_last_pass(&self) -> bool {

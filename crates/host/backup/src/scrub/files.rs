@@ -11,7 +11,7 @@ use super::report::{FileFault, InconsistencyKind, RepairSource, ScrubReport};
 use super::{REQUEST_BYTES, ScrubPosition, Scrubber};
 use crate::error::{BackupError, BucketError};
 use crate::files::{BATCH_FILES, SCAN_RANGE_BYTES, pending_copies, read_batch};
-use crate::host_bucket::{READ_ATTEMPTS, read_object};
+use crate::host_bucket::READ_ATTEMPTS;
 use crate::keys::FileLocation;
 use crate::metadata::Writers;
 
@@ -21,6 +21,8 @@ const PAGE_SIZE: usize = 500;
 /// The search for unrecorded files is skipped in a space with more files than this, because it
 /// needs about 200 bytes of memory per file.
 const MAX_LISTED_FILES: u64 = 500_000;
+
+type VerifiedFile = (StoredFile, Result<Option<FileFault>, BucketError>);
 
 impl Scrubber<'_> {
     /// Checks one file. If the file is not intact at its recorded location, also searches the
@@ -61,7 +63,9 @@ impl Scrubber<'_> {
 
         let mut next = None;
         for (kept, (file, fault)) in page.into_iter().zip(faults) {
-            self.report_file(kept, fault).await?;
+            if let Some(fault) = self.report_failure(fault)? {
+                self.report_file(kept, fault).await?;
+            }
             next = Some(ScrubPosition::Files(Some(*file.file_ref.id.as_bytes())));
         }
         Ok(next)
@@ -167,7 +171,7 @@ impl Scrubber<'_> {
         let mut remaining = &copies[..];
         while !remaining.is_empty() {
             for (file, fault) in self.verify_batch(&mut remaining).await? {
-                if matches!(fault, None | Some(FileFault::ChunkList)) {
+                if let Some(None | Some(FileFault::ChunkList)) = self.report_failure(fault)? {
                     self.report.add(
                         InconsistencyKind::FileNotInStore { file },
                         RepairSource::Bucket,
@@ -206,11 +210,11 @@ impl Scrubber<'_> {
     }
 
     /// Removes the first batch from `files` and verifies it. Returns each file of the batch with
-    /// its fault, if any.
+    /// its fault, if any, or with the failure of its own objects.
     async fn verify_batch(
         &self,
         files: &mut &[StoredFile],
-    ) -> Result<Vec<(StoredFile, Option<FileFault>)>, BucketError> {
+    ) -> Result<Vec<VerifiedFile>, BucketError> {
         // A batch starts at once, so limit its cost to that of a slice. The rate limit would
         // otherwise allow bursts of many seconds' worth of reads.
         let mut cost = 0;
@@ -226,7 +230,10 @@ impl Scrubber<'_> {
         let mut affordable = &files[..count.max(1).min(files.len())];
 
         let verify = |&file: &StoredFile| async move {
-            self.verify_file(&file).await.map(|fault| (file, fault))
+            match self.verify_file(&file).await {
+                fault @ (Ok(_) | Err(BucketError::ObjectFailed(_))) => Ok((file, fault)),
+                Err(error) => Err(error),
+            }
         };
         let verified = read_batch(&mut affordable, |file| file.file_ref.size, verify).await?;
         *files = &files[verified.len()..];
@@ -240,9 +247,8 @@ impl Scrubber<'_> {
         let size = file.file_ref.size;
         let _permit = self.resources.admit_file(size).await;
 
-        let list = read_object(bucket, || bucket.chunk_list(&location, size))
-            .await?
-            .flatten();
+        let read_list = || bucket.chunk_list(&location, size);
+        let list = bucket.read_object(read_list).await?;
         self.pace(0).await;
 
         let mut all_digests: Vec<u8> = Vec::new();
@@ -250,11 +256,10 @@ impl Scrubber<'_> {
             let range = start..size.min(start + SCAN_RANGE_BYTES);
             let mut digests = Vec::new();
             for _ in 0..READ_ATTEMPTS {
-                match read_object(bucket, || bucket.chunk_digests(&location, range.clone())).await?
-                {
-                    Some(Some(found)) => digests = found,
-                    Some(None) => return Ok(Some(FileFault::Missing)),
-                    None => return Ok(Some(FileFault::Corrupt)),
+                let read_range = || bucket.chunk_digests(&location, range.clone());
+                match bucket.read_object(read_range).await? {
+                    Some(found) => digests = found,
+                    None => return Ok(Some(FileFault::Missing)),
                 }
                 let matches_list = |list: &ChunkList| {
                     let rest = list.as_bytes().get(all_digests.len()..);

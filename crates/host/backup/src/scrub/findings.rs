@@ -26,7 +26,7 @@ pub struct Findings {
 pub struct Difference {
     /// The kind of difference.
     pub kind: String,
-    /// The affected version, collection, store writer, segment or file.
+    /// The affected version, collection, store writer, segment, file or object key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// A machine-readable reason code.
@@ -42,6 +42,12 @@ impl Findings {
     /// Whether nothing was found.
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
+    }
+
+    /// Whether anything was found apart from objects that could not be read.
+    pub fn has_damage(&self) -> bool {
+        let mut kinds = self.counts.keys();
+        kinds.any(|kind| kind != InconsistencyKind::FAILED_READ)
     }
 
     /// The number of differences, including those that are not listed.
@@ -84,7 +90,14 @@ impl Findings {
 }
 
 fn message(difference: &Inconsistency, subject: Option<&str>, reason: Option<&str>) -> String {
-    let problem = match difference.kind {
+    let problem = match &difference.kind {
+        InconsistencyKind::FailedRead { object } => {
+            let key = object.key.escape_debug();
+            return format!(
+                "{key}: cannot be read, so it was not checked: {}",
+                object.cause
+            );
+        }
         InconsistencyKind::Constitution => {
             "the constitution or the read key is damaged in the database"
         }
@@ -163,6 +176,7 @@ impl From<&Inconsistency> for Difference {
             InconsistencyKind::FileNotInStore { file } => {
                 (Some(file.file_ref.id.to_string()), None)
             }
+            InconsistencyKind::FailedRead { object } => (Some(object.key.clone()), None),
             kind => (kind.version().map(|version| version.to_string()), None),
         };
 

@@ -11,7 +11,7 @@ use store::{KeptSpace, NewSpace, Store};
 use super::Scrubber;
 use super::report::{InconsistencyKind, RepairSource};
 use crate::error::{BackupError, BucketError};
-use crate::host_bucket::{HostBucket, read_object};
+use crate::host_bucket::HostBucket;
 use crate::metadata::{SpaceMetadata, Writers};
 
 impl Scrubber<'_> {
@@ -23,7 +23,9 @@ impl Scrubber<'_> {
         // written to the bucket first, and its revision is recorded in the row afterwards. With
         // this read order, a concurrent backup thus cannot make the bucket's copy appear older than
         // the revision in `row`.
-        let backup = read_backup(bucket, space).await?;
+        let read = self.report_failure(read_backup(bucket, space).await)?;
+        let is_read = read.is_some();
+        let backup = read.flatten();
         if is_row_damaged(space, row, backup.as_ref()) {
             let source = match intact_metadata(store, space, row, backup.as_ref()).await? {
                 Some(_) => RepairSource::Bucket,
@@ -36,7 +38,7 @@ impl Scrubber<'_> {
             // The space is no longer referenced, so its backup should be gone. A restore would host
             // the space again from a leftover backup.
             Some(backup) => backup.revision < row.revision && row.backup_revision == row.revision,
-            None => row.is_referenced,
+            None => row.is_referenced && is_read,
         };
         if is_outdated {
             self.report
@@ -87,7 +89,7 @@ impl Scrubber<'_> {
     }
 }
 
-/// Reads a space's metadata backup. Returns `None` if it is missing or unreadable.
+/// Reads a space's metadata backup. Returns `None` if it is missing or damaged.
 pub(super) async fn read_backup(
     bucket: &HostBucket,
     space: &ContentId,
@@ -98,7 +100,7 @@ pub(super) async fn read_backup(
             backup => backup.map(Some),
         }
     };
-    Ok(read_object(bucket, read).await?.flatten())
+    bucket.read_object(read).await
 }
 
 /// Whether the constitution or the read key in the database is damaged.

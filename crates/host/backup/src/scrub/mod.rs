@@ -29,8 +29,8 @@ use serde::{Deserialize, Serialize};
 use store::{KeptSpace, Store, StoreError};
 use tokio::time::{Duration, Instant};
 
-use crate::error::BackupError;
-use crate::host_bucket::HostBucket;
+use crate::error::{BackupError, BucketError};
+use crate::host_bucket::{HostBucket, ReadAttempts, failed_object};
 use crate::keys::WriterId;
 use checker::VersionChecker;
 
@@ -241,7 +241,8 @@ impl<'a> Scrubber<'a> {
         row: &KeptSpace,
     ) -> Result<ScrubReport, BackupError> {
         let mut report = self.step(position, row).await?;
-        if !report.inconsistencies.is_empty() || !report.orphaned_files.is_empty() {
+        let is_in_doubt = report.kinds().any(|kind| !kind.is_failed_read());
+        if is_in_doubt || !report.orphaned_files.is_empty() {
             // Discard the version checker, so that the second attempt reloads the access history. A
             // finding may be due to an access change that was committed after the history was
             // loaded.
@@ -253,7 +254,11 @@ impl<'a> Scrubber<'a> {
                 _ => ScrubReport::default(),
             };
             let confirmed: HashSet<_> = again.kinds().collect();
-            report.remove(|kind| !confirmed.contains(kind));
+            report.remove(|kind| kind.is_failed_read() || !confirmed.contains(kind));
+            // A failed read needs no confirmation, and may have kept a finding from recurring.
+            for kind in again.kinds().filter(|kind| kind.is_failed_read()) {
+                report.add(kind.clone(), RepairSource::Unrepairable);
+            }
             let confirmed: HashSet<_> = again.orphaned_files.iter().collect();
             report
                 .orphaned_files
@@ -273,18 +278,58 @@ impl<'a> Scrubber<'a> {
         position: ScrubPosition,
         row: &KeptSpace,
     ) -> Result<ScrubReport, BackupError> {
-        let next = match Box::pin(self.check(position, row)).await {
-            Err(BackupError::Store(StoreError::NotHosted)) => None,
-            // Rows that cannot be decoded must not keep the other steps from running.
-            Err(BackupError::Store(StoreError::Corrupt(_))) => {
-                self.report
-                    .add(InconsistencyKind::Totals, RepairSource::Bucket);
-                None
+        let mut attempts = ReadAttempts::new(self.bucket);
+        let next = loop {
+            match Box::pin(self.check(position, row)).await {
+                Err(BackupError::Store(StoreError::NotHosted)) => break None,
+                // Rows that cannot be decoded must not keep the other steps from running.
+                Err(BackupError::Store(StoreError::Corrupt(_))) => {
+                    self.report
+                        .add(InconsistencyKind::Totals, RepairSource::Bucket);
+                    break None;
+                }
+                Err(BackupError::Bucket(error)) => {
+                    let retry = Box::pin(attempts.retry_after(error)).await;
+                    if self.report_failure(retry)?.is_none() {
+                        break self.position_after_failure(position).await?;
+                    }
+                    self.report = ScrubReport::default();
+                }
+                next => break next?,
             }
-            next => next?,
         };
         self.report.next = next.or(position.next_phase());
         Ok(std::mem::take(&mut self.report))
+    }
+
+    /// Returns the result of a read, or `None` after it has reported that the object fails.
+    ///
+    /// # Errors
+    /// The bucket as a whole failed.
+    fn report_failure<T>(
+        &mut self,
+        read: Result<T, BucketError>,
+    ) -> Result<Option<T>, BucketError> {
+        let Err(BucketError::ObjectFailed(failure)) = &read else {
+            return read.map(Some);
+        };
+        let object = failed_object(failure);
+        let kind = InconsistencyKind::FailedRead { object };
+        self.report.add(kind, RepairSource::Unrepairable);
+        Ok(None)
+    }
+
+    /// Returns where the phase continues after an object has failed the check at `position`. Only
+    /// the segments have a check each. A failing file does not fail the check of its batch.
+    async fn position_after_failure(
+        &self,
+        position: ScrubPosition,
+    ) -> Result<Option<ScrubPosition>, StoreError> {
+        let ScrubPosition::Segments(writer, counter) = position else {
+            return Ok(None);
+        };
+        let failed = self.store.next_segment(self.space, (writer, counter));
+        Ok((failed.await?).map(|row| ScrubPosition::Segments(row.writer, row.counter + 1)))
     }
 
     /// Runs the check at `position`. Returns the next position within the same phase (variant), or

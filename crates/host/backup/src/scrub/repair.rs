@@ -16,7 +16,7 @@ use super::{ScrubThrottle, Scrubber};
 use crate::error::BackupError;
 use crate::host_bucket::HostBucket;
 use crate::keys::{FileLocation, WriterId};
-use crate::metadata::{SpaceMetadata, Writers};
+use crate::metadata::{SpaceMetadata, Writers, ensure_metadata_merged};
 use crate::segments::flush_space;
 
 /// Versions queued for flushing per store call.
@@ -193,6 +193,7 @@ impl Repair<'_> {
             by_operator: row.by_operator,
         };
 
+        ensure_metadata_merged(store, space).await?;
         bucket.write_metadata(&metadata, row.is_referenced).await?;
         // Also queue the space for the background job that backs up metadata. The write above could
         // race with a change of the shard's owner, and only that job handles such a race.
@@ -204,7 +205,7 @@ impl Repair<'_> {
     async fn ensure_chunk_list(&self, file: &StoredFile) -> Result<bool, BackupError> {
         let location = FileLocation::from_stored(self.space, file);
         let size = file.file_ref.size;
-        if let Ok(Some(_)) = self.bucket.chunk_list(&location, size).await {
+        if self.bucket.chunk_list(&location, size).await?.is_some() {
             return Ok(true);
         }
         let Some(list) = self.bucket.compute_chunk_list(&location, size).await? else {

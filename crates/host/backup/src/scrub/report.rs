@@ -1,7 +1,7 @@
 //! The result of a scrub, and the inconsistencies that it can contain.
 
 use minca_record::content_id::ContentId;
-use store::{SegmentKey, StoredFile};
+use store::{FailedObject, SegmentKey, StoredFile};
 
 use super::ScrubPosition;
 use crate::keys::WriterId;
@@ -132,6 +132,9 @@ pub enum InconsistencyKind {
     File { file: StoredFile, fault: FileFault },
     /// A file that the store still plans to fetch is already in the bucket.
     FileNotInStore { file: StoredFile },
+    /// The requests for an object fail, so it was not checked. This is not damage, and no repair
+    /// replaces the object.
+    FailedRead { object: FailedObject },
 }
 
 /// A problem with a file in the bucket.
@@ -172,6 +175,13 @@ pub enum RepairSource {
 }
 
 impl InconsistencyKind {
+    /// The identifier of [`InconsistencyKind::FailedRead`].
+    pub(super) const FAILED_READ: &str = "failed-read";
+
+    pub(super) fn is_failed_read(&self) -> bool {
+        matches!(self, Self::FailedRead { .. })
+    }
+
     /// Whether this inconsistency means that the space may have lost versions, or the rows that
     /// show which versions it has.
     pub(super) fn may_have_lost_versions(&self) -> bool {
@@ -214,6 +224,7 @@ impl InconsistencyKind {
             Self::SegmentNotInStore { .. } => "segment-not-in-store",
             Self::File { .. } => "file",
             Self::FileNotInStore { .. } => "file-not-in-store",
+            Self::FailedRead { .. } => Self::FAILED_READ,
         }
     }
 

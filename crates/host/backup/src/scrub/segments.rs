@@ -270,7 +270,7 @@ impl Scrubber<'_> {
         };
         match self
             .bucket
-            .get_segment_or_fault(self.space, &row.writer, &name)
+            .get_segment(self.space, &row.writer, &name)
             .await
         {
             Err(BucketError::NotFound) => Ok(Err(SegmentFault::Missing)),

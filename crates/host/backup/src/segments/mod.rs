@@ -19,7 +19,7 @@ use minca_record::segment::SegmentName;
 use store::SegmentKey;
 
 use crate::error::BucketError;
-use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome, read_object};
+use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome};
 use crate::keys::{self, WriterId};
 
 pub(crate) use budget::SegmentBudget;
@@ -99,24 +99,6 @@ impl HostBucket {
             ReadOutcome::Missing => Err(BucketError::NotFound),
             ReadOutcome::Corrupt => Err(BucketError::CorruptSegment),
         }
-    }
-
-    /// Like [`HostBucket::get_segment`], but a segment that stays unreadable while the bucket
-    /// answers other requests counts as corrupt.
-    pub async fn get_segment_or_fault(
-        &self,
-        space: &ContentId,
-        writer: &WriterId,
-        name: &SegmentName,
-    ) -> Result<Bytes, BucketError> {
-        let read = || async {
-            match self.get_segment(space, writer, name).await {
-                fault @ Err(BucketError::NotFound | BucketError::CorruptSegment) => Ok(fault),
-                bytes => bytes.map(Ok),
-            }
-        };
-        let found = read_object(self, read).await?;
-        found.unwrap_or(Err(BucketError::CorruptSegment))
     }
 
     /// Lists a space's segments, sorted by writer and name. Ignores other objects.

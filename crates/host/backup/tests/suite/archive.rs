@@ -378,7 +378,7 @@ async fn unpacked_archive_is_a_valid_bucket() {
     assert_eq!(file, constitution.to_object_with_id().canonical());
     let bucket = HostBucket::new(objects, "").unwrap();
     let listed: Vec<_> = bucket.list_metadata().collect().await;
-    let listed = listed[0].as_ref().unwrap();
+    let listed = listed[0].clone().unwrap().into_valid().unwrap();
     assert_eq!((listed.space, listed.revision), (id, 3));
     assert_eq!(
         ids_in_bucket(&bucket, &id, SOURCE_WRITER).await,

@@ -125,7 +125,10 @@ async fn assert_converted(objects: &Arc<InMemory>) {
     objects.head(&checkpoint).await.unwrap();
     assert_eq!(bucket.heartbeat(&secret).await.unwrap(), Some(NOW));
 
-    let spaces: Vec<_> = bucket.list_metadata().try_collect().await.unwrap();
+    let spaces = bucket
+        .list_metadata()
+        .map_ok(|listed| listed.into_valid().unwrap());
+    let spaces: Vec<_> = spaces.try_collect().await.unwrap();
     assert_eq!(spaces.len(), 2);
     for id in [space("carry").id(), space("public").id()] {
         assert!(spaces.iter().any(|row| row.space == id && !row.by_operator));

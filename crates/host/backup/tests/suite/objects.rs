@@ -195,7 +195,11 @@ async fn space_metadata_round_trips(backends: Backends) {
         );
 
         assert_eq!(bucket.get_metadata(&private.space).await.unwrap(), private);
-        let mut listed: Vec<_> = bucket.list_metadata().map(Result::unwrap).collect().await;
+        let mut listed: Vec<_> = bucket
+            .list_metadata()
+            .map(|listed| listed.unwrap().into_valid().unwrap())
+            .collect()
+            .await;
         listed.sort_by_key(|metadata| metadata.revision);
         assert_eq!(listed, [public.clone(), private.clone()]);
 
@@ -286,11 +290,10 @@ async fn unreadable_metadata_does_not_end_the_listing(backends: Backends) {
             );
             let listed: Vec<_> = bucket.list_metadata().collect().await;
             assert_eq!(listed.len(), 2, "{bad}");
-            assert_eq!(
-                listed.iter().filter(|item| item.is_ok()).count(),
-                1,
-                "{bad}"
-            );
+            let valid = listed
+                .into_iter()
+                .flat_map(|item| item.unwrap().into_valid());
+            assert_eq!(valid.count(), 1, "{bad}");
             // The next write repairs the document.
             assert!(bucket.put_metadata(&good).await.unwrap());
             assert_eq!(bucket.get_metadata(&good.space).await.unwrap(), good);

@@ -2,6 +2,14 @@
 
 use std::io::{self, ErrorKind};
 
+/// The texts with which providers say that they limit the request rate.
+pub(crate) const THROTTLING_CODES: [&str; 4] = [
+    "SlowDown",
+    "ServerBusy",
+    "TooManyRequests",
+    "status code: 429",
+];
+
 /// Text in a provider's response, and its meaning. `object_store` exposes responses only as text.
 /// The first match wins, so specific entries come first.
 const RESPONSES: &[(&[&str], &str)] = &[
@@ -68,7 +76,7 @@ const RESPONSES: &[(&[&str], &str)] = &[
         "the credentials lack a permission: allow get, put, list, delete and multipart uploads",
     ),
     (
-        &["SlowDown", "ServerBusy", "status code: 429"],
+        &THROTTLING_CODES,
         "the provider is throttling requests: if this persists, ask for a higher request rate",
     ),
     (

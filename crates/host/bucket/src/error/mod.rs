@@ -2,9 +2,11 @@
 
 mod diagnosis;
 
+use std::fmt;
+
 use object_store::path::Path;
 
-pub(crate) use diagnosis::{diagnose_folder, is_transient};
+pub(crate) use diagnosis::{THROTTLING_CODES, diagnose_folder, is_transient};
 
 /// A failed bucket operation. Messages never contain an object key.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -19,10 +21,14 @@ pub enum BucketError {
     NotFound,
     /// The provider denied access.
     #[error("the bucket denied access: {0}")]
-    Denied(String),
+    Denied(Failure),
     /// The request failed or returned an unexpected response. Worth retrying.
     #[error("the bucket is unavailable: {0}")]
-    Unavailable(String),
+    Unavailable(Failure),
+    /// The requests for one object keep failing, although the bucket answers others. This says
+    /// nothing about the object's content.
+    #[error("an object cannot be read, although the bucket answers other requests: {0}")]
+    ObjectFailed(Failure),
     /// The multipart upload, or one of its parts, no longer exists. The upload must be restarted.
     #[error("the multipart upload no longer exists in the bucket, or parts are missing")]
     UploadNotFound,
@@ -47,10 +53,74 @@ pub enum BucketError {
     CheckInterrupted,
 }
 
+/// The cause of a failed request, and the key that it concerned. A key can identify a tenant, so
+/// `Display` and `Debug` give only the cause.
+#[derive(Clone)]
+pub struct Failure {
+    cause: String,
+    key: Option<String>,
+}
+
+impl Failure {
+    pub(crate) fn of_request(error: &object_store::Error, key: &Path) -> Failure {
+        Failure {
+            cause: describe(error, key),
+            key: Some(key.to_string()),
+        }
+    }
+
+    /// Creates the failure of a request for `key`, which includes the bucket's prefix.
+    pub fn new(key: String, cause: String) -> Failure {
+        let key = Some(key);
+        Failure { cause, key }
+    }
+
+    /// The object's key or the listed prefix, including the bucket's prefix. Commands may print
+    /// it, but logs must not contain it.
+    pub fn key(&self) -> Option<&str> {
+        self.key.as_deref()
+    }
+}
+
+impl From<String> for Failure {
+    fn from(cause: String) -> Failure {
+        Failure { cause, key: None }
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(cause: &str) -> Failure {
+        cause.to_owned().into()
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.cause)
+    }
+}
+
+impl fmt::Debug for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.cause, formatter)
+    }
+}
+
 /// The codes with which Amazon and Azure refuse to read an object in an archive class.
 const ARCHIVED_CODES: [&str; 2] = ["InvalidObjectState", "BlobArchived"];
 
 impl BucketError {
+    /// The failed request, if the error is one. Such an error says nothing about any object's
+    /// content.
+    pub fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Denied(failure) | Self::Unavailable(failure) | Self::ObjectFailed(failure) => {
+                Some(failure)
+            }
+            _ => None,
+        }
+    }
+
     /// Converts the error of a request for `key`.
     pub fn from_request(error: object_store::Error, key: &Path) -> Self {
         use object_store::Error;
@@ -63,13 +133,13 @@ impl BucketError {
         match error {
             Error::NotFound { .. } if !is_bucket_missing(&error) => Self::NotFound,
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                Self::Denied(describe(&error, key))
+                Self::Denied(Failure::of_request(&error, key))
             }
-            _ if is_archived(&error) => Self::Denied(describe(&error, key)),
+            _ if is_archived(&error) => Self::Denied(Failure::of_request(&error, key)),
             Error::Generic { .. } if format_error_chain(&error).contains(MISSING_KEY_CODE) => {
                 Self::NotFound
             }
-            _ => Self::Unavailable(describe(&error, key)),
+            _ => Self::Unavailable(Failure::of_request(&error, key)),
         }
     }
 

@@ -9,6 +9,7 @@ use server::config::{Config, Environment, LoadedConfig, Resources, raise_descrip
 use server::{admin_access, telemetry};
 
 use super::{Cli, Command, ConfigCommand, manuals};
+use crate::commands::failed_objects::failed_key;
 use crate::commands::output::{eprint_line, format_error, print};
 #[cfg(feature = "client")]
 use crate::commands::try_out;
@@ -25,6 +26,12 @@ pub fn main() -> ExitCode {
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             eprint_line(format!("holdfast: {}", format_error(&error)));
+            if let Some(key) = failed_key(&error) {
+                eprint_line(format!(
+                    "The failed request was for: {}",
+                    key.escape_debug()
+                ));
+            }
             ExitCode::FAILURE
         }
     }

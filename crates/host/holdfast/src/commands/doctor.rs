@@ -12,6 +12,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use clap::ArgMatches;
 use tokio::runtime::Handle;
 
+use super::failed_objects::describe_deferred;
 use super::local_host::LocalHost;
 use super::output::format_error;
 use super::storage_checks::check_sqlite_file;
@@ -53,6 +54,9 @@ const CHAIN_LAG_WARNING_SECONDS: u64 = 60 * 60;
 
 /// The count of the spaces that await a restore stops here, so that it ends within [`TIMEOUT`].
 const MAX_COUNTED_SPACES: u64 = 1_000_000;
+
+/// The most failing objects that a finding names.
+const MAX_LISTED_OBJECTS: usize = 5;
 
 /// The result of a check that was completed.
 enum Finding {
@@ -615,6 +619,13 @@ impl Storage {
                 bail!(
                     "the database is older than the bucket: start the host, which recovers from the bucket"
                 );
+            }
+            let deferred = database
+                .store()
+                .deferred_objects(MAX_LISTED_OBJECTS)
+                .await?;
+            if !deferred.is_empty() {
+                bail!("{}", describe_deferred(&deferred));
             }
             if let Some(text) = self.background_restore(database.store()).await? {
                 return Ok(Finding::Warn(text));

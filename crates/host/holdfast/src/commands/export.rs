@@ -145,7 +145,8 @@ async fn write_archive<W: Write>(
         // The bucket is opened only if the space has files.
         let files = if archive.has_file_references() {
             let opened = CommandBucket::open(config).await?;
-            let added = archive.add_files(&opened.bucket, space, writer).await;
+            let bucket = opened.bucket.for_bulk_jobs();
+            let added = archive.add_files(&bucket, space, writer).await;
             opened.close().await;
             added?
         } else {

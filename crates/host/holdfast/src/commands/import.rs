@@ -198,6 +198,8 @@ async fn upload(
     archive: &mut CheckedArchive,
     bucket: &HostBucket,
 ) -> Result<Vec<(ContentId, ImportStats)>> {
-    let uploaded = archive.import(bucket, random()?, unix_seconds()).await?;
+    let uploaded = archive
+        .import(&bucket.for_bulk_jobs(), random()?, unix_seconds())
+        .await?;
     Ok(uploaded.into_iter().collect())
 }

@@ -10,6 +10,7 @@ pub mod config;
 pub mod doctor;
 pub mod explain;
 pub mod export;
+pub(crate) mod failed_objects;
 pub mod health;
 pub mod import;
 pub mod key;

@@ -1,9 +1,10 @@
 //! `holdfast restore`: rebuilds a lost or outdated database from the bucket.
 
 use anyhow::{Context, Result, bail, ensure};
-use backup::{MigrationReport, RestoreProgress, RestoreStatus};
+use backup::{FailedObjects, MigrationReport, RestoreProgress, RestoreStatus};
 use clap::Args;
 
+use super::failed_objects::{self, describe_failed};
 use super::output::{eprint_line, print_line};
 use super::storage_checks::{check_sqlite_file, describe_strays, find_strays_with_progress};
 use server::config::{Config, ConfigArgs};
@@ -107,6 +108,7 @@ async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress
          background, requested ones first.",
     )?;
 
+    print_failed(&restored.failed)?;
     if restored.unreadable > 0 {
         bail!(
             "cannot read {} in the bucket: upgrade Holdfast, or recover the damaged objects from a \
@@ -114,6 +116,13 @@ async fn restore(args: &RestoreArgs, config: &Config, progress: &RestoreProgress
             plural(restored.unreadable, "document")
         );
     }
+    ensure!(
+        restored.failed.count == 0,
+        "the restore is incomplete without the {} listed above. Only their tenants wait, and a \
+         running host keeps trying. {}",
+        plural(restored.failed.count, "object"),
+        failed_objects::REMEDY
+    );
     Ok(())
 }
 
@@ -160,6 +169,7 @@ async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<()> {
         }
     }
 
+    print_failed(&found.failed)?;
     if found.unreadable_documents + found.unreadable_segments + found.damaged_files > 0 {
         bail!(
             "a restore could not read {}, {} and {}: run `holdfast verify` with the host's database",
@@ -167,6 +177,19 @@ async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<()> {
             plural(found.unreadable_segments, "segment"),
             plural(found.damaged_files, "file"),
         );
+    }
+    ensure!(
+        found.failed.count == 0,
+        "a restore would be incomplete without the {} listed above. {}",
+        plural(found.failed.count, "object"),
+        failed_objects::REMEDY
+    );
+    Ok(())
+}
+
+fn print_failed(failed: &FailedObjects) -> Result<()> {
+    for line in describe_failed(failed) {
+        print_line(line)?;
     }
     Ok(())
 }

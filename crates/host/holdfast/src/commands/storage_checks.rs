@@ -46,6 +46,7 @@ pub(super) async fn find_strays_with_progress(
     let opened = CommandBucket::open(config).await?;
     let strays = opened
         .bucket
+        .for_bulk_jobs()
         .find_strays_with_progress(StrayScope::Bucket, progress)
         .await;
     opened.close().await;

@@ -115,6 +115,14 @@ impl ProcessState {
                 "database rollback detected: the database was older than the bucket, so spaces are \
                  being restored from it; repeat any recent bucket pause"
             );
+            if restored.failed.count > 0 {
+                tracing::error!(
+                    objects = restored.failed.count,
+                    cause = restored.failed.listed.first().map(|object| &object.cause),
+                    "the bucket fails to read some objects, so their tenants' restores are deferred; \
+                     `holdfast doctor` prints their keys"
+                );
+            }
         }
         if let Start::AfterRollback { was_paused: true } = self.start {
             store.set_paused(true).await?;

@@ -30,7 +30,7 @@ pub enum StorageError {
     #[error(transparent)]
     HostKey(#[from] HostKeyError),
     /// The check for a database rollback failed, or the recovery from one.
-    #[error("the database could not be reconciled with the bucket: {0:#}")]
+    #[error("the database could not be reconciled with the bucket: {0:#}{remedy}", remedy = recovery_remedy(.0))]
     Recovery(anyhow::Error),
     /// The database and the bucket do not belong together.
     #[error(transparent)]
@@ -133,6 +133,17 @@ impl StorageError {
     }
 }
 
+/// Says how to find a failing object, because the log may not contain its key.
+fn recovery_remedy(error: &anyhow::Error) -> &'static str {
+    match error.downcast_ref() {
+        Some(RestoreError::Bucket(BucketError::ObjectFailed(_))) => {
+            ". The object holds an operator's decision. `holdfast restore --dry-run` prints its key; \
+             see \"An object cannot be read\" in docs/operations/restore.md"
+        }
+        _ => "",
+    }
+}
+
 pub(crate) fn is_store_outage(error: &StoreError) -> bool {
     matches!(
         error,
@@ -141,5 +152,8 @@ pub(crate) fn is_store_outage(error: &StoreError) -> bool {
 }
 
 fn is_bucket_outage(error: &BucketError) -> bool {
-    matches!(error, BucketError::Unavailable(_))
+    matches!(
+        error,
+        BucketError::Unavailable(_) | BucketError::ObjectFailed(_)
+    )
 }

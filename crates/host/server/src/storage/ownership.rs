@@ -271,7 +271,7 @@ pub fn inspect<'a>(
 ) -> BoxFuture<'a, Result<(), StorageError>> {
     Box::pin(async move {
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, bucket.get_owner()).await;
-        answer.map_err(|_| BucketError::Unavailable("a request timed out".to_owned()))??;
+        answer.map_err(|_| BucketError::Unavailable("a request timed out".into()))??;
         let found = Ownership::read(Some(database), Some(bucket)).await?;
         let patience = 2 * u32::from(database.is_shared()) * config.lease_ttl;
         if let Err(error) = guard.verify(patience).await {

@@ -46,7 +46,7 @@ async fn restore_into(
     progress: RestoreProgress,
 ) -> Result<RestoreSummary> {
     ensure_no_workers(database).await?;
-    let bucket = open_bucket(config).await?;
+    let bucket = open_bucket(config).await?.for_bulk_jobs();
     if bucket.is_empty().await? {
         bail!("the bucket is empty, so there is nothing to restore; check the bucket settings");
     }
@@ -82,7 +82,7 @@ pub async fn rehearse(config: &Config, progress: &RestoreProgress) -> Result<Reh
     }
     let opened = CommandBucket::open(config).await?;
     let rehearsal = async {
-        let bucket = &opened.bucket;
+        let bucket = &opened.bucket.for_bulk_jobs();
         let found = Ownership::read(None, Some(bucket)).await?;
         let owner = found.existing_data();
         if !owner.has_data {
@@ -106,6 +106,7 @@ pub fn recover<'a>(
     bucket: &'a HostBucket,
 ) -> BoxFuture<'a, Result<Option<RestoreSummary>>> {
     Box::pin(async move {
+        let bucket = &bucket.for_bulk_jobs();
         let ledgers = LedgerScope::OfChangedSubscriptions;
         let restore = prepare(
             config,

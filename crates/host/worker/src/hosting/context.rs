@@ -67,7 +67,8 @@ impl HostingContext {
     pub(super) async fn expiry_cutoff(&self) -> Result<Option<u64>, StoreError> {
         let now = self.retention.read().await?.trusted();
         let are_known = self.read(are_references_known(&self.store, now)).await?;
-        Ok(are_known.then_some(now))
+        let may_be_hidden = self.read(self.store.may_deferrals_hide_references());
+        Ok((are_known && !may_be_hidden.await?).then_some(now))
     }
 
     /// Awaits `operation` and reports its result to the outage monitor. The hosting store has no

@@ -338,6 +338,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> 
 
     let restorer = Arc::new(Restorer {
         store: common.store.clone(),
+        bucket: common.bucket.for_bulk_jobs(),
         leases: common.leases.clone(),
         router: sync.router.clone(),
         scrubs: queues.scrub.spaces(),
@@ -348,6 +349,7 @@ fn start_repair(runner: &Runner, common: &CommonHandles, sync: &SyncHandles) -> 
 
     let scrubber = Scrubber {
         repairer,
+        bucket: common.bucket.for_bulk_jobs(),
         interval: config.scrub_interval,
         bytes_per_second: config.scrub_rate,
         pause: common.pause.clone(),

@@ -49,6 +49,8 @@ pub(super) enum CheckOutcome {
     Repaired,
     /// Something is wrong that neither the database nor the bucket can correct.
     Damaged,
+    /// The bucket failed to read some objects, and the others are intact.
+    Unreadable,
     /// The check could not finish because of a database or bucket error, and will be repeated.
     Failed,
 }
@@ -80,6 +82,7 @@ impl Repairer {
             CheckOutcome::Skipped => "skipped",
             CheckOutcome::Repaired => "repaired",
             CheckOutcome::Damaged => "damaged",
+            CheckOutcome::Unreadable => "unreadable",
             CheckOutcome::Failed => "error",
         };
         self.results.with_label_values(&[label]).inc();

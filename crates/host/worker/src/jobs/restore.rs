@@ -1,11 +1,13 @@
 //! Restores spaces from the bucket before a peer asks for them, most recently written first.
+//! Also retries the deferred spaces, whose objects the bucket has failed to read.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup::{HostBucket, merge_deferred_space};
 use jobs::{Error, Job, Next, Queue};
 use minca_record::content_id::ContentId;
-use store::{Lease, Store, StoreError};
+use store::{DeferredPart, Lease, Store, StoreError};
 
 use super::scan::{ScanResult, SpaceJob};
 use crate::connection::RouterHandle;
@@ -16,6 +18,7 @@ use crate::space::{DisconnectCause, RestoreOutcome};
 /// space's task does the work, and logs the cause of a failure.
 pub(super) struct Restorer {
     pub(super) store: Arc<Store>,
+    pub(super) bucket: HostBucket,
     pub(super) leases: LeaseWatch,
     pub(super) router: RouterHandle,
     /// The scrub job's queue. A space cannot be scrubbed while it needs a restore, so the space is
@@ -33,7 +36,9 @@ impl SpaceJob for Restorer {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        self.store.spaces_to_restore(lease.shard, limit).await
+        let mut spaces = self.store.spaces_to_restore(lease.shard, limit).await?;
+        spaces.extend(self.store.deferred_spaces(lease.shard, limit).await?);
+        Ok(spaces)
     }
 
     /// Always true, because `run` itself checks whether the space needs a restore.
@@ -41,9 +46,19 @@ impl SpaceJob for Restorer {
         Ok(true)
     }
 
-    async fn run(&self, _: &Lease, space: ContentId) -> Result<Next, Error> {
+    async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
+        let deferred = self.store.deferred_space(&space).await?;
+        let deferred = deferred.map(|deferred| deferred.part);
+        if deferred == Some(DeferredPart::Metadata) {
+            merge_deferred_space(&self.store, &self.bucket, lease, &space).await?;
+            tracing::info!("merged the metadata of a deferred space");
+        }
+
         let row = self.store.kept_space(&space).await?;
         if !row.is_some_and(|row| row.needs_restore) {
+            if deferred.is_some() {
+                self.store.end_space_deferral(&space).await?;
+            }
             // The space's task normally triggers the scrub after a restore. It fails to do so if
             // the space closes just as the restore commits, so trigger the scrub here as well.
             self.scrubs.trigger(space);

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use backup::{
-    CompletedChecks, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition, ScrubReport,
-    ScrubThrottle, UnknownSpaceOutcome, listed_spaces, resolve_unknown_space, survey_space,
+    CompletedChecks, HostBucket, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition,
+    ScrubReport, ScrubThrottle, UnknownSpaceOutcome, listed_spaces, resolve_unknown_space,
+    survey_space,
 };
 use futures::{StreamExt, TryStreamExt};
 use jobs::{Error, Job, Next, Queue, Runner};
@@ -56,6 +57,8 @@ const LISTING_PAGE_SIZE: usize = 1_000;
 /// The scrub job.
 pub(super) struct Scrubber {
     pub(super) repairer: Arc<Repairer>,
+    /// The handle for the scrub's reads. Repairs use the repairer's, whose requests do not wait.
+    pub(super) bucket: HostBucket,
     pub(super) pause: Arc<Pause>,
     /// How often each space is scrubbed.
     pub(super) interval: Duration,
@@ -193,12 +196,7 @@ impl Scrubber {
     /// Lists the bucket to find spaces of this worker's shards that the database lacks, and
     /// restores or deletes each of them.
     async fn scrub_listing(self: Arc<Self>, (): ()) -> Result<Next, Error> {
-        let Repairer {
-            store,
-            bucket,
-            leases,
-            ..
-        } = &*self.repairer;
+        let Repairer { store, leases, .. } = &*self.repairer;
         self.pause.resumed().await;
         let times = self.times().await?;
         if times.now == times.requested_at {
@@ -211,7 +209,7 @@ impl Scrubber {
             .map(|shard| (shard, 0))
             .collect();
 
-        let mut pages = listed_spaces(bucket).try_chunks(LISTING_PAGE_SIZE);
+        let mut pages = listed_spaces(&self.bucket).try_chunks(LISTING_PAGE_SIZE);
         loop {
             let Some(page) = self.pause.unless_paused(pages.next()).await else {
                 return Ok(Next::Continue);
@@ -222,7 +220,10 @@ impl Scrubber {
             page.sort_unstable();
             page.dedup();
             for space in store.unknown_spaces(&page).await? {
-                if let Err(error) = self.restore_or_delete(space, times).await {
+                // The restore job retries a deferred space, and reports its failure.
+                if store.deferred_space(&space).await?.is_some() {
+                    *unknown.entry(store.shard_of(&space)).or_default() += 1;
+                } else if let Err(error) = self.restore_or_delete(space, times).await {
                     tracing::error!(%error, "the bucket has a space that the database lacks, and it cannot be restored");
                     self.repairer.count(CheckOutcome::Damaged);
                     *unknown.entry(store.shard_of(&space)).or_default() += 1;
@@ -243,7 +244,6 @@ impl Scrubber {
     async fn restore_or_delete(&self, space: ContentId, times: ScrubTimes) -> Result<(), Error> {
         let Repairer {
             store,
-            bucket,
             leases,
             queues,
             ..
@@ -251,7 +251,7 @@ impl Scrubber {
         let Some(lease) = leases.for_space(&space) else {
             return Ok(());
         };
-        match resolve_unknown_space(store, bucket, &lease, space).await? {
+        match resolve_unknown_space(store, &self.bucket, &lease, space).await? {
             UnknownSpaceOutcome::Unchanged => {}
             UnknownSpaceOutcome::Unreadable => {
                 return Err("its metadata or a writer marker is unreadable".into());
@@ -348,7 +348,8 @@ impl Scrubber {
         row: &KeptSpace,
         times: ScrubTimes,
     ) -> Result<Option<CompletedChecks>, StoreError> {
-        let Repairer { store, bucket, .. } = &*self.repairer;
+        let store = &self.repairer.store;
+        let bucket = &self.bucket;
         let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
         let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
         let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
@@ -376,12 +377,7 @@ impl Scrubber {
         mut cursor: ScrubCursor,
     ) -> Result<Next, Error> {
         let repairer = &*self.repairer;
-        let Repairer {
-            store,
-            bucket,
-            queues,
-            ..
-        } = repairer;
+        let Repairer { store, queues, .. } = repairer;
         if cursor.position() == ScrubPosition::Metadata
             && store.pending_metadata_backup(&space).await?.is_some()
         {
@@ -399,7 +395,7 @@ impl Scrubber {
                 .saturating_mul(SLICE_SECONDS)
                 .min(MAX_SLICE_BYTES),
         };
-        let scrubber = backup::Scrubber::new(store, bucket, &space, throttle);
+        let scrubber = backup::Scrubber::new(store, &self.bucket, &space, throttle);
         let slice = scrubber
             .after_survey(cursor.checked())
             .slice(cursor.position());
@@ -435,12 +431,19 @@ impl Scrubber {
                 .drop_orphans(&report.orphaned_files)
                 .await?;
         }
+        let has_damage = cursor.has_damage();
         let end = cursor.finish();
         if !store.finish_scrub(lease, &space, started_at, &end).await? {
             return Ok(Next::Continue);
         }
 
-        if end.is_damaged {
+        if end.is_damaged && !has_damage {
+            tracing::error!(
+                "the bucket fails to read some objects of a space, so they were not checked; \
+                 `holdfast verify` prints their keys and the cause"
+            );
+            repairer.count(CheckOutcome::Unreadable);
+        } else if end.is_damaged {
             tracing::error!(
                 "a space has damage that neither the database nor the bucket can repair; devices resend \
                  what they have. Run `holdfast verify` for details"

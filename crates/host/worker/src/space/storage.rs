@@ -177,6 +177,9 @@ impl SpaceStorage {
             }
         };
 
+        if size.is_deferred {
+            return Err(Close::CouldNotOpen.into());
+        }
         if size.is_damaged {
             self.report(space, Damage::MissingRows);
             return Err(Rejection::NotOwner);

@@ -177,7 +177,10 @@ async fn restore(
         .find(|path| path.to_str().unwrap().contains(&deleted.id().to_string()));
     assert_eq!(leftover, None);
     let bucket = HostBucket::new(objects(folder).await, "").unwrap();
-    let listed: Vec<SpaceMetadata> = bucket.list_metadata().try_collect().await.unwrap();
+    let listed = bucket
+        .list_metadata()
+        .map_ok(|listed| listed.into_valid().unwrap());
+    let listed: Vec<SpaceMetadata> = listed.try_collect().await.unwrap();
     let spaces: Vec<ContentId> = listed.iter().map(|metadata| metadata.space).collect();
     assert_eq!(spaces, [kept.id()]);
     let lost = listed.into_iter().map(|metadata| BackedUpSpace {

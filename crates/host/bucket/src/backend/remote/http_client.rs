@@ -1,5 +1,7 @@
 //! The HTTP client for remote buckets: timeouts, retries and TLS trust.
 
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -7,11 +9,13 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
 };
 use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::content_md5::ContentMd5;
 use super::hedging::HedgingClient;
+use super::pacing::{PacedClient, Pacer};
 use super::secret::Reloader;
 use super::{OpenError, Secret, listing};
 
@@ -28,7 +32,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 /// contains `SlowDown`. Each delay is random, between the initial backoff and twice the previous
 /// delay. Throttling (503 on S3 and Azure, 429 on Google) therefore slows each request
 /// independently. `Retry-After` is ignored. Connection failures are retried too, as are timeouts of
-/// idempotent requests.
+/// idempotent requests. A bulk job waits longer for a throttled request; see [`PacedClient`].
 pub(super) fn retry_config() -> RetryConfig {
     RetryConfig {
         backoff: BackoffConfig {
@@ -47,10 +51,17 @@ pub(super) fn client_options(allow_http: bool) -> ClientOptions {
         .with_allow_http(allow_http)
 }
 
+/// Whether a client allows plain HTTP, and its connect timeout. `object_store` overrides these two
+/// options for instance metadata services.
+type ClientKey = (bool, Duration);
+
 /// Gives `object_store` HTTP clients that follow the [`outbound`] policy and filter listings.
-#[derive(Debug)]
+/// Clones share their connections.
+#[derive(Clone, Debug)]
 pub(super) struct Connector {
     certificates: Option<Secret>,
+    clients: Arc<Mutex<HashMap<ClientKey, HttpClient>>>,
+    pacer: Option<Arc<Pacer>>,
 }
 
 impl Connector {
@@ -59,20 +70,28 @@ impl Connector {
         if let Some(pem) = &certificates {
             parse_certificates(pem.initial())?;
         }
-        Ok(Self { certificates })
+        Ok(Self {
+            certificates,
+            clients: Arc::default(),
+            pacer: None,
+        })
     }
-}
 
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // `object_store` overrides these two options for instance metadata services.
-        let allow_http = options
-            .get_config_value(&ClientConfigKey::AllowHttp)
-            .is_some_and(|value| value == "true");
-        let connect_timeout = options
-            .get_config_value(&ClientConfigKey::ConnectTimeout)
-            .and_then(|value| value.strip_suffix('s')?.parse().ok())
-            .map_or(CONNECT_TIMEOUT, Duration::from_secs);
+    /// Returns a connector whose clients share one [`Pacer`].
+    pub(super) fn paced(&self) -> Self {
+        Self {
+            pacer: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    fn shared_client(&self, key: ClientKey) -> Result<HttpClient, OpenError> {
+        let mut clients = self.clients.lock();
+        if let Some(client) = clients.get(&key) {
+            return Ok(client.clone());
+        }
+
+        let (allow_http, connect_timeout) = key;
         let client = Reloader::new(&self.certificates, move |pems| {
             let roots = pems
                 .first()
@@ -86,13 +105,44 @@ impl HttpConnector for Connector {
                 .build()
                 .map(HttpClient::new)
                 .map_err(|error| OpenError::InvalidConfig(outbound::describe(&error)))
-        });
-        client
-            .map(|client| HttpClient::new(HedgingClient(ContentMd5::new(client))))
-            .map_err(|error| object_store::Error::Generic {
-                store: "HTTP client",
-                source: error.into(),
-            })
+        })?;
+
+        let client = HttpClient::new(HedgingClient(ContentMd5::new(client)));
+        clients.insert(key, client.clone());
+        Ok(client)
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let allow_http = options
+            .get_config_value(&ClientConfigKey::AllowHttp)
+            .is_some_and(|value| value == "true");
+        let connect_timeout = options
+            .get_config_value(&ClientConfigKey::ConnectTimeout)
+            .and_then(|value| value.strip_suffix('s')?.parse().ok())
+            .map_or(CONNECT_TIMEOUT, Duration::from_secs);
+        let client = self.shared_client((allow_http, connect_timeout));
+        let client = client.map_err(|error| object_store::Error::Generic {
+            store: "HTTP client",
+            source: error.into(),
+        })?;
+
+        Ok(match &self.pacer {
+            Some(pacer) => HttpClient::new(PacedClient::new(Shared(client), Arc::clone(pacer))),
+            None => client,
+        })
+    }
+}
+
+/// Lets another service wrap a finished client.
+#[derive(Debug)]
+struct Shared(HttpClient);
+
+#[async_trait]
+impl HttpService for Shared {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        self.0.execute(request).await
     }
 }
 

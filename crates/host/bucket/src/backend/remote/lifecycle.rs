@@ -229,7 +229,13 @@ impl RemoteBucket {
         else {
             return Err("only S3 is supported".into());
         };
-        let s3 = self.open_s3(region.as_deref(), *addressing, key.as_ref())?;
+        let connector = Connector::new(self.certificates.clone())?;
+        let s3 = self.open_s3(
+            connector.clone(),
+            region.as_deref(),
+            *addressing,
+            key.as_ref(),
+        )?;
         let mut request = HttpRequest::new(HttpRequestBody::empty());
         let root = Path::default();
         let query = SignedUrlOptions::new().with_query([(name, "")]);
@@ -240,8 +246,7 @@ impl RemoteBucket {
             &query,
         );
         *request.uri_mut() = url.await?.as_str().parse()?;
-        let client =
-            Connector::new(self.certificates.clone())?.connect(&client_options(self.allow_http))?;
+        let client = connector.connect(&client_options(self.allow_http))?;
         let response = client.execute(request).await?;
         match response.status().as_u16() {
             200 => Ok(String::from_utf8(

@@ -7,6 +7,7 @@ mod http_client;
 mod lifecycle;
 mod listing;
 mod open;
+mod pacing;
 mod secret;
 
 pub use address::{AddressError, BucketAddress, CloudProvider, Endpoint, EndpointError};

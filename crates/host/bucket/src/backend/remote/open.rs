@@ -11,39 +11,55 @@ use super::http_client::Connector;
 use super::secret::{Provider, Reloader};
 use super::{Addressing, OpenError, ProviderConfig, RemoteBucket, Secret, http_client};
 use crate::backend::ObjectBackend;
+use crate::client::Bucket;
 use crate::error::format_error_chain;
 
 impl RemoteBucket {
+    /// Builds the client without sending a request.
+    pub fn open(&self) -> Result<Bucket, OpenError> {
+        let connector = Connector::new(self.certificates.clone())?;
+        let bulk = self.open_store_with(connector.paced())?;
+        let bucket = Bucket::new(self.open_store_with(connector)?, &self.prefix)?;
+        Ok(bucket.with_bulk_store(bulk))
+    }
+
     /// Builds a client for the entire bucket, ignoring the prefix.
     pub fn open_store(&self) -> Result<Arc<dyn ObjectBackend>, OpenError> {
+        self.open_store_with(Connector::new(self.certificates.clone())?)
+    }
+
+    fn open_store_with(&self, connector: Connector) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         match &self.provider {
             ProviderConfig::S3 {
                 region,
                 addressing,
                 key,
             } => Ok(Arc::new(self.open_s3(
+                connector,
                 region.as_deref(),
                 *addressing,
                 key.as_ref(),
             )?)),
             ProviderConfig::Google { service_account } => {
-                self.open_google(service_account.as_ref())
+                self.open_google(connector, service_account.as_ref())
             }
             ProviderConfig::Azure { account, key } => {
-                self.open_azure(account.as_ref().map(Secret::initial), key.as_ref())
+                let account = account.as_ref().map(Secret::initial);
+                self.open_azure(connector, account, key.as_ref())
             }
         }
     }
 
     pub(super) fn open_s3(
         &self,
+        connector: Connector,
         region: Option<&str>,
         addressing: Addressing,
         key: Option<&(Secret, Secret)>,
     ) -> Result<AmazonS3, OpenError> {
         let mut builder = AmazonS3Builder::from_env()
             .with_client_options(http_client::client_options(self.allow_http))
-            .with_http_connector(Connector::new(self.certificates.clone())?)
+            .with_http_connector(connector)
             .with_retry(http_client::retry_config())
             .with_bucket_name(&self.name)
             .with_virtual_hosted_style_request(addressing == Addressing::VirtualHosted);
@@ -81,6 +97,7 @@ impl RemoteBucket {
 
     fn open_google(
         &self,
+        connector: Connector,
         service_account: Option<&Secret>,
     ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         // The builder fails if it is given two keys, so the environment is only a fallback.
@@ -90,7 +107,7 @@ impl RemoteBucket {
         };
         let mut builder = builder
             .with_client_options(http_client::client_options(self.allow_http))
-            .with_http_connector(Connector::new(self.certificates.clone())?)
+            .with_http_connector(connector)
             .with_retry(http_client::retry_config())
             .with_bucket_name(&self.name);
         if let Some(endpoint) = &self.endpoint {
@@ -135,12 +152,13 @@ impl RemoteBucket {
 
     fn open_azure(
         &self,
+        connector: Connector,
         account: Option<&str>,
         key: Option<&Secret>,
     ) -> Result<Arc<dyn ObjectBackend>, OpenError> {
         let mut builder = MicrosoftAzureBuilder::from_env()
             .with_client_options(http_client::client_options(self.allow_http))
-            .with_http_connector(Connector::new(self.certificates.clone())?)
+            .with_http_connector(connector)
             .with_retry(http_client::retry_config())
             .with_container_name(&self.name);
         if let Some(account) = account {

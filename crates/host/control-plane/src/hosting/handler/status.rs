@@ -123,7 +123,9 @@ impl Handler {
         id: &SubscriptionId,
         revision: Option<u64>,
     ) -> Result<bool, StoreError> {
-        if self.limits.may_read_backup() {
+        if self.service.store.is_subscription_deferred(id).await? {
+            Ok(false)
+        } else if self.limits.may_read_backup() {
             self.service.is_current(id, revision).await
         } else {
             self.service.is_database_current().await

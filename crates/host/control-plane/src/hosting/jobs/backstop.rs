@@ -3,13 +3,16 @@
 //!
 //! The restore has trusted listings, and an automatic recovery has skipped most ledgers. The
 //! backstop merges what they missed. Nothing is swept, and no notice is given, until it has ended.
+//!
+//! A record whose backup the bucket fails to read is deferred, and a second job merges it later
+//! (docs/decisions/0058).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use backup::{RecordMode, RecordPass};
 use jobs::{Error, Job, Next, Queue, Runner};
-use store::{BACKSTOP_PROGRESS, RecordKind};
+use store::{BACKSTOP_PROGRESS, RecordKey, RecordKind};
 
 use super::review;
 use crate::hosting::service::SubscriptionService;
@@ -17,7 +20,10 @@ use crate::hosting::service::SubscriptionService;
 /// The backstop logs its progress whenever it has compared this many further rows.
 const ROWS_PER_REPORT: u64 = 5_000;
 
-/// Spawns the backstop's job. `reviews` is the queue of the review job, if the host has one.
+/// The longest delay between two attempts to merge a deferred record.
+const MAX_DEFERRED_DELAY: Duration = Duration::from_secs(60);
+
+/// Spawns the jobs of the backstop and of the deferred records. `reviews` is the queue of the review job, if the host has one.
 pub(super) fn spawn(
     runner: &Runner,
     service: &Arc<SubscriptionService>,
@@ -39,11 +45,38 @@ pub(super) fn spawn(
         }
         Ok(Next::After(service.review_interval))
     });
+    spawn_deferred(runner, service);
+}
+
+fn spawn_deferred(runner: &Runner, service: &Arc<SubscriptionService>) {
+    let records = Queue::default();
+    let job = Job::new("deferred_record")
+        .concurrency(16)
+        .backoff(Duration::from_secs(5), MAX_DEFERRED_DELAY);
+    runner.spawn(
+        job,
+        &records,
+        Arc::clone(service),
+        |service, key| async move {
+            Box::pin(service.merge_deferred(&key)).await?;
+            Ok(Next::Done)
+        },
+    );
+
+    let scans = Queue::default();
+    scans.trigger(());
+    let context = (Arc::clone(service), records);
+    let job = Job::new("deferred_record_scan");
+    runner.spawn(job, &scans, context, |(service, records), ()| async move {
+        let find = |limit| service.store.deferred_records(limit);
+        Ok(records.refill(service.review_interval, find).await?)
+    });
 }
 
 impl SubscriptionService {
     /// Merges the next page of host records, if a restore has left a backstop to run. Returns
-    /// whether more pages remain. A record whose backup is damaged is logged and passed over.
+    /// whether more pages remain. A record whose backup is damaged is logged and passed over, and one
+    /// whose backup fails is deferred.
     ///
     /// # Errors
     /// The database or the bucket failed. The next call resumes from the saved cursor.
@@ -61,7 +94,7 @@ impl SubscriptionService {
         let mut pass = held.unwrap_or_else(|| serde_json::from_str(&saved).unwrap_or_default());
 
         let policy = self.policy();
-        let backups = self.backups();
+        let backups = self.bulk_backups();
         let records = backups.records(&policy).await?;
         let rows_before = pass.rows();
         let merged_before = pass.total(|counts| counts.repaired);
@@ -71,12 +104,10 @@ impl SubscriptionService {
             backups.announce_merge().await;
         }
         let has_more = result?;
-        // No retry reads an object that a working bucket refuses, so that object counts as damaged.
-        if let Some(error) = pass.take_failure()
-            && !(error.is_denial() && backups.is_bucket_working().await)
-        {
+        if let Some(error) = pass.take_failure() {
             return Err(error.into());
         }
+        records.defer(&pass.take_failed_records()).await?;
 
         if has_more {
             if pass.rows() / ROWS_PER_REPORT > rows_before / ROWS_PER_REPORT {
@@ -115,5 +146,17 @@ impl SubscriptionService {
             );
         }
         Ok(false)
+    }
+
+    /// Merges a host record that a restore or the backstop has deferred.
+    ///
+    /// # Errors
+    /// The record's object still fails, or the database or the bucket failed.
+    pub async fn merge_deferred(&self, key: &RecordKey) -> Result<(), Error> {
+        let policy = self.policy();
+        let backups = self.bulk_backups();
+        backups.records(&policy).await?.merge_deferred(key).await?;
+        backups.announce_merge().await;
+        Ok(())
     }
 }

@@ -50,8 +50,7 @@ pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
 
 impl SubscriptionService {
     /// Checks and repairs the next page of host records, if a scrub is due or in progress. Returns
-    /// whether more pages remain. A record whose check fails counts as damaged, and the scrub
-    /// continues.
+    /// whether more pages remain. The scrub continues after a record whose check fails.
     ///
     /// # Errors
     /// The database or the whole bucket is unavailable. The next call repeats the page.
@@ -76,15 +75,20 @@ impl SubscriptionService {
         };
         let policy = self.policy();
         let before = results(&state.pass);
-        let backups = self.backups();
+        let failed_before = state.pass.total(|counts| counts.failed);
+        let backups = self.bulk_backups();
         let records = backups.records(&policy).await?;
         let has_more = Box::pin(state.pass.next_page(&records, RecordMode::Repair)).await?;
         if let Some(error) = state.pass.take_failure()
-            && !backups.is_bucket_working().await
+            && !self.backups().is_bucket_working().await
         {
             return Err(error.into());
         }
 
+        // The pass has logged each failure, and the next scrub reads the records again.
+        state.pass.take_failed_records();
+        let failed = state.pass.total(|counts| counts.failed);
+        self.report_failed_checks(failed - failed_before);
         let (repaired, damaged) = results(&state.pass);
         self.report_scrub(repaired - before.0, damaged - before.1)
             .await;
@@ -102,7 +106,7 @@ impl SubscriptionService {
         // the bucket, so an operator's `bucket pause` need not wait for that search.
         drop(permit);
         let misnamed = self
-            .bucket
+            .bulk_bucket
             .find_strays(StrayScope::Host)
             .await?
             .misnamed
@@ -116,7 +120,7 @@ impl SubscriptionService {
         let result = RecordScrub {
             started_at,
             repaired,
-            damaged: damaged + misnamed,
+            damaged: damaged + failed + misnamed,
         };
         store.set_record_scrub(result).await?;
         store.set_host_property(STATE_PROPERTY, None).await?;
@@ -163,6 +167,19 @@ impl SubscriptionService {
         Ok(last
             .is_none_or(|last| last.started_at <= requested_at)
             .then_some(requested_at))
+    }
+
+    fn report_failed_checks(&self, failed: u64) {
+        if failed == 0 {
+            return;
+        }
+        if let Some(counter) = &self.scrub_counter {
+            counter.with_label_values(&["unreadable"]).inc_by(failed);
+        }
+        tracing::error!(
+            failed,
+            "the bucket fails the requests for some host records; `holdfast verify` prints their keys"
+        );
     }
 
     async fn report_scrub(&self, repaired: u64, damaged: u64) {

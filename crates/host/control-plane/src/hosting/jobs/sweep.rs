@@ -69,7 +69,7 @@ impl Sweep<'_> {
         Sweep {
             store: &service.store,
             control: &service.control,
-            bucket: &service.bucket,
+            bucket: &service.bulk_bucket,
             secret: &service.secret,
             policy: &service.policy,
             clock: service.clock,
@@ -243,6 +243,11 @@ impl Sweep<'_> {
         pending: &PendingPayments,
         report: &mut SweepReport,
     ) -> Result<(), Error> {
+        // The reviews of a deferred subscription do not withdraw its outdated notices.
+        if self.store.is_subscription_deferred(id).await? {
+            report.held_back = true;
+            return Ok(());
+        }
         if let Err(error) = self.backups.merge_backup(id).await {
             tracing::warn!(%error, "keeping a subscription's data until its backup can be read");
             report.held_back = true;

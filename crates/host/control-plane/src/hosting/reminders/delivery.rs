@@ -219,6 +219,15 @@ impl Reminders<'_> {
         let recipient = Recipient::open(&id, &sealed, self.secret)
             .ok_or("a reminder address in the database is damaged or has a newer format")?;
 
+        // A deferred subscription's notices may be outdated.
+        if self
+            .store
+            .is_subscription_deferred(&recipient.subscription)
+            .await?
+        {
+            return Ok(false);
+        }
+
         // Review the subscription first, so that the mail states current deletion dates. The review
         // also postpones a deletion if this mail would otherwise warn of it too late.
         let clocks = self.time.read_clocks().await?;

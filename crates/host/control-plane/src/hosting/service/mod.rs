@@ -75,6 +75,8 @@ pub struct SubscriptionService {
     pub(super) store: Arc<Store>,
     pub(super) control: Control,
     pub(super) bucket: HostBucket,
+    /// The same bucket for the jobs that read all host records.
+    pub(super) bulk_bucket: HostBucket,
     pub(super) mailer: Option<Arc<Mailer>>,
     /// The payment provider, and the host's DID, which marks this host's payments at the provider.
     pub(super) payments: Option<(Arc<dyn PaymentProvider>, Did)>,
@@ -123,6 +125,7 @@ impl SubscriptionService {
             backstop: Arc::default(),
             shard_leases: None,
             store,
+            bulk_bucket: bucket.for_bulk_jobs(),
             bucket,
             policy: policy.clone().into(),
             configured_policy: policy,
@@ -178,7 +181,7 @@ impl SubscriptionService {
     }
 
     /// Sets the counter for the records that a scrub finds. The counter must have one label, which
-    /// takes the values `repaired` and `damaged`.
+    /// takes the values `repaired`, `damaged` and `unreadable`.
     #[must_use]
     pub fn with_scrub_counter(mut self, counter: IntCounterVec) -> Self {
         self.scrub_counter = Some(counter);
@@ -233,6 +236,14 @@ impl SubscriptionService {
             secret: &self.secret,
             policy: &self.policy,
             time: self.time(),
+        }
+    }
+
+    /// Like [`SubscriptionService::backups`], for a job that waits while the bucket is throttled.
+    pub(super) fn bulk_backups(&self) -> RecordBackups<'_> {
+        RecordBackups {
+            bucket: &self.bulk_bucket,
+            ..self.backups()
         }
     }
 

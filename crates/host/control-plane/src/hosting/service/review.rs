@@ -30,7 +30,7 @@ enum Evidence {
     Complete,
     /// The database may lack a ledger entry, such as the credit for an outage.
     Unmerged,
-    /// The review has failed to merge the subscription's backup.
+    /// The subscription is deferred, or the review has failed to merge its backup.
     Unavailable,
 }
 
@@ -99,13 +99,17 @@ impl Reviewer<'_> {
         id: &SubscriptionId,
         clocks: Clocks,
     ) -> Result<Option<ReviewOutcome>, StoreError> {
-        // Read the flag before the subscription, because the restore may end between the two reads.
-        let is_restoring = self.store.is_restoring().await?;
-        let mut evidence = if is_restoring {
+        // Read the flags before the subscription, because the restore may end between the reads.
+        let mut evidence = if self.store.is_restoring().await? {
             Evidence::Unmerged
         } else {
             Evidence::Complete
         };
+        if self.store.is_subscription_deferred(id).await? {
+            evidence = Evidence::Unavailable;
+        }
+        let is_restoring = evidence != Evidence::Complete;
+
         for _ in 0..MAX_ATTEMPTS {
             let Some(subscription) = self.store.subscription(id).await? else {
                 self.store

@@ -508,7 +508,7 @@ async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
-async fn the_backstop_passes_over_a_denied_object_only_if_the_bucket_works() {
+async fn the_backstop_defers_a_failing_record_only_if_the_bucket_works() {
     let mut world = World::start(priced()).await;
     sign_up(&mut world, 1).await;
     world.run_jobs().await;
@@ -529,6 +529,58 @@ async fn the_backstop_passes_over_a_denied_object_only_if_the_bucket_works() {
     world.objects.deny_reads("subscription");
     run_backstop().await.unwrap();
     assert!(!world.store().is_backstop_pending().await.unwrap());
+    assert_eq!(world.store().deferred_records(9).await.unwrap().len(), 1);
+}
+
+/// The part of the keys of a user's backups and ledger that no other key has.
+fn key_of(user: &User) -> String {
+    user.id().to_string().rsplit(':').next().unwrap().to_owned()
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_subscription_whose_backup_fails_is_not_lapsed_notified_or_swept_and_the_others_are() {
+    let mut world = World::start(priced()).await;
+    let [deferred, other] = [sign_up(&mut world, 1).await, sign_up(&mut world, 2).await];
+    for user in [&deferred, &other] {
+        user.confirm_address(&world).await;
+    }
+    world.run_jobs().await;
+    let dump = world.dump().await;
+    for number in 0..6 {
+        pay(&world, &deferred, &format!("lost {number}")).await;
+    }
+    roll_back_to(&mut world, dump).await;
+
+    world.objects.deny_reads(&key_of(&deferred));
+    let recovery = world.recover(OfChangedSubscriptions, Fault::None);
+    recovery.await.unwrap();
+    for user in [&deferred, &other] {
+        world.set_pass(user.carry_space, user.space, true).await;
+    }
+    let mails = [&deferred, &other].map(|user| user.mails(&world).len());
+    world.run_until(120).await;
+    assert!(!world.store().is_restoring().await.unwrap());
+    assert!(world.deleted_on(other.space).is_some());
+    assert!(other.mails(&world).len() > mails[1]);
+
+    assert!(deferred.balance_cents(&world).await < 0);
+    assert!(world.is_hosted(deferred.space).await);
+    assert_eq!(deferred.mails(&world).len(), mails[0]);
+    assert_eq!(deferred.deletion_day(&world).await, None);
+    let key = store::RecordKey::subscription(&deferred.id());
+    world.service.merge_deferred(&key).await.unwrap_err();
+
+    world.objects.allow_reads();
+    world.service.merge_deferred(&key).await.unwrap();
+    world.run_jobs().await;
+    assert_eq!(deferred.paid_cents(&world).await, 3_500);
+    assert!(deferred.balance_cents(&world).await > 0);
+    assert!(world.is_hosted(deferred.space).await);
+
+    // The subscription now ends like any other.
+    world.run_until(330).await;
+    assert!(world.deleted_on(deferred.space).is_some());
 }
 
 #[tokio::test]

@@ -436,7 +436,9 @@ impl World {
         {
             self.review().await;
         }
-        assert!(self.service.backups().flush_if_last().await);
+        // A deferred record's backup fails while its object does.
+        let has_deferred = !self.store().deferred_records(1).await.unwrap().is_empty();
+        assert!(self.service.backups().flush_if_last().await || has_deferred);
         self.finish_restores().await;
         self.delete_orphans().await;
     }

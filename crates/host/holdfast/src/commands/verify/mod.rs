@@ -9,7 +9,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use backup::{HostBucket, Migration};
+use backup::{FailedObjects, HostBucket, Migration, ReadAttempts, failed_object};
 use bucket::BucketError;
 use futures::StreamExt;
 use minca_record::content_id::ContentId;
@@ -123,7 +123,12 @@ async fn compare(
             let verifier = Verifier {
                 config,
                 database: &database,
-                bucket: opened.bucket.clone(),
+                // A repair runs a worker, whose writes must not wait for long.
+                bucket: if args.repair {
+                    opened.bucket.clone()
+                } else {
+                    opened.bucket.for_bulk_jobs()
+                },
                 should_repair: args.repair,
                 progress_out,
                 report: Report::default(),
@@ -182,10 +187,20 @@ impl<'a> Verifier<'a> {
             return Ok(spaces.into_report());
         }
 
+        // A space that awaits its restore is skipped, so only the host knows of its failing object.
+        for object in self
+            .store()
+            .deferred_objects(FailedObjects::MAX_LISTED)
+            .await?
+        {
+            self.report.failed_objects.add(object);
+        }
         self.count_unknown_spaces().await?;
         // Subscriptions are verified before the slow scan of spaces, so that a missing host key is
         // reported early.
-        self.report.records = records::verify(self.config, self.database, &self.bucket).await?;
+        let failed = &mut self.report.failed_objects;
+        self.report.records =
+            records::verify(self.config, self.database, &self.bucket, failed).await?;
 
         let store = self.database.store();
         let spaces = self.into_space_verifier();
@@ -225,17 +240,35 @@ impl<'a> Verifier<'a> {
 
     /// Counts the spaces that the bucket lists and the database does not keep.
     async fn count_unknown_spaces(&mut self) -> Result<()> {
-        let mut listed = self.bucket.hosted_space_ids();
+        let bucket = self.bucket.clone();
+        let mut listed = bucket.hosted_space_ids();
         while let Some(space) = listed.next().await.transpose()? {
             // A deletion removes the document before the row.
             if self.store().space_revision(&space).await?.is_none() {
-                match self.bucket.get_metadata(&space).await {
-                    Err(BucketError::NotFound) => {}
-                    Ok(_) | Err(BucketError::InvalidDocument(_)) => self.report.unknown_spaces += 1,
-                    Err(error) => return Err(error.into()),
-                }
+                self.count_unknown_space(&space).await?;
             }
         }
+        Ok(())
+    }
+
+    async fn count_unknown_space(&mut self, space: &ContentId) -> Result<()> {
+        let mut attempts = ReadAttempts::new(&self.bucket);
+        loop {
+            let error = match self.bucket.get_metadata(space).await {
+                Err(BucketError::NotFound) => return Ok(()),
+                Ok(_) | Err(BucketError::InvalidDocument(_)) => break,
+                Err(error) => error,
+            };
+            match attempts.retry_after(error).await {
+                Err(BucketError::ObjectFailed(failure)) => {
+                    self.report.failed_objects.add(failed_object(&failure));
+                    break;
+                }
+                retry => retry?,
+            }
+        }
+
+        self.report.unknown_spaces += 1;
         Ok(())
     }
 

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use backup::{HostBucket, RecordCounts, RecordMode, RecordPass, Records, ReferenceBilling};
+use backup::{
+    FailedObjects, HostBucket, RecordCounts, RecordMode, RecordPass, Records, ReferenceBilling,
+};
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
@@ -45,6 +47,11 @@ impl RecordReport {
             }
             let problem = "without a readable copy of the latest revision: damaged, written by a newer release, or failing to load.";
             add(counts.damaged, &noun, problem);
+            add(
+                counts.failed,
+                &noun,
+                "not checked, because the bucket fails the requests.",
+            );
         }
         let problem = "of the reference host not imported. See docs/operations/migration.md.";
         add(self.not_imported, "billing record", problem);
@@ -52,7 +59,8 @@ impl RecordReport {
     }
 }
 
-/// Compares every host record with its backup. A host may be running.
+/// Compares every host record with its backup. A host may be running. Adds the objects that
+/// cannot be read to `failed`.
 ///
 /// # Errors
 /// The database is unavailable, the bucket cannot be listed, or there are records and the host key
@@ -61,6 +69,7 @@ pub(super) async fn verify(
     config: &Config,
     database: &Database,
     bucket: &HostBucket,
+    failed: &mut FailedObjects,
 ) -> Result<RecordReport> {
     let store = &**database.store();
     let mut report = RecordReport::default();
@@ -81,6 +90,7 @@ pub(super) async fn verify(
         report.kinds = RecordKind::ALL
             .map(|kind| (kind.name(), pass.counts(kind)))
             .into();
+        failed.append(pass.failed_objects().clone());
     }
     let reference = ReferenceBilling::read(bucket).await?;
     report.not_imported = reference.unreadable().len() as u64;

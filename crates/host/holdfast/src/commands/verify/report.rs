@@ -3,12 +3,13 @@
 use std::fmt::Write;
 
 use anyhow::Result;
-use backup::{Findings, ScrubReport, ScrubResult, Strays};
+use backup::{FailedObjects, Findings, ScrubReport, ScrubResult, Strays};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store::ScrubStatus;
 
 use super::RecordReport;
+use crate::commands::failed_objects::{self, describe_failed};
 use crate::commands::storage_checks::describe_strays;
 use units::plural;
 
@@ -40,6 +41,8 @@ pub struct Report {
     pub needs_migration: bool,
     /// The keys of the objects that prevent that import.
     pub unreadable_objects: Vec<String>,
+    /// The objects that the bucket fails to read, apart from those in `inconsistent_spaces`.
+    pub failed_objects: FailedObjects,
     /// The objects whose names are not part of the bucket's layout.
     pub strays: Strays,
     /// Whether the database is older than the bucket.
@@ -98,6 +101,7 @@ impl Report {
             && !self.needs_migration
             && self.records.problems().is_empty()
             && self.unknown_spaces == 0
+            && self.failed_objects.count == 0
             && self.strays.misnamed.count == 0
             && self.repair.is_none_or(|repair| repair.damaged_records == 0)
             && self.inconsistent_spaces.iter().all(is_repaired)
@@ -202,6 +206,12 @@ impl Report {
         for key in &self.unreadable_objects {
             writeln!(text, "Unreadable: {}", key.escape_debug())?;
         }
+        for line in describe_failed(&self.failed_objects) {
+            writeln!(text, "{line}")?;
+        }
+        if self.failed_objects.count > 0 {
+            writeln!(text, "{}", failed_objects::REMEDY)?;
+        }
         for line in describe_strays(&self.strays) {
             writeln!(text, "{line}")?;
         }
@@ -221,7 +231,7 @@ impl Report {
                 let records = plural(repair.damaged_records, "host record");
                 writeln!(
                     text,
-                    "Could not repair {records}. `holdfast verify` tells their kinds."
+                    "Could not repair {records}. `holdfast verify` tells more."
                 )?;
             }
         }

@@ -46,7 +46,7 @@ impl BucketSource {
     ) -> BucketSource {
         BucketSource {
             store,
-            bucket,
+            bucket: bucket.for_bulk_jobs(),
             pool,
             flush_queue,
             file_copies,

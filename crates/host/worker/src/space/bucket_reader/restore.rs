@@ -16,8 +16,8 @@ use std::collections::HashSet;
 use std::pin::pin;
 
 use backup::{
-    BackupError, ListedSegment, SegmentEntry, Writers, adopt_files, forget_missing_segments,
-    parse_segment,
+    BackupError, ListedSegment, ReadAttempts, SegmentEntry, Writers, adopt_files, failed_object,
+    forget_missing_segments, parse_segment,
 };
 use bucket::BucketError;
 use futures::StreamExt;
@@ -25,7 +25,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{self, Text, Value};
 use minca_record::requirement::{ACCESS_COLLECTIONS, is_access_collection};
 use rows::StoredVersion;
-use store::{QuarantineCursor, SegmentKey, Shard, Store, StoreError};
+use store::{DeferredPart, QuarantineCursor, SegmentKey, Shard, Store, StoreError};
 use tokio::time::Duration;
 
 use super::feed::{IngestOutcome, SegmentFeed, sort_by_write_time};
@@ -81,7 +81,7 @@ impl From<BackupError> for RestoreError {
 /// before the other versions; otherwise that phase is skipped. Returns false on failure, in which
 /// case a later call resumes the restore.
 pub(super) async fn restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> bool {
-    match try_restore(feed, restore_scope).await {
+    match restore_or_defer(feed, restore_scope).await {
         Ok(()) => true,
         Err(error) => {
             // Log only bucket errors, because the store monitor already logs store errors.
@@ -91,6 +91,32 @@ pub(super) async fn restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> 
             false
         }
     }
+}
+
+/// Defers the space if one of its objects keeps failing, so that the host's restore can end
+/// without it.
+async fn restore_or_defer(feed: &SegmentFeed, scope: RestoreScope) -> Result<(), RestoreError> {
+    let SegmentFeed { source, space, .. } = feed;
+    let mut attempts = ReadAttempts::new(&source.bucket);
+    let error = loop {
+        let error = match Box::pin(try_restore(feed, scope)).await {
+            Err(RestoreError::Bucket(error)) => error,
+            result => return result,
+        };
+        if let Err(error) = attempts.retry_after(error).await {
+            break error;
+        }
+    };
+
+    if let BucketError::ObjectFailed(failure) = &error {
+        let object = failed_object(failure);
+        let part = DeferredPart::Contents;
+        source
+            .store
+            .defer_space(&feed.lease, space, part, &object)
+            .await?;
+    }
+    Err(error.into())
 }
 
 async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<(), RestoreError> {
@@ -152,7 +178,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
 async fn are_all_restored(store: &Store, first: Shard) -> Result<bool, StoreError> {
     for offset in 0..store.shards() {
         let shard = Shard((first.0 + offset) % store.shards());
-        if !store.spaces_to_restore(shard, 1).await?.is_empty() {
+        if !store.spaces_to_restore(shard, 1).await?.is_empty()
+            || !store.deferred_spaces(shard, 1).await?.is_empty()
+        {
             return Ok(false);
         }
     }
@@ -387,7 +415,7 @@ async fn fetch_segment(
     let SegmentFeed { source, space, .. } = feed;
     let read = source
         .bucket
-        .get_segment_or_fault(space, &segment.writer, &segment.name);
+        .get_segment(space, &segment.writer, &segment.name);
     let bytes = read.await?;
 
     let cost = estimate_micros(bytes.len());
