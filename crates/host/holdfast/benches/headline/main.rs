@@ -118,6 +118,7 @@ const EXTENDED: &[Scenario] = &[
     distance_part!(spaces::spaces, Sqlite),
     distance_part!(spaces::recovery, Sqlite),
     distance_part!(maintenance::outages, Postgres),
+    distance_part!(maintenance::merge, Postgres),
     distance_part!(maintenance::verify, Postgres),
     distance_part!(maintenance::scrub, Postgres),
     scenario!(cluster::failover, Postgres),

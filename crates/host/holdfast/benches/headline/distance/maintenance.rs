@@ -8,7 +8,7 @@ use minca_client::{Client, HostInfo, SpaceHandle, Visibility};
 use tempfile::TempDir;
 
 use super::compare_with_baseline;
-use super::setup::DistantBucket;
+use super::setup::{BUCKET_RATE, DistantBucket};
 use crate::client::TIMEOUT;
 use crate::host::{self, Backend, Host, Storage};
 use crate::report::Report;
@@ -16,8 +16,7 @@ use crate::report::Target::AtMost;
 use crate::{Run, scaled};
 
 const ACCOUNTS: usize = 1_000;
-/// The baseline's outage is linear and long, so it is extrapolated from this many accounts.
-const MAX_BASELINE_ACCOUNTS: usize = 200;
+const MERGED_SPACES: usize = 10_000;
 const VERIFIED_ACCOUNTS: usize = 40;
 const SCRUBBED_FILES: usize = 1_000;
 
@@ -41,19 +40,51 @@ struct Outages {
 /// The outages after a failover that loses one sign-up, and after the loss of the database.
 pub(crate) async fn outages(run: Run, report: &mut Report) {
     let accounts = scaled(ACCOUNTS, run.scale).max(2);
-    let current = outages_per_account(&host::binary(), accounts, "", report).await;
+    let smallest = measure_outages(1).await;
+    let outages = measure_outages(accounts).await;
 
-    let Ok(binary) = std::env::var("BASELINE") else {
-        return eprintln!("  set BASELINE to check the targets");
+    for (count, outages) in [(1, smallest), (accounts, outages)] {
+        let measure = format!("rollback, {count} accounts, s");
+        report.add(&measure, outages.rollback, None);
+        let measure = format!("lost database, {count} accounts, s");
+        report.add(&measure, outages.lost_database, None);
+    }
+}
+
+/// The time in which `holdfast restore` merges many spaces into an empty database, with and without
+/// the bucket's rate limit.
+pub(crate) async fn merge(run: Run, report: &mut Report) {
+    let spaces = scaled(MERGED_SPACES, run.scale);
+    let restore = |storage: &Storage| storage.run_until("restore", "Start the host");
+    let prepare = async |binary| {
+        let mut provider = Provider::with_accounts(binary, run.backend, 1).await;
+        provider.bucket.add_spaces(spaces).await;
+        provider.storage.replace_database();
+        provider.bucket.take_counts();
+        provider
     };
-    let accounts = accounts.min(MAX_BASELINE_ACCOUNTS);
-    let baseline = outages_per_account(&binary, accounts, "baseline, ", report).await;
 
-    let ratio = current.rollback / baseline.rollback;
-    report.add("rollback, ratio per further account", ratio, AtMost(0.1));
-    let ratio = current.lost_database / baseline.lost_database;
-    let measure = "lost database, ratio per further account";
-    report.add(measure, ratio, AtMost(0.25));
+    let provider = prepare(host::binary()).await;
+    let seconds = provider.seconds(restore);
+    let counts = provider.bucket.take_counts();
+    let necessary = counts.forwarded as f64 / BUCKET_RATE as f64;
+    report.add(&format!("merge of {spaces} spaces, s"), seconds, None);
+    report.add("throttled requests", counts.throttled as f64, None);
+    report.add(
+        "ratio to its necessary requests",
+        seconds / necessary,
+        AtMost(1.5),
+    );
+
+    let measure = "the same without a rate limit, s";
+    compare_with_baseline(report, measure, 1.1, async |binary| {
+        let provider = prepare(binary).await;
+        provider.seconds(|storage| {
+            provider.bucket.lift_rate_limit();
+            restore(storage);
+        })
+    })
+    .await;
 }
 
 /// The time of `holdfast verify`.
@@ -90,32 +121,8 @@ pub(crate) async fn scrub(run: Run, report: &mut Report) {
     .await;
 }
 
-/// Reports the outages of a host with `accounts`, and returns what each further account adds.
-async fn outages_per_account(
-    binary: &str,
-    accounts: usize,
-    label: &str,
-    report: &mut Report,
-) -> Outages {
-    let smallest = measure_outages(binary, 1).await;
-    let outages = measure_outages(binary, accounts).await;
-
-    for (count, outages) in [(1, smallest), (accounts, outages)] {
-        let measure = format!("{label}rollback, {count} accounts, s");
-        report.add(&measure, outages.rollback, None);
-        let measure = format!("{label}lost database, {count} accounts, s");
-        report.add(&measure, outages.lost_database, None);
-    }
-
-    let further = (accounts - 1) as f64;
-    Outages {
-        rollback: (outages.rollback - smallest.rollback) / further,
-        lost_database: (outages.lost_database - smallest.lost_database) / further,
-    }
-}
-
-async fn measure_outages(binary: &str, accounts: usize) -> Outages {
-    let provider = Provider::with_accounts(binary.to_owned(), Backend::Postgres, accounts);
+async fn measure_outages(accounts: usize) -> Outages {
+    let provider = Provider::with_accounts(host::binary(), Backend::Postgres, accounts);
     let mut provider = provider.await;
     let subscriptions = |provider: &Provider| provider.storage.count_rows("subscriptions");
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use minca_client::{Client, HostInfo};
 use minca_record::url::NodeUrl;
 use tempfile::NamedTempFile;
+use testkit::bucket_proxy::{BucketProxy, ProxyCounts};
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use testkit::tcp_proxy::Traffic;
 
@@ -17,6 +18,9 @@ use crate::network::Network;
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 const BUCKET_READ: Duration = Duration::from_millis(40);
 const BUCKET_WRITE: Duration = Duration::from_millis(80);
+
+/// The requests per second that the distant bucket allows, as some providers do.
+pub(super) const BUCKET_RATE: usize = 500;
 
 /// The network between the devices and a host. It has latency only during a measurement, and no
 /// limit on its rate.
@@ -77,13 +81,14 @@ impl Link {
 pub(super) enum Bucket {
     /// In the host's data folder.
     Local,
-    /// On Garage, with a delay for each request.
+    /// On Garage, with a delay for each request and a limit on their rate.
     Distant,
 }
 
-/// A new prefix on Garage, behind a proxy that delays each request.
+/// A new prefix on Garage, behind proxies that delay each request and limit the rate of requests.
 pub(super) struct DistantBucket {
     network: Network,
+    limiter: BucketProxy,
     prefix: String,
     secret: NamedTempFile,
 }
@@ -92,8 +97,10 @@ impl DistantBucket {
     pub(super) fn start() -> DistantBucket {
         let secret = NamedTempFile::new().unwrap();
         std::fs::write(&secret, OWNER.1).unwrap();
+        let limiter = BucketProxy::start(garage().address());
         let bucket = DistantBucket {
-            network: Network::start(garage().address()),
+            network: Network::start(limiter.address()),
+            limiter,
             prefix: fresh_prefix(),
             secret,
         };
@@ -101,12 +108,28 @@ impl DistantBucket {
         bucket
     }
 
-    /// Turns the delays on or off.
+    /// Turns the delays and the rate limit on or off.
     pub(super) fn set_distant(&self, is_distant: bool) {
         let factor = u32::from(is_distant);
         let proxy = &self.network.proxy;
         proxy.set_latency(BUCKET_READ / 2 * factor);
         proxy.delay_writes((BUCKET_WRITE - BUCKET_READ) * factor);
+        self.limiter.limit_rate(is_distant.then_some(BUCKET_RATE));
+    }
+
+    /// Lifts the rate limit until the next call of [`DistantBucket::set_distant`].
+    pub(super) fn lift_rate_limit(&self) {
+        self.limiter.limit_rate(None);
+    }
+
+    /// Returns the counts of requests, and resets them.
+    pub(super) fn take_counts(&self) -> ProxyCounts {
+        self.limiter.take_counts()
+    }
+
+    /// Adds the metadata backups of `count` empty spaces.
+    pub(super) async fn add_spaces(&self, count: usize) {
+        garage().add_spaces(&self.prefix, count).await;
     }
 
     /// The environment variables with which a host uses this bucket.
