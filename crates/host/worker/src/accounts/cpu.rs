@@ -17,7 +17,11 @@ const DECAY_PERIOD: Millis = 1_000;
 /// members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Consumer {
-    Payer(PayerId),
+    /// Personal spaces count separately, so that other accounts cannot get them throttled.
+    Payer {
+        payer: PayerId,
+        is_personal: bool,
+    },
     Address(u64),
 }
 

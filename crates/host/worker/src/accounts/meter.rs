@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::watch;
 use tokio::time::{Duration, timeout};
 
-use super::{Membership, SpaceAccount, Urgency};
-use crate::scheduling::PayerId;
+use super::{Claimant, Membership, SpaceAccount, Urgency};
 
 /// Each request for a file is charged as this many bytes of egress. The request causes reads from
 /// the bucket, and those reads cost the host about as much money as this much egress.
@@ -77,9 +76,9 @@ impl PeerMeter {
         self.state.send_replace(PeerState::Disconnected);
     }
 
-    /// The payer that is charged for the memory of the peer's downloads.
-    pub(crate) fn payer(&self) -> PayerId {
-        self.account.payer()
+    /// Who is charged for the memory of the peer's downloads.
+    pub(crate) fn claimant(&self) -> Claimant {
+        self.account.claimant()
     }
 
     /// Whether the traffic of every payer of the space is limited by allowances.

@@ -23,8 +23,9 @@ use std::time::Duration;
 use jobs::{Job, Runner};
 use minca_hosting::allowances::{Allowances, Scope, Traffic};
 use minca_hosting::policy::SharedPolicy;
-use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
+use minca_hosting::subscription::{Plan, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+use minca_record::did::Did;
 use parking_lot::Mutex;
 use store::{Bounded, Holder, PayerLoad, SpacePayer, Store, StoreError};
 
@@ -34,7 +35,7 @@ use crate::metrics::WorkerMetrics;
 use crate::parked::{ParkedShare, ParkedSockets};
 use crate::scheduling::{FairSemaphore, PayerId, PayerIndex, Submitter};
 use cpu::CpuMeter;
-pub(crate) use file_memory::{FileMemory, Reservation};
+pub(crate) use file_memory::{Claimant, FileMemory, Reservation};
 use memory::SpaceMemory;
 pub(crate) use memory::{MemoryShare, MemoryUsage, Pressure};
 pub(crate) use meter::PeerMeter;
@@ -95,17 +96,22 @@ struct Payer {
     usage: Arc<PayerUsage>,
     /// The payer's subscription and its allowances. `None` if the payer has no limits.
     plan: Option<(Arc<Subscription>, Allowances)>,
+    /// Whether the payer is on the free plan of a host with prices.
+    is_free: bool,
+    /// `None` for a self-funded space, and for one that the operator added.
+    carry: Option<CarryIds>,
+}
+
+/// A payer's account and its attached carry space.
+#[derive(Clone, Copy)]
+struct CarryIds {
+    account: Did,
+    space: ContentId,
 }
 
 impl Payer {
     fn ceiling(&self) -> Option<u64> {
         self.plan.as_ref()?.1.ceiling
-    }
-
-    /// Returns the payer's attached carry space. `None` for a self-funded space, and for a payer
-    /// without limits.
-    fn carry(&self) -> Option<&Carry> {
-        self.plan.as_ref()?.0.carry.as_ref()
     }
 
     fn has_allowance(&self, traffic: Traffic, scope: Scope) -> bool {
@@ -175,7 +181,9 @@ impl Accounts {
             {
                 let subscription = found.subscription;
                 let now = clock::unix_seconds();
-                let allowances = Allowances::of(&subscription, found.bytes, &policy.get(), now);
+                let policy = policy.get();
+                let allowances = Allowances::of(&subscription, found.bytes, &policy, now);
+                let is_free = subscription.plan(&policy, now) == Some(Plan::Free);
                 let usage = self.usage_of(subscription.id);
                 if allowances.is_some() && !usage.is_loaded() {
                     usage.load(match recorded {
@@ -184,13 +192,27 @@ impl Accounts {
                     });
                 }
                 usage.record_paid_basis(allowances.map_or(0, |allowances| allowances.paid_basis));
+                let carry = subscription.carry.as_ref().map(|carry| CarryIds {
+                    account: carry.account,
+                    space: carry.space,
+                });
                 let plan = allowances.map(|allowances| (Arc::new(subscription), allowances));
-                payers.push(Payer { usage, plan });
+                payers.push(Payer {
+                    usage,
+                    plan,
+                    is_free,
+                    carry,
+                });
             }
         }
         if payers.is_empty() {
             let usage = self.usage_of(SubscriptionId::Space(space));
-            payers.push(Payer { usage, plan: None });
+            payers.push(Payer {
+                usage,
+                plan: None,
+                is_free: false,
+                carry: None,
+            });
         }
         Ok(payers)
     }

@@ -73,7 +73,7 @@ pub(super) struct MinimumRate {
     caught_up_at: Mutex<Instant>,
     /// One first-in, first-out queue per priority. Tokio's mutex is fair, so it serves as a queue.
     queues: [tokio::sync::Mutex<()>; BURST_MINUTES.len()],
-    file_slots: [Arc<tokio::sync::Mutex<()>>; 2],
+    file_slots: [Arc<tokio::sync::Mutex<()>>; 3],
 }
 
 impl Default for MinimumRate {
@@ -106,7 +106,11 @@ impl MinimumRate {
     }
 
     pub(super) fn try_file_slot(&self, scope: Scope) -> Option<OwnedMutexGuard<()>> {
-        let slot = &self.file_slots[usize::from(scope == Scope::Public)];
+        let slot = &self.file_slots[match scope {
+            Scope::Personal => 0,
+            Scope::Shared | Scope::Joined => 1,
+            Scope::Public => 2,
+        }];
         Arc::clone(slot).try_lock_owned().ok()
     }
 
@@ -119,5 +123,20 @@ impl MinimumRate {
     /// time that the minimum rate needs to catch up with the traffic that it has admitted.
     pub(super) fn set_backlog(&self, backlog: Duration) {
         *self.caught_up_at.lock() = Instant::now() + backlog;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_spaces_cannot_take_the_file_slot_of_personal_ones() {
+        let rate = MinimumRate::default();
+        let others = [Scope::Shared, Scope::Joined, Scope::Public];
+        let taken = others.map(|scope| rate.try_file_slot(scope));
+
+        assert_eq!(taken.iter().flatten().count(), 2);
+        assert!(rate.try_file_slot(Scope::Personal).is_some());
     }
 }

@@ -4,9 +4,9 @@ use engine::{Metric, SizeClass};
 use minca_record::files::CHUNK_SIZE;
 use rows::FILE_PART_BYTES;
 
-use crate::accounts::{FileMemory, Reservation};
+use crate::accounts::{Claimant, FileMemory, Reservation, SpaceAccount};
 use crate::metrics::WorkerMetrics;
-use crate::scheduling::{FairSemaphore, PayerId, PayerIndex, Permit, Submitter};
+use crate::scheduling::{FairSemaphore, PayerIndex, Permit, Submitter};
 
 /// The approximate memory of a request to the bucket, without its data. Every reservation includes
 /// it, so a budget also bounds the number of requests for tiny files.
@@ -19,6 +19,9 @@ const UNBUFFERED_READ_BYTES: usize = 2 * CHUNK_SIZE as usize;
 /// Even the smallest budget allows this many unbuffered reads at once.
 const MIN_UNBUFFERED_READS: usize = 4;
 
+/// Even the smallest budget holds this many files of one chunk, so that a quarter is a whole file.
+const MIN_SINGLE_CHUNK_FILES: usize = 4;
+
 /// Limits the memory of the file parts that are being uploaded. A part waits for memory before it
 /// is requested from a peer.
 pub(crate) struct UploadBudget {
@@ -29,24 +32,42 @@ pub(crate) struct UploadBudget {
 
 impl UploadBudget {
     /// Keeps an eighth of `bytes` for files of one chunk. A small budget keeps less, so that it
-    /// holds two whole parts, but never less than one chunk.
+    /// holds two whole parts, but never less than [`MIN_SINGLE_CHUNK_FILES`] chunks.
     pub(crate) fn new(bytes: usize, metrics: &WorkerMetrics) -> UploadBudget {
-        let two_parts = 2 * FILE_PART_BYTES as usize;
-        let multi_chunk = (bytes - bytes / 8).max(bytes.min(two_parts));
-        let single_chunk = (bytes - multi_chunk).max(CHUNK_SIZE as usize);
+        let part = FILE_PART_BYTES as usize;
+        let chunk = CHUNK_SIZE as usize;
+        let multi_chunk = (bytes - bytes / 8).max(bytes.min(2 * part));
+        let single_chunk = (bytes - multi_chunk).max(MIN_SINGLE_CHUNK_FILES * chunk);
 
-        // Half of each pool is kept for first parts, so a few payers cannot block the others.
         UploadBudget {
-            single_chunk: FileMemory::new(single_chunk, single_chunk / 2),
-            multi_chunk: FileMemory::new(multi_chunk, multi_chunk / 2),
+            single_chunk: FileMemory::for_uploads(single_chunk, chunk),
+            multi_chunk: FileMemory::for_uploads(multi_chunk, part),
             metrics: metrics.clone(),
+        }
+    }
+
+    /// Like [`UploadBudget::reserve`], for an open space. The wait follows a change of the space's
+    /// claimant, so that an account that starts to pay leaves the free accounts' queue.
+    pub(crate) async fn reserve_for(
+        &self,
+        account: &SpaceAccount,
+        class: SizeClass,
+        bytes: usize,
+    ) -> Option<Reservation> {
+        loop {
+            let claimant = account.claimant();
+            tokio::select! {
+                biased;
+                reservation = self.reserve(claimant, class, bytes) => return reservation,
+                () = account.claimant_changed(claimant) => {}
+            }
         }
     }
 
     /// Waits for the memory of a part of `bytes` bytes. A wait counts as a limit hit.
     pub(crate) async fn reserve(
         &self,
-        payer: PayerId,
+        claimant: Claimant,
         class: SizeClass,
         bytes: usize,
     ) -> Option<Reservation> {
@@ -56,7 +77,7 @@ impl UploadBudget {
         };
         let on_wait = || self.metrics.count(Metric::Limited("upload_memory"));
         memory
-            .reserve(payer, bytes.max(REQUEST_BYTES), on_wait)
+            .reserve(claimant, bytes.max(REQUEST_BYTES), on_wait)
             .await
     }
 
@@ -82,15 +103,15 @@ impl DownloadBudget {
         let reads = (bytes / 4 / UNBUFFERED_READ_BYTES).max(MIN_UNBUFFERED_READS);
         let buffers = bytes.saturating_sub(reads * UNBUFFERED_READ_BYTES);
         DownloadBudget {
-            buffers: FileMemory::new(buffers, buffers),
+            buffers: FileMemory::for_downloads(buffers),
             unbuffered_reads: FairSemaphore::new(reads, index),
             metrics: metrics.clone(),
         }
     }
 
     /// Reserves the `bytes` that a buffered download holds. A refusal counts as a limit hit.
-    pub(super) fn try_reserve(&self, payer: PayerId, bytes: usize) -> Option<Reservation> {
-        let reservation = self.buffers.try_reserve(payer, bytes + REQUEST_BYTES);
+    pub(super) fn try_reserve(&self, claimant: Claimant, bytes: usize) -> Option<Reservation> {
+        let reservation = self.buffers.try_reserve(claimant, bytes + REQUEST_BYTES);
         if reservation.is_none() {
             self.metrics.count(Metric::Limited("download_memory"));
         }
@@ -109,10 +130,21 @@ mod tests {
     use instrumentation::Registry;
 
     use super::*;
+    use crate::scheduling::PayerId;
 
     /// Reserves `bytes` for one payer after another, until one has to wait.
-    fn fill(budget: &UploadBudget, class: SizeClass, bytes: u64) -> Vec<Reservation> {
-        let reserve = |payer| budget.reserve(PayerId(payer), class, bytes as usize);
+    fn fill(
+        budget: &UploadBudget,
+        is_free: bool,
+        class: SizeClass,
+        bytes: u64,
+    ) -> Vec<Reservation> {
+        let claimant = |payer| Claimant {
+            payer: PayerId(payer),
+            is_personal: true,
+            is_free,
+        };
+        let reserve = |payer| budget.reserve(claimant(payer), class, bytes as usize);
         (0..)
             .map_while(|payer| reserve(payer).now_or_never().flatten())
             .collect()
@@ -120,16 +152,34 @@ mod tests {
 
     #[test]
     fn large_parts_leave_memory_for_small_files_and_a_wait_is_counted() {
-        for (mib, parts, chunks) in [(10, 2, 1), (11, 2, 4), (128, 22, 64)] {
+        for (mib, parts, chunks) in [(10, 2, 4), (11, 2, 4), (128, 22, 64)] {
             let metrics = WorkerMetrics::register(&Registry::new()).unwrap();
             let budget = UploadBudget::new(mib << 20, &metrics);
 
-            let large = fill(&budget, SizeClass::MultiChunk, FILE_PART_BYTES);
-            let small = fill(&budget, SizeClass::SingleChunk, CHUNK_SIZE);
+            let large = fill(&budget, false, SizeClass::MultiChunk, FILE_PART_BYTES);
+            let small = fill(&budget, false, SizeClass::SingleChunk, CHUNK_SIZE);
 
             assert_eq!((large.len(), small.len()), (parts, chunks));
             let waits = metrics.limit_hits.with_label_values(&["upload_memory"]);
             assert_eq!(waits.get(), 2);
+        }
+    }
+
+    #[test]
+    fn free_accounts_leave_memory_of_both_classes_to_paying_ones() {
+        for (mib, parts, chunks) in [(10, [1, 1], [3, 1]), (128, [16, 6], [48, 16])] {
+            let metrics = WorkerMetrics::register(&Registry::new()).unwrap();
+            let budget = UploadBudget::new(mib << 20, &metrics);
+            let free_then_paying = |class, bytes| {
+                let held = [true, false].map(|is_free| fill(&budget, is_free, class, bytes));
+                held.each_ref().map(Vec::len)
+            };
+
+            assert_eq!(
+                free_then_paying(SizeClass::MultiChunk, FILE_PART_BYTES),
+                parts
+            );
+            assert_eq!(free_then_paying(SizeClass::SingleChunk, CHUNK_SIZE), chunks);
         }
     }
 }

@@ -196,7 +196,7 @@ impl Download {
     fn try_reserve(&mut self, reader: &FileReader) {
         if self.memory.is_none() {
             let budget = &self.downloader.budget;
-            self.memory = budget.try_reserve(self.meter.payer(), reader.buffered_bytes());
+            self.memory = budget.try_reserve(self.meter.claimant(), reader.buffered_bytes());
         }
     }
 

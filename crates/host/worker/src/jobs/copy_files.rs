@@ -276,13 +276,13 @@ impl FileCopier {
             .file(file, Arc::clone(&list));
 
         let parts = u32::try_from(file.size.div_ceil(FILE_PART_BYTES))?;
-        let payer = SpaceAccount::open(&self.accounts, space).await?.payer();
+        let claimant = SpaceAccount::open(&self.accounts, space).await?.claimant();
         for part in (0..parts).filter(|part| !pending.stored_parts.contains(part)) {
             let start = u64::from(part) * FILE_PART_BYTES;
             let bytes = part_bytes(&file, part);
             let _memory = self
                 .budget
-                .reserve(payer, SizeClass::of(file.size), bytes.try_into()?)
+                .reserve(claimant, SizeClass::of(file.size), bytes.try_into()?)
                 .await;
             let read = |copy| bucket.verified_chunks(copy, &list, start..start + bytes);
             let Some(chunks) = self.first_intact(copies, read).await? else {

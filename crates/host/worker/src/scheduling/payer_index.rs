@@ -21,7 +21,7 @@ impl PayerId {
         PayerId(u64::from_le_bytes(*digest.first_chunk().unwrap_or(&[0; 8])))
     }
 
-    /// The share of a front-end's sockets that the payer's peers use, apart from anonymous readers.
+    /// The share of a front-end's sockets for the payer's peers that have no other share.
     pub(crate) fn main_share(self) -> u64 {
         self.0
     }
@@ -32,9 +32,18 @@ impl PayerId {
         self.0 ^ 1
     }
 
-    /// Both of the payer's shares.
-    pub(crate) fn shares(self) -> [u64; 2] {
-        [self.main_share(), self.anonymous_share()]
+    /// The share of a front-end's sockets that the payer's personal spaces use.
+    pub(crate) fn personal_share(self) -> u64 {
+        self.0 ^ 2
+    }
+
+    /// All of the payer's shares.
+    pub(crate) fn shares(self) -> [u64; 3] {
+        [
+            self.main_share(),
+            self.anonymous_share(),
+            self.personal_share(),
+        ]
     }
 }
 

@@ -106,7 +106,6 @@ impl FileEffects {
             }
             FileEffect::ReserveBudget { job, class, bytes } => {
                 let budget = Arc::clone(&self.budget);
-                let payer = account.payer();
                 let reservations = Arc::clone(&self.reservations);
                 let released = CancellationToken::new();
                 self.waits.insert(job, released.clone().drop_guard());
@@ -115,7 +114,7 @@ impl FileEffects {
                     // used up its allowance holds no memory while it waits.
                     let wait = released.run_until_cancelled(account.wait_for_part(bytes as u64));
                     if wait.await.is_some()
-                        && let Some(reservation) = budget.reserve(payer, class, bytes).await
+                        && let Some(reservation) = budget.reserve_for(&account, class, bytes).await
                     {
                         reservations.lock().insert(job, reservation);
                     }

@@ -15,7 +15,6 @@ use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
 use super::open_spaces::Registration;
 use super::sockets::{Admission, Candidate, Origin, Sockets};
 use crate::accounts::{Membership, PeerMeter, SpaceAccount};
-use crate::scheduling::PayerId;
 
 /// Converts a connection's id to the id of its peer in the engine. The two have the same number.
 pub(super) fn to_peer_id(connection: ConnectionId) -> PeerId {
@@ -43,7 +42,7 @@ pub(super) struct Peers {
     /// open only to be restored.
     state: Option<HostingState>,
     registration: Registration,
-    payer: PayerId,
+    account: Arc<SpaceAccount>,
     egress: Egress,
     /// The [`Event::Slowed`]s that the engine has yet to handle. The task takes them after each
     /// event.
@@ -68,8 +67,8 @@ impl Peers {
             barriers: Vec::new(),
             state,
             registration,
-            payer: account.payer(),
-            egress: Egress::new(account),
+            egress: Egress::new(Arc::clone(&account)),
+            account,
             events: VecDeque::new(),
             checked_changes: None,
         }
@@ -238,13 +237,16 @@ impl Peers {
         self.send(ToFront::Payer { connection, payer }).await;
     }
 
-    /// The front-end divides its limit on sockets into shares. Each payer has two: one for the
-    /// anonymous readers of its public spaces, and one for all its other peers.
+    /// The front-end divides its limit on sockets into shares. Each payer has three: for the
+    /// anonymous readers of its public spaces, for its personal spaces, and for all other peers.
     fn share_of(&self, membership: Membership) -> u64 {
+        let payer = self.account.payer();
         if membership == Membership::NonMember && self.is_public() {
-            self.payer.anonymous_share()
+            payer.anonymous_share()
+        } else if self.account.is_personal() {
+            payer.personal_share()
         } else {
-            self.payer.main_share()
+            payer.main_share()
         }
     }
 

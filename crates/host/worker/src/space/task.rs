@@ -80,6 +80,10 @@ impl SpaceTask {
         activity: Activity,
         metrics: SpaceMetrics,
     ) -> Box<SpaceTask> {
+        // The first peer is assigned a share of sockets before the engine has handled any event.
+        let account = executor.account();
+        account.set_audience(!peers.is_public(), engine.is_shared());
+
         Box::new(SpaceTask {
             guard,
             engine,

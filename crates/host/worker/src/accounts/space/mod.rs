@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant};
 
 use super::cpu::Consumer;
 use super::usage::PayerUsage;
-use super::{Accounts, Membership, MemoryShare, Payer};
+use super::{Accounts, Claimant, Membership, MemoryShare, Payer};
 use crate::scheduling::{IndexEntry, PayerId};
 use storage::{ReservationRequest, Reservations};
 
@@ -143,6 +143,48 @@ impl SpaceAccount {
         self.primary.payer()
     }
 
+    /// Whether the space is a personal space of [`SpaceAccount::payer`].
+    pub(crate) fn is_personal(&self) -> bool {
+        let state = self.state.lock();
+        let mut payers = state.payers.iter();
+        payers
+            .any(|payer| payer.usage.payer() == self.payer() && self.is_personal_to(&state, payer))
+    }
+
+    fn is_personal_to(&self, state: &State, payer: &Payer) -> bool {
+        self.scope(state, payer, Membership::Member) == Scope::Personal
+    }
+
+    /// Who is charged for the memory of the space's file transfers. Among several payers, the owner
+    /// of a personal space comes first, and then a paying account.
+    pub(crate) fn claimant(&self) -> Claimant {
+        let state = self.state.lock();
+        let claimants = state.payers.iter().map(|payer| Claimant {
+            payer: payer.usage.payer(),
+            is_personal: self.is_personal_to(&state, payer),
+            is_free: payer.is_free,
+        });
+        let best = claimants.min_by_key(|claimant| {
+            let is_primary = claimant.payer == self.payer();
+            (!claimant.is_personal, claimant.is_free, !is_primary)
+        });
+
+        best.unwrap_or(Claimant {
+            payer: self.payer(),
+            is_personal: false,
+            is_free: false,
+        })
+    }
+
+    /// Waits until the space's claimant differs from `claimant`. Cancel-safe.
+    pub(crate) async fn claimant_changed(&self, claimant: Claimant) {
+        while self.claimant() == claimant {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // The store's middleware logs errors, and the next iteration tries again.
+            let _ = self.current_payers(PAYERS_TTL).await;
+        }
+    }
+
     /// Whether the host offers subscriptions, so that a limit may apply to the space now or after
     /// its payers change.
     pub(crate) fn may_be_limited(&self) -> bool {
@@ -160,7 +202,7 @@ impl SpaceAccount {
     /// `membership`.
     fn scope(&self, state: &State, payer: &Payer, membership: Membership) -> Scope {
         let is_member = membership.is_member();
-        let Some(carry) = payer.carry() else {
+        let Some(carry) = payer.carry else {
             return if is_member || state.is_private {
                 Scope::Shared
             } else {
@@ -211,7 +253,10 @@ impl SpaceAccount {
     ) -> Option<Millis> {
         self.record_cpu(micros);
         let consumer = match account {
-            CpuAccount::Payer => Consumer::Payer(self.payer()),
+            CpuAccount::Payer => Consumer::Payer {
+                payer: self.payer(),
+                is_personal: self.is_personal(),
+            },
             CpuAccount::Address(address) => Consumer::Address(address),
         };
         let payers = self.accounts.usage.lock().len();

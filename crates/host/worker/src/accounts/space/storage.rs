@@ -590,7 +590,7 @@ impl SpaceAccount {
         let ceiling = allowances.ceiling?;
         let share = match self.scope(&self.state.lock(), payer, Membership::Member) {
             Scope::Joined => JOINED_SPACE_STORAGE,
-            Scope::Shared | Scope::Public if payer.carry().is_some() => SHARED_SPACE_STORAGE,
+            Scope::Shared | Scope::Public if payer.carry.is_some() => SHARED_SPACE_STORAGE,
             _ => PERSONAL_SPACE_STORAGE,
         };
 
@@ -635,7 +635,7 @@ impl SpaceAccount {
             (ReservationPurpose::Parts, _) => {
                 self.scope(&state, payer, Membership::Member) != Scope::Joined
             }
-            (_, Some(account)) => payer.carry().is_none_or(|carry| carry.account == account),
+            (_, Some(account)) => payer.carry.is_none_or(|carry| carry.account == account),
             (_, None) => false,
         };
         for payer in state.payers.iter().filter(is_own) {

@@ -52,10 +52,10 @@ impl SpaceAccount {
     }
 
     /// Tries to take the slot that lets a file request stay open while it waits for the minimum
-    /// rate. Returns `None` if the slot is taken or the request need not wait. A payer has only two
-    /// slots: one for public traffic and one for all other traffic. The slots are few because the
-    /// host sends keepalive messages for each waiting request, and many such messages would use up
-    /// the payer's minimum rate.
+    /// rate. Returns `None` if the slot is taken or the request need not wait. A payer has only
+    /// three slots: for personal spaces, for public traffic and for the rest. The slots are few
+    /// because the host sends keepalive messages for each waiting request, and many such messages
+    /// would use up the payer's minimum rate.
     pub(crate) fn try_file_slot(&self, membership: Membership) -> Option<OwnedMutexGuard<()>> {
         let cause = SlowdownCause::Allowance(Traffic::Egress, membership);
         let (payer, scope) = self.slowing_payer(cause)?;

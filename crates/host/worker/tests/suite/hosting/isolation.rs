@@ -9,6 +9,7 @@ use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
 use minca_record::json::{self, Object};
 use minca_sync::close::Close;
 use minca_sync::message::Message;
@@ -572,4 +573,38 @@ async fn attaching_a_shared_space_neither_restricts_its_apps_nor_lets_them_write
     );
     fixture.write(2, &viewer, &pass).await;
     assert!(!fixture.is_hosted(&club).await);
+}
+
+#[tokio::test]
+async fn personal_spaces_have_a_share_of_sockets_that_other_accounts_cannot_use() {
+    let mut fixture = start(config()).await;
+    let mut ann = Account::new(1);
+    let bob = key(2).did();
+    fixture.attach(&ann).await;
+    let members = [
+        vec![ann.did()],
+        vec![ann.did()],
+        vec![ann.did(), bob],
+        vec![bob],
+    ];
+
+    let mut shares = Vec::new();
+    for (number, founders) in (10..).zip(members) {
+        let space_key = SpaceKey::new([number; 32]);
+        let space = testkit::accounts::private_space(&founders, &space_key);
+        let pass = ann.pass(&space, Some(&space_key));
+        fixture.write(100 + u64::from(number), &ann, &pass).await;
+
+        let front = &mut fixture.host.front;
+        let read_key = *space.read_key().unwrap();
+        let peer = *founders.last().unwrap();
+        front
+            .admit_with_key(number.into(), space.id(), peer, read_key)
+            .await;
+        shares.push(front.next_share(number.into()).await);
+    }
+
+    assert_eq!(shares[0], shares[1]);
+    assert_eq!(shares[2], shares[3]);
+    assert_ne!(shares[0], shares[2]);
 }

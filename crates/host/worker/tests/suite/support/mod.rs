@@ -238,6 +238,18 @@ pub struct Front {
 }
 
 impl Front {
+    /// Discards all messages until the worker assigns `connection` a share of sockets.
+    pub async fn next_share(&mut self, connection: u64) -> u64 {
+        let wanted = ConnectionId(connection);
+        loop {
+            let message = tokio::time::timeout(testkit::poll::TIMEOUT, self.end.recv()).await;
+            match message.unwrap().expect("the link is up") {
+                ToFront::Payer { connection, payer } if connection == wanted => return payer,
+                _ => {}
+            }
+        }
+    }
+
     pub fn new(end: FrontEnd) -> Front {
         Front {
             end,

@@ -4,6 +4,7 @@ mod device;
 mod random;
 mod storage;
 mod traffic;
+mod upload_memory;
 
 use std::time::Duration;
 
