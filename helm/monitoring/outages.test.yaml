@@ -484,10 +484,24 @@ tests:
       *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
       *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
       {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 0x60},
+      {series: 'minca_host_public_address_reachable{job="holdfast", instance="f"}', values: 0x60},
     ]
     promql_expr_test:
       - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
       - {expr: *pages, eval_time: 10m, exp_samples: []}
+
+  - name: the proxy has refused WebSockets from the start
+    interval: 15s
+    input_series: [
+      *a_up, *a_role, *a_ready, *a_database, *a_bucket, *a_shards, *a_owned, *a_unowned, *b_up, *b_role, *b_ready,
+      *b_database, *b_bucket, *b_shards, *b_owned, *b_unowned,
+      *f_up, *f_role, *f_ready, *f_database, *f_bucket, *f_unreachable,
+      {series: 'minca_host_public_address_healthy{job="holdfast", instance="f"}', values: 0x60},
+      {series: 'minca_host_public_address_reachable{job="holdfast", instance="f"}', values: 1x60},
+    ]
+    promql_expr_test:
+      - {expr: *unhealthy, eval_time: 2m, exp_samples: [{labels: '{part="front-ends"}', value: 0}]}
+      - {expr: *pages, eval_time: 4m, exp_samples: [{labels: '{alertname="HoldfastPublicAddressDown", severity="critical", job="holdfast"}', value: 1}]}
 
   - name: only one front-end cannot reach the public address
     interval: 15s

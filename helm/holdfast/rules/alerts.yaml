@@ -65,18 +65,20 @@ groups:
           or max by (job) (minca_host_restoring{job=~"holdfast.*"})
           or 0 * group by (job) (minca_host_spaces_to_restore{job=~"holdfast.*"})
 
-      # 1 if a check of the public address has ever passed. Some networks always forbid that request.
+      # 1 if a plain request to the public address has ever found the host, whatever became of the upgrade.
+      # Some networks always forbid that request.
       # The result is kept while the address is in use, so a long outage does not end by itself.
       - record: holdfast:address_proven
         expr: |
           max by (job, address) (
-            max_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
+            max_over_time(minca_host_public_address_reachable{job=~"holdfast.*"}[1d]) == 1
+              or max_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
               or max_over_time(holdfast:address_proven{job=~"holdfast.*"}[1d])
                 and on (job, address) last_over_time(minca_host_public_address_healthy{job=~"holdfast.*"}[1d])
           )
 
-      # 1 if every ready front-end fails its check of a public address that used to work. The series is
-      # absent while no ready front-end has a result.
+      # 1 if every ready front-end fails its check of a proven public address. The series is absent
+      # while no ready front-end has a result.
       - record: holdfast:address_outage
         expr: |
           (
@@ -421,7 +423,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The public address has stopped working
+          summary: The public address does not work
           description: "The public address of {{ $labels.job }} is unreachable, leads elsewhere or does not forward WebSockets."
           runbook_url: docs/operations/runbooks.md#holdfastpublicaddressdown
 

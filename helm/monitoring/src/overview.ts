@@ -18,7 +18,7 @@ const ALERT_STATES: States = [
 ];
 
 const PARTS = Object.entries({
-  "Front-ends": "Failing: none runs, none has been ready for a minute, or the public address has stopped working for a minute. Degraded: one is down or unready, or the public address has just stopped working. Waiting: they need the database or the workers.",
+  "Front-ends": "Failing: none runs, none has been ready for a minute, or the public address has failed for a minute. Degraded: one is down or unready, or the public address has just begun to fail. Waiting: they need the database or the workers.",
   Workers: "Failing: none runs, or shards have been unowned or unreachable for a minute. Degraded: a worker is down or unready, or shards are moving. Waiting: they need the database.",
   Database: "Failing: no worker or no front-end passes its check of the database, or a recovery is merging the bucket into it. Degraded: some processes fail the check, or most commits take over a second on every worker.",
   Bucket: "Failing: no worker or no front-end passes its check of the bucket. Degraded: some processes fail the check, or over 10% of one kind of request fail.",

@@ -254,7 +254,12 @@ pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<F
     }
     if let Some(warning) = &status.url_warning {
         let text = format!("The check of the host's public address failed: {warning}.");
-        findings.push(FindingView::new(Severity::Warning, text));
+        let severity = if status.is_upgrade_damaged {
+            Severity::Blocking
+        } else {
+            Severity::Warning
+        };
+        findings.push(FindingView::new(severity, text));
     }
     for warning in &cluster.warnings {
         findings.push(FindingView::new(Severity::Warning, warning));
@@ -492,13 +497,20 @@ mod tests {
 
         let status = HostStatus {
             faults: vec!["the database is read-only".to_owned()],
-            url_warning: Some("the proxy refuses WebSockets".to_owned()),
+            url_warning: Some("the address is unreachable".to_owned()),
             ..HostStatus::default()
         };
         let findings = host_findings(&status, &cluster);
         assert_eq!(findings[0].severity, Severity::Blocking);
         assert!(findings[0].text.contains("the database is read-only"));
         assert_eq!(findings[1].severity, Severity::Warning);
-        assert!(findings[1].text.contains("the proxy refuses WebSockets"));
+        assert!(findings[1].text.contains("the address is unreachable"));
+
+        let status = HostStatus {
+            is_upgrade_damaged: true,
+            ..status
+        };
+        let findings = host_findings(&status, &cluster);
+        assert_eq!(findings[1].severity, Severity::Blocking);
     }
 }

@@ -32,8 +32,8 @@ pub struct HostStatus {
     /// Why the process could not reach the host at `url`. Devices on another network may still
     /// reach it.
     pub url_warning: Option<String>,
-    /// Whether a proxy at `url` damages WebSocket requests, so that no device can sync through it.
-    /// `url_warning` then has the remedy.
+    /// Whether the host answered a plain request to `url` but not a WebSocket upgrade, so that no
+    /// device can sync there. `url_warning` then has the cause and the remedy.
     #[serde(default)]
     pub is_upgrade_damaged: bool,
 }

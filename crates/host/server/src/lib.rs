@@ -20,3 +20,4 @@ pub mod shared_settings;
 pub mod status;
 pub mod storage;
 pub mod telemetry;
+mod upgrade_check;

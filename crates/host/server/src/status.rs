@@ -15,8 +15,6 @@ use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::device::ParsedDescription;
 use minca_record::did::Did;
 use parking_lot::Mutex;
-use reqwest::StatusCode;
-use reqwest::header::{CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use store::Store;
 use tokio::time::{sleep, timeout};
 
@@ -25,11 +23,12 @@ use crate::shared_check::SharedCheck;
 use crate::storage::host_key;
 use crate::telemetry::host_name;
 use crate::telemetry::metrics_server::{NotReady, ReadyCheck};
+use crate::upgrade_check::check_upgrade;
 
 /// The path of the status on the metrics port.
 pub const STATUS_PATH: &str = "/status";
 
-/// The limit for the request to the public address, and for the query of the cluster's state.
+/// The limit for each request to the public address, and for the query of the cluster's state.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the results of those two checks are reused. Anyone who reaches the metrics port can ask
@@ -273,19 +272,22 @@ pub enum UrlError {
         /// The failure of the request.
         cause: String,
     },
-    /// The host answered, but a proxy changed a WebSocket request into one that the host refuses.
+    /// The host answered a plain request, but not a WebSocket upgrade.
     #[error(
-        "the proxy at {url} does not forward WebSockets, so devices cannot sync; it must use HTTP/1.1 \
-         and pass the `Upgrade` and `Connection` headers"
+        "the proxy at {url} does not forward WebSockets, so devices cannot sync: {cause}; it must \
+         route `/peer` to this host, use HTTP/1.1 and pass the `Upgrade` and `Connection` headers. \
+         A firewall or a CDN may also block WebSockets"
     )]
     NoWebSockets {
         /// The public address.
         url: String,
+        /// What happened to the upgrade.
+        cause: String,
     },
 }
 
 /// Requests the host's description from `url`, as an app does first, and compares its DID with
-/// `did`. Also checks that WebSocket requests reach the host.
+/// `did`. Also opens a WebSocket to the host.
 ///
 /// # Errors
 /// [`UrlError`], after at most three seconds.
@@ -295,50 +297,31 @@ pub async fn check_url(url: &str, did: &Did) -> Result<(), UrlError> {
         Ok(client) => client,
         Err(cause) => return Err(UrlError::Unreachable { url, cause }),
     };
-    let (found, is_damaged) =
-        tokio::join!(fetch_did(&client, &url), is_upgrade_damaged(&client, &url));
+
+    let (found, upgraded) = tokio::join!(
+        fetch_did(&client, &url),
+        check_upgrade(&client, &url, did, CHECK_TIMEOUT)
+    );
     match found {
         Ok(found) if found != *did => Err(UrlError::OtherHost {
             url,
             did: found.to_string(),
         }),
-        Ok(_) if is_damaged => Err(UrlError::NoWebSockets { url }),
-        Ok(_) => Ok(()),
+        Ok(_) => upgraded.map_err(|error| UrlError::NoWebSockets {
+            url,
+            cause: error.to_string(),
+        }),
         Err(cause) => Err(UrlError::Unreachable { url, cause }),
     }
 }
 
 fn check_client() -> Result<reqwest::Client, String> {
     let builder = outbound::client_builder(&[]).map_err(|error| error.to_string())?;
-    let builder = builder.user_agent(ADDRESS_CHECK_AGENT);
+    let builder = builder.user_agent(ADDRESS_CHECK_AGENT).http1_only();
+    // A device's upgrade has a connection of its own, so the check's must not reuse one either.
+    let builder = builder.pool_max_idle_per_host(0);
     let client = builder.no_proxy().timeout(CHECK_TIMEOUT).build();
     client.map_err(|error| outbound::describe(&error))
-}
-
-/// Whether the host's answer shows that a proxy damaged a WebSocket request.
-///
-/// The request names an obsolete protocol version, so it opens no socket and uses no limit. If it
-/// arrives intact, the host answers 426 with its own version and no body. A proxy may also refuse
-/// the version itself, so only the host's two answers to a damaged request count.
-async fn is_upgrade_damaged(client: &reqwest::Client, url: &str) -> bool {
-    let request = client
-        .get(format!("{url}/peer"))
-        .header(CONNECTION, "Upgrade")
-        .header(UPGRADE, "websocket")
-        .header(SEC_WEBSOCKET_KEY, "AAAAAAAAAAAAAAAAAAAAAA==")
-        .header(SEC_WEBSOCKET_VERSION, "8");
-    let Ok(response) = request.send().await else {
-        return false;
-    };
-    let names_version = response.headers().contains_key(SEC_WEBSOCKET_VERSION);
-    let is_empty = response.content_length() == Some(0);
-    match response.status() {
-        // The host received a plain request, without `Upgrade`.
-        StatusCode::UPGRADE_REQUIRED => !names_version && !is_empty,
-        // The host received `Upgrade`, but without `Connection` or over HTTP/1.0.
-        StatusCode::BAD_REQUEST => names_version && is_empty,
-        _ => false,
-    }
 }
 
 async fn fetch_did(client: &reqwest::Client, url: &str) -> Result<Did, String> {

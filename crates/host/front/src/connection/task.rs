@@ -29,16 +29,22 @@ where
         peer.socket.enable_compression(compressor);
     }
     tokio::select! {
-        () = run(&mut peer, request.target) => {}
+        () = run(&mut peer, request) => {}
         () = shared.reached(Phase::Stopped) => {}
     }
 }
 
-async fn run<S>(peer: &mut Peer<S>, target: String)
+async fn run<S>(peer: &mut Peer<S>, request: PeerRequest)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (applicant, route) = match Box::pin(handshake::run(peer, target)).await {
+    if request.is_address_check {
+        // The check names no space. Closing at once keeps it out of the address's queue of
+        // handshakes, and out of their metrics.
+        return close(peer, Disconnect::close(Close::MissingSpace), None).await;
+    }
+
+    let (applicant, route) = match Box::pin(handshake::run(peer, request.target)).await {
         Ok(admitted) => admitted,
         Err(end) => return close(peer, end, None).await,
     };

@@ -46,8 +46,12 @@ const LINGER: Duration = Duration::from_secs(1);
 const SHUTDOWN_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The `User-Agent` of the host's checks of its own public address. The metrics count these
-/// requests under a route of their own. The value exempts a request from no limit.
+/// requests under a route of their own, and not as handshakes. The value exempts a request from no
+/// limit.
 pub const ADDRESS_CHECK_AGENT: &str = "holdfast-address-check";
+
+/// The header that gives the host's DID in each answer to [`ADDRESS_CHECK_AGENT`].
+pub const HOST_DID_HEADER: &str = "holdfast-did";
 
 /// A connection that was upgraded.
 pub(crate) struct Upgrade<S> {
@@ -71,6 +75,8 @@ pub(crate) struct PeerRequest {
     pub(crate) target: String,
     /// Whether `permessage-deflate` was negotiated.
     pub(crate) is_compressed: bool,
+    /// Whether the request is the host's check of its own address, and so no device's handshake.
+    pub(crate) is_address_check: bool,
 }
 
 /// State passed from the request handler to its connection.
@@ -300,6 +306,7 @@ impl Connection {
         let peer = || PeerRequest {
             target: target.to_owned(),
             is_compressed: extension.is_some(),
+            is_address_check: is_address_check(request),
         };
         let (endpoint, label) = match (request.uri.path(), &self.shared.mailbox) {
             ("/peer", _) => (Endpoint::Peer(peer()), "peer"),
@@ -332,10 +339,9 @@ impl Connection {
         let permit = match &endpoint {
             _ if !self.accepted.predates_shutdown => Err(Rejection::Full),
             Endpoint::Peer(_) if self.shared.sockets.memory.is_full_for(address) => {
-                let metrics = &self.shared.metrics;
-                metrics.record_limit("message_memory");
+                self.shared.metrics.record_limit("message_memory");
                 // Only the addresses that fill the memory are refused, so the host is not at fault.
-                metrics.record_handshake(HandshakeResult::LIMITED);
+                self.record_refusal(request, HandshakeResult::LIMITED);
                 return self.rejection(Rejection::Full);
             }
             Endpoint::Peer(_) => self.shared.sockets.try_acquire(address, Instant::now()),
@@ -343,7 +349,7 @@ impl Connection {
         };
         match (permit, endpoint) {
             (Ok(permit), endpoint) => self.outcome.lock().upgraded = Some((permit, endpoint)),
-            (Err(rejection), Endpoint::Peer(_)) => return self.reject_upgrade(rejection),
+            (Err(rejection), Endpoint::Peer(_)) => return self.reject_upgrade(request, rejection),
             (Err(rejection), Endpoint::Mailbox(_)) => return self.rejection(rejection),
         }
 
@@ -356,13 +362,24 @@ impl Connection {
         response
     }
 
-    fn reject_upgrade(&self, rejection: Rejection) -> Response<Body> {
-        self.shared.metrics.record_handshake(match rejection {
+    fn reject_upgrade(
+        &self,
+        request: &http::request::Parts,
+        rejection: Rejection,
+    ) -> Response<Body> {
+        let result = match rejection {
             Rejection::Full if !self.accepted.predates_shutdown => HandshakeResult::SHUTDOWN,
             Rejection::Full => HandshakeResult::OVERLOADED,
             Rejection::Address => HandshakeResult::LIMITED,
-        });
+        };
+        self.record_refusal(request, result);
         self.rejection(rejection)
+    }
+
+    fn record_refusal(&self, request: &http::request::Parts, result: HandshakeResult) {
+        if !is_address_check(request) {
+            self.shared.metrics.record_handshake(result);
+        }
     }
 
     fn rejection(&self, rejection: Rejection) -> Response<Body> {
@@ -395,6 +412,11 @@ fn refusal(status: StatusCode) -> Response<Body> {
     response
 }
 
+fn is_address_check(request: &http::request::Parts) -> bool {
+    let agent = request.headers.get(USER_AGENT);
+    agent.is_some_and(|agent| agent == ADDRESS_CHECK_AGENT)
+}
+
 fn headers_size(headers: &HeaderMap) -> usize {
     // Four bytes for the colon, space and CRLF.
     headers
@@ -413,8 +435,7 @@ async fn respond(
         .uri
         .path_and_query()
         .map_or(0, |target| target.as_str().len());
-    let agent = parts.headers.get(USER_AGENT);
-    let is_address_check = agent.is_some_and(|agent| agent == ADDRESS_CHECK_AGENT);
+    let is_address_check = is_address_check(&parts);
 
     let mut response = if parts.method == Method::OPTIONS {
         // Preflights are never refused, because the page could then not see why its request failed.
@@ -431,6 +452,11 @@ async fn respond(
             .await
     };
     cors::allow_any_origin(response.headers_mut());
+    if is_address_check
+        && let Ok(did) = HeaderValue::try_from(connection.shared.identity.did.to_string())
+    {
+        response.headers_mut().insert(HOST_DID_HEADER, did);
+    }
 
     connection.outcome.lock().has_responded = true;
     let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;

@@ -270,8 +270,8 @@ async fn check_host(config: &Config, host: &LocalHost) -> Result<Finding> {
         LocalHost::Running(status) => {
             ensure!(status.faults.is_empty() && status.outages.is_empty(), text);
             if status.url_warning.is_some() {
-                // A cluster's network often forbids requests to its own public address. A
-                // damaged request has arrived, so the network cannot be the cause.
+                // A cluster's network often forbids requests to its own public address. That
+                // cannot explain a failed upgrade, because the plain request arrived.
                 ensure!(config.is_stateless() && !status.is_upgrade_damaged, text);
                 return Ok(Finding::Warn(text));
             }

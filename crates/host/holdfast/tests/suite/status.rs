@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use axum::Router;
-use axum::http::{HeaderMap, Uri};
+use server::status::{UrlError, check_url};
 use testkit::eventually;
 use testkit::host_process::{Process, RunningHost, binary};
 use testkit::poll::TIMEOUT;
 use testkit::port::reserve_port;
-use tokio::net::{TcpListener, UnixDatagram};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream, UnixDatagram};
 use tokio::process::Command;
 
 /// systemd's end of `NOTIFY_SOCKET`.
@@ -95,23 +96,76 @@ async fn other_program() -> SocketAddr {
     address
 }
 
-/// Starts a proxy that forwards GET requests to `host`, without the header named `dropped`.
-async fn proxy_without(dropped: &'static str, host: SocketAddr) -> SocketAddr {
+/// What a proxy does with WebSocket upgrades.
+#[derive(Clone, Copy, Debug)]
+enum Upgrades {
+    /// Tunnels them to an address, without the named header.
+    Forward(SocketAddr, &'static str),
+    /// Answers with a status, which headers may follow.
+    Answer(&'static str),
+    /// Sends a valid `101` and these bytes, and then closes the connection.
+    AcceptAndSend(&'static [u8]),
+    Close,
+    Ignore,
+}
+
+/// Starts a proxy that forwards plain requests to `host`.
+async fn proxy(host: SocketAddr, upgrades: Upgrades) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let forward = move |uri: Uri, mut headers: HeaderMap| async move {
-        headers.remove(dropped);
-        let builder = outbound::client_builder(&[]).unwrap();
-        let client = builder.no_proxy().build().unwrap();
-        let request = client.get(format!("http://{host}{uri}")).headers(headers);
-        let response = request.send().await.unwrap();
-        let status = response.status();
-        let response_headers = response.headers().clone();
-        (status, response_headers, response.bytes().await.unwrap())
-    };
-    let routes: Router = Router::new().fallback(forward);
-    tokio::spawn(axum::serve(listener, routes).into_future());
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(relay(client, host, upgrades));
+        }
+    });
     address
+}
+
+/// Starts a proxy that forwards everything to `host`, but upgrades without the header `dropped`.
+async fn proxy_without(dropped: &'static str, host: SocketAddr) -> SocketAddr {
+    proxy(host, Upgrades::Forward(host, dropped)).await
+}
+
+async fn relay(mut client: TcpStream, host: SocketAddr, upgrades: Upgrades) -> std::io::Result<()> {
+    let head = read_head(&mut client).await?;
+    if !head.starts_with("GET /peer") {
+        return tunnel(client, host, &head).await;
+    }
+
+    match upgrades {
+        Upgrades::Forward(target, dropped) => {
+            let lines = head.split_inclusive('\n');
+            let kept: String = lines.filter(|line| !line.starts_with(dropped)).collect();
+            tunnel(client, target, &kept).await
+        }
+        Upgrades::Answer(status) => {
+            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+            client.write_all(answer.as_bytes()).await
+        }
+        Upgrades::AcceptAndSend(bytes) => {
+            let mut server = TcpStream::connect(host).await?;
+            server.write_all(head.as_bytes()).await?;
+            let answer = read_head(&mut server).await?;
+            client.write_all(&[answer.as_bytes(), bytes].concat()).await
+        }
+        Upgrades::Close => Ok(()),
+        Upgrades::Ignore => client.read_u8().await.map(drop),
+    }
+}
+
+async fn tunnel(mut client: TcpStream, target: SocketAddr, head: &str) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(target).await?;
+    server.write_all(head.as_bytes()).await?;
+    copy_bidirectional(&mut client, &mut server).await.map(drop)
+}
+
+/// Reads the head of a request or a response, and nothing after it.
+async fn read_head(stream: &mut TcpStream) -> std::io::Result<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await?.into());
+    }
+    Ok(head)
 }
 
 #[tokio::test]
@@ -280,6 +334,7 @@ async fn the_public_address_must_lead_to_this_host() {
     for (dropped, expected) in [
         ("upgrade", "does not forward WebSockets"),
         ("connection", "does not forward WebSockets"),
+        // The host then answers as release 0.4.0 does.
         ("user-agent", "Ready: "),
     ] {
         let reserved = reserve_port();
@@ -288,6 +343,107 @@ async fn the_public_address_must_lead_to_this_host() {
         let (_host, data) = start(dropped, &address.to_string(), proxy);
         eventually!(run("health", &data, &[]).await.1.contains(expected));
     }
+}
+
+/// Starts a host that listens on `address`, and has `public` as its public address.
+fn start_behind(
+    data: &Path,
+    address: SocketAddr,
+    public: SocketAddr,
+    more: &[&str],
+) -> RunningHost {
+    let listen = format!("--listen={address}");
+    let url = format!("--hosting-url=http://{public}");
+    let flags = [
+        listen.as_str(),
+        url.as_str(),
+        "--hosting-enabled=true",
+        "--hosting-free=true",
+        "--hosting-approval=true",
+    ];
+    RunningHost::start(data, &[&flags, more].concat())
+}
+
+/// Runs the address check of the host in `data` through `proxy`.
+async fn check_through(proxy: SocketAddr, data: &Path) -> Result<(), UrlError> {
+    let did = server::storage::host_key::read_did(&data.join("host.key")).unwrap();
+    check_url(&format!("http://{proxy}"), &did).await
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn only_the_hosts_own_answer_to_an_upgrade_passes() {
+    let root = tempfile::tempdir().unwrap();
+    let data = root.path().join("data");
+    let reserved = reserve_port();
+    let address = reserved.address();
+    let public = proxy(address, Upgrades::Answer("502 Bad Gateway")).await;
+    let host = start_behind(&data, address, public, &[]);
+    let other = RunningHost::start(&root.path().join("other"), &[]);
+
+    let series = |name| format!("public_address_{name}{{address=\"http://{public}\"}}");
+    eventually!(metric(&host, &series("reachable")).await == Some(1));
+    eventually!(metric(&host, &series("healthy")).await == Some(0));
+    assert_fails("doctor", &data, &[], "answered with 502").await;
+    assert!(
+        overview(&data)
+            .await
+            .contains("danger\">WebSockets blocked<")
+    );
+
+    assert!(check_through(address, &data).await.is_ok());
+    let no_frame = "the host's answer did not arrive";
+    for (upgrades, expected) in [
+        (Upgrades::Answer("403 Forbidden"), "403"),
+        (Upgrades::Answer("200 OK"), "200"),
+        (Upgrades::Answer("429 Busy\r\nRetry-After: 5"), "429"),
+        (Upgrades::Answer("503 Node full\r\nRetry-After: 5"), "503"),
+        (Upgrades::Answer("101 OK\r\nUpgrade: websocket"), "lacks"),
+        (Upgrades::AcceptAndSend(b""), no_frame),
+        (Upgrades::AcceptAndSend(b"\x88\x02\x03\xf5"), no_frame),
+        (Upgrades::AcceptAndSend(b"\x81\x02hi"), no_frame),
+        (Upgrades::Close, "the upgrade failed"),
+        (Upgrades::Ignore, "the upgrade"),
+        (Upgrades::Forward(other.address, "accept"), "another host"),
+    ] {
+        let result = check_through(proxy(address, upgrades).await, &data).await;
+        let Err(UrlError::NoWebSockets { cause, .. }) = result else {
+            panic!("{upgrades:?}: {result:?}");
+        };
+        assert!(cause.contains(expected), "{upgrades:?}: {cause}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn the_hosts_refusal_of_a_further_socket_passes_and_counts_as_no_handshake() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    let reserved = reserve_port();
+    let address = reserved.address();
+    let host = start_behind(data, address, address, &["--limits-sockets-per-address=1"]);
+    let series = format!("public_address_healthy{{address=\"http://{address}\"}}");
+    eventually!(metric(&host, &series).await == Some(1));
+    eventually!(metric(&host, "sockets{state=\"closing\"}").await == Some(0));
+
+    // This socket waits for its hello, and so takes the only one of this address.
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    let request = "GET /peer?space=x HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\n\
+                   Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                   Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    socket.write_all(request.as_bytes()).await.unwrap();
+    assert!(read_head(&mut socket).await.unwrap().contains(" 101 "));
+
+    let refusals = "http_requests_total{code=\"429\",route=\"address_check\"}";
+    let limited = "handshakes_total{fault=\"client\",result=\"limited\"}";
+    check_through(address, data).await.unwrap();
+    assert!(metric(&host, refusals).await > Some(0));
+    assert_eq!(metric(&host, limited).await, Some(0));
+
+    // Without the user agent, the host answers as release 0.4.0 does.
+    let proxy = proxy_without("user-agent", address).await;
+    check_through(proxy, data).await.unwrap();
+    assert_eq!(metric(&host, limited).await, Some(1));
 }
 
 /// The value of the series `minca_host_{name}`, if the host exports it.
@@ -316,16 +472,7 @@ async fn the_address_check_has_a_gauge_and_affects_neither_readiness_nor_other_m
         let reserved = reserve_port();
         let address = reserved.address();
         let proxy = proxy_without(dropped, address).await;
-        let listen = format!("--listen={address}");
-        let url = format!("--hosting-url=http://{proxy}");
-        let flags = [
-            listen.as_str(),
-            url.as_str(),
-            "--hosting-enabled=true",
-            "--hosting-free=true",
-            "--hosting-approval=true",
-        ];
-        let host = RunningHost::start(folder.path(), &flags);
+        let host = start_behind(folder.path(), address, proxy, &[]);
         let series = format!("public_address_healthy{{address=\"http://{proxy}\"}}");
         eventually!(metric(&host, &series).await == Some(expected));
         assert_eq!(metric(&host, "ready").await, Some(1));

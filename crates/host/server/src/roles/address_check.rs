@@ -1,6 +1,6 @@
 //! A front-end's periodic check that the public address leads to this host.
 //!
-//! The result goes only to a gauge and the log. It must never affect readiness: a load balancer
+//! The result goes only to gauges and the log. It must never affect readiness: a load balancer
 //! would remove the unready front-ends, and the check could then never pass again.
 
 use std::time::Duration;
@@ -11,25 +11,34 @@ use prometheus::IntGaugeVec;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::status::{StatusMonitor, check_url};
+use crate::status::{StatusMonitor, UrlError, check_url};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of the latest check. Its label keeps an old address's successes from counting for a
 /// new one.
-pub(super) struct AddressGauge(IntGaugeVec);
+pub(super) struct AddressGauges {
+    reachable: IntGaugeVec,
+    healthy: IntGaugeVec,
+}
 
-impl AddressGauge {
-    pub(super) fn register(registry: &Registry) -> prometheus::Result<AddressGauge> {
-        let gauges = registry.gauges(
-            "minca_host_public_address_healthy",
-            "1 if this front-end's latest check of `hosting.url` found this host and an intact \
-             WebSocket request, and 0 otherwise. A ready front-end checks every 30 s. Absent before \
-             the first check, and without hosting or that setting.",
+impl AddressGauges {
+    pub(super) fn register(registry: &Registry) -> prometheus::Result<AddressGauges> {
+        let reachable = registry.gauges(
+            "minca_host_public_address_reachable",
+            "1 if the plain request of this front-end's latest check of `hosting.url` found this \
+             host, and 0 otherwise. Present whenever minca_host_public_address_healthy is.",
             &[("address", &[])],
         )?;
-        Ok(AddressGauge(gauges))
+        let healthy = registry.gauges(
+            "minca_host_public_address_healthy",
+            "1 if this host answered both the plain request and the WebSocket upgrade of this \
+             front-end's latest check of `hosting.url`, and 0 otherwise. A ready front-end checks \
+             every 30 s. Absent before the first check, and without hosting or that setting.",
+            &[("address", &[])],
+        )?;
+        Ok(AddressGauges { reachable, healthy })
     }
 
     /// Checks that `url` leads to the host `did`, until the returned handle is dropped.
@@ -42,39 +51,45 @@ impl AddressGauge {
         let url = url.to_owned();
         AbortOnDropHandle::new(tokio::spawn(async move {
             let is_ready = || status.readiness().is_ok();
-            let check = || async { check_url(&url, &did).await.is_ok() };
+            let check = || check_url(&url, &did);
             self.run(&url, is_ready, check).await;
         }))
     }
 
-    async fn run<F: Future<Output = bool>>(
+    async fn run<F: Future<Output = Result<(), UrlError>>>(
         self,
         url: &str,
         is_ready: impl Fn() -> bool,
         check: impl Fn() -> F,
     ) {
-        // `None` until a check has passed, because some networks always forbid the request.
+        // `None` until the host has been reached, because some networks always forbid the request.
         let mut was_healthy = None;
         loop {
             // A load balancer forwards nothing while no front-end is ready.
             while !is_ready() {
                 sleep(READINESS_POLL_INTERVAL).await;
             }
-            let is_healthy = check().await;
+            let result = check().await;
             if !is_ready() {
                 continue;
             }
 
-            self.0.with_label_values(&[url]).set(is_healthy.into());
-            match (was_healthy, is_healthy) {
-                (Some(true), false) => tracing::warn!(
-                    "the public address has stopped working; `holdfast doctor` gives the cause"
-                ),
-                (Some(false), true) => tracing::info!("the public address works again"),
-                _ => {}
-            }
-            if is_healthy || was_healthy.is_some() {
-                was_healthy = Some(is_healthy);
+            let is_healthy = result.is_ok();
+            let is_reachable = matches!(result, Ok(()) | Err(UrlError::NoWebSockets { .. }));
+            let set = |gauges: &IntGaugeVec, value: bool| {
+                gauges.with_label_values(&[url]).set(value.into());
+            };
+            set(&self.reachable, is_reachable);
+            set(&self.healthy, is_healthy);
+
+            if is_reachable || was_healthy.is_some() {
+                match (was_healthy.replace(is_healthy), is_healthy) {
+                    (None | Some(true), false) => tracing::warn!(
+                        "the public address does not work; `holdfast doctor` gives the cause"
+                    ),
+                    (Some(false), true) => tracing::info!("the public address works again"),
+                    _ => {}
+                }
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -93,15 +108,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_ready_process_checks_and_reports() {
-        let gauge = AddressGauge::register(&Registry::new()).unwrap();
-        let gauges = gauge.0.clone();
+        let gauge = AddressGauges::register(&Registry::new()).unwrap();
+        let gauges = gauge.healthy.clone();
         let is_ready = Cell::new(false);
         let passes = Cell::new(true);
         let checks = Cell::new(0);
         let check = || async {
             checks.set(checks.get() + 1);
             sleep(Duration::from_secs(3)).await;
-            passes.get()
+            passes.get().then_some(()).ok_or(UrlError::Unreachable {
+                url: URL.to_owned(),
+                cause: String::new(),
+            })
         };
         let after = async |seconds| {
             sleep(Duration::from_secs(seconds)).await;

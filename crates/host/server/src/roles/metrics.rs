@@ -9,7 +9,7 @@ use prometheus::{IntCounter, IntGauge, IntGaugeVec};
 use store::{PoolMetrics, StoreMetrics};
 use worker::WorkerMetrics;
 
-use super::address_check::AddressGauge;
+use super::address_check::AddressGauges;
 use super::health::StorageGauges;
 use super::process::ProcessState;
 use super::totals::TotalsMetrics;
@@ -28,7 +28,7 @@ pub(super) struct Metrics {
     pub(super) recovering: IntGauge,
     pub(super) front: Option<FrontMetrics>,
     /// `None` without a front-end.
-    pub(super) public_address: Option<AddressGauge>,
+    pub(super) public_address: Option<AddressGauges>,
     /// `None` without a front-end.
     pub(super) unreachable_shards: Option<IntGauge>,
     /// `None` without a front-end.
@@ -63,7 +63,7 @@ impl Metrics {
 
         let pool = uses_postgres.then(|| PoolMetrics::register(registry));
         let front = role.has_front().then(|| FrontMetrics::register(registry));
-        let public_address = role.has_front().then(|| AddressGauge::register(registry));
+        let public_address = role.has_front().then(|| AddressGauges::register(registry));
         let mailbox_bytes = role.has_front().then(|| {
             registry.gauge(
                 "minca_host_mailbox_stored_bytes",
