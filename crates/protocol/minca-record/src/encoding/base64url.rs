@@ -1,7 +1,18 @@
 //! Canonical, unpadded base64url (01 §1). Each byte string has exactly one accepted encoding.
 
-use data_encoding::BASE64URL_NOPAD;
+use base64::Engine as _;
+use base64::engine::general_purpose::NO_PAD;
+use std::sync::LazyLock;
 use thiserror::Error;
+
+/// Uses AVX2 or NEON if the CPU has it. [`NO_PAD`] rejects padding and non-zero trailing bits.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+static ENGINE: LazyLock<base64::engine::Simd> =
+    LazyLock::new(|| base64::engine::Simd::url_safe(NO_PAD));
+
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+static ENGINE: LazyLock<base64::engine::GeneralPurpose> =
+    LazyLock::new(|| base64::engine::GeneralPurpose::new(&base64::alphabet::URL_SAFE, NO_PAD));
 
 /// Why a string is not valid base64url.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -22,14 +33,15 @@ pub enum Base64UrlError {
 
 /// Encodes `bytes` without padding.
 pub fn encode(bytes: &[u8]) -> String {
-    BASE64URL_NOPAD.encode(bytes)
+    ENGINE.encode(bytes)
 }
 
 /// Like [`encode`], but appends to `out`.
 pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
-    out.resize(start + BASE64URL_NOPAD.encode_len(bytes.len()), 0);
-    BASE64URL_NOPAD.encode_mut(bytes, &mut out[start..]);
+    out.resize(start + (4 * bytes.len()).div_ceil(3), 0);
+    let written = ENGINE.encode_slice(bytes, &mut out[start..]);
+    debug_assert_eq!(written, Ok(out.len() - start));
 }
 
 /// Decodes `text`, rejecting non-canonical encodings.
@@ -37,9 +49,7 @@ pub fn append(bytes: &[u8], out: &mut Vec<u8>) {
 /// # Errors
 /// [`Base64UrlError`] unless `text` is canonical base64url without padding.
 pub fn decode(text: &str) -> Result<Vec<u8>, Base64UrlError> {
-    BASE64URL_NOPAD
-        .decode(text.as_bytes())
-        .map_err(|_| Base64UrlError::Malformed)
+    ENGINE.decode(text).map_err(|_| Base64UrlError::Malformed)
 }
 
 /// Whether `text` consists of exactly `characters` base64url characters. It may still fail to
@@ -56,9 +66,11 @@ pub fn is_base64url(text: &str, characters: usize) -> bool {
 /// # Errors
 /// [`Base64UrlError`] if the encoding or the length is wrong.
 pub fn decode_exact<const LENGTH: usize>(text: &str) -> Result<[u8; LENGTH], Base64UrlError> {
-    let found = BASE64URL_NOPAD
-        .decode_len(text.len())
-        .map_err(|_| Base64UrlError::Malformed)?;
+    // One character has only six bits, so it cannot encode a last byte.
+    if text.len() % 4 == 1 {
+        return Err(Base64UrlError::Malformed);
+    }
+    let found = text.len() - text.len().div_ceil(4);
     if found != LENGTH {
         return Err(Base64UrlError::Length {
             expected: LENGTH,
@@ -66,7 +78,7 @@ pub fn decode_exact<const LENGTH: usize>(text: &str) -> Result<[u8; LENGTH], Bas
         });
     }
     let mut bytes = [0; LENGTH];
-    match BASE64URL_NOPAD.decode_mut(text.as_bytes(), &mut bytes) {
+    match ENGINE.decode_slice(text, &mut bytes) {
         Ok(_) => Ok(bytes),
         Err(_) => Err(Base64UrlError::Malformed),
     }

@@ -6,6 +6,7 @@
     reason = "test code"
 )]
 
+mod base64_engines;
 mod constitutions;
 mod definitions;
 mod formats;
