@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt};
 use tokio::sync::mpsc::{self, Permit};
 use tokio::task::coop;
 
-use crate::{ToFront, ToWorker};
+use crate::{ConnectionId, ToFront, ToWorker};
 
 /// The other end was dropped, or the transport failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -123,12 +123,35 @@ impl<M> fmt::Debug for LinkSender<M> {
     }
 }
 
+/// The result of [`LinkReceiver::next_event`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum LinkEvent<M> {
+    /// A complete message.
+    Message(M),
+    /// The memory that a front-end's link holds for a connection's incomplete messages has changed.
+    Reserved {
+        /// The messages' recipient.
+        connection: ConnectionId,
+        /// The new total.
+        bytes: usize,
+    },
+}
+
 /// The receiving half of an [`End`].
-pub struct LinkReceiver<M>(Pin<Box<dyn Stream<Item = M> + Send + Sync>>);
+pub struct LinkReceiver<M>(Pin<Box<dyn Stream<Item = LinkEvent<M>> + Send + Sync>>);
 
 impl<M> LinkReceiver<M> {
     /// The next message, or `None` once the link is down and drained. Cancel safe.
     pub async fn recv(&mut self) -> Option<M> {
+        loop {
+            if let LinkEvent::Message(message) = self.next_event().await? {
+                return Some(message);
+            }
+        }
+    }
+
+    /// Like [`recv`](Self::recv), for a caller that charges the link's memory to a budget.
+    pub async fn next_event(&mut self) -> Option<LinkEvent<M>> {
         coop::cooperative(self.0.next()).await
     }
 }
@@ -156,6 +179,16 @@ impl<S, R> End<S, R> {
     pub(crate) fn new(
         sender: LinkSender<S>,
         incoming: impl Stream<Item = R> + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: 'static,
+    {
+        Self::with_events(sender, incoming.map(LinkEvent::Message))
+    }
+
+    pub(crate) fn with_events(
+        sender: LinkSender<S>,
+        incoming: impl Stream<Item = LinkEvent<R>> + Send + Sync + 'static,
     ) -> Self {
         let receiver = LinkReceiver(Box::pin(incoming));
         Self { sender, receiver }

@@ -28,7 +28,7 @@ mod relay;
 mod transport;
 
 pub use channel::{
-    End, FrontEnd, LinkDown, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
+    End, FrontEnd, LinkDown, LinkEvent, LinkReceiver, LinkSender, Slot, TrySendError, WorkerEnd,
 };
 pub use credit::Window;
 pub use message::{ConnectionId, ReadPolicy, SocketId, ToFront, ToWorker};

@@ -141,7 +141,7 @@ struct Connection {
     address: u64,
     socket: SocketId,
     reassembler: Reassembler,
-    /// Bytes received and not yet credited.
+    /// Bytes received and not yet credited, and those reserved for the rest of a message.
     inbound_bytes: usize,
     is_closing: bool,
     /// Whether it has yet to get a place within the connection limit. That is decided when the
@@ -337,13 +337,20 @@ impl State {
         };
         *frame.message.id_mut() = id;
 
-        let Some(payload) = frame.message.payload() else {
+        if frame.message.payload().is_none() {
             return Some(frame.message);
-        };
+        }
         let connection = self.connections.get_mut(&id)?;
-        connection.inbound_bytes += payload.len();
-        self.inbound_bytes += payload.len();
-        connection.reassembler.push(frame)
+        let was_reserved = connection.reassembler.reserved_bytes();
+        let mut message = connection.reassembler.push(frame);
+
+        let completed = message.as_mut().and_then(Message::payload);
+        let held =
+            connection.reassembler.reserved_bytes() + completed.map_or(0, |bytes| bytes.len());
+        let added = held.saturating_sub(was_reserved);
+        connection.inbound_bytes += added;
+        self.inbound_bytes += added;
+        message
     }
 
     /// Adds a connection and returns the worker's id for it, or refuses it and returns `None`.
@@ -542,5 +549,32 @@ impl State {
         }
         session.wake();
         session.report_closed(session.ids.values().copied().collect(), &self.runtime);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_first_fragment_counts_as_its_whole_message() {
+        let (multiplexer, _worker) = Multiplexer::new();
+        let (session, _frames) = multiplexer.open(true);
+        let mut state = multiplexer.state.lock();
+        let origin = Origin {
+            session: session.id,
+            id: 1,
+        };
+        state.connect(origin, 0, SocketId(0)).unwrap();
+
+        let counted = [(10, 90), (80, 10), (10, 0), (5, 0)].map(|(length, remaining)| {
+            let message = ToWorker::Message {
+                connection: ConnectionId(1),
+                bytes: vec![0; length].into(),
+            };
+            state.receive(session.id, Frame { message, remaining });
+            state.inbound_bytes
+        });
+        assert_eq!(counted, [100, 100, 100, 105]);
     }
 }

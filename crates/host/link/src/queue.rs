@@ -225,6 +225,11 @@ pub(crate) struct Reassembler {
 }
 
 impl Reassembler {
+    /// The bytes reserved for incomplete messages. A first fragment reserves its whole message.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.priority.capacity() + self.ordinary.capacity()
+    }
+
     /// Returns the message if `frame` completes it.
     pub(crate) fn push<M: Message>(&mut self, mut frame: Frame<M>) -> Option<M> {
         let buffer = match frame.message.lane() {

@@ -2,11 +2,10 @@
 
 use std::collections::HashMap;
 use std::error::Error;
-use std::future::ready;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use futures::{StreamExt, TryFutureExt};
+use futures::{StreamExt, TryFutureExt, stream};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -22,7 +21,8 @@ use crate::proto::pb;
 use crate::proto::pb::link_client::LinkClient;
 use crate::queue::{Frame, QUANTUM, Reassembler, SendQueue};
 use crate::{
-    Credentials, End, FrontEnd, LINK_QUEUE, LinkSender, MAX_MESSAGE_BYTES, ToFront, ToWorker,
+    ConnectionId, Credentials, End, FrontEnd, LINK_QUEUE, LinkEvent, LinkSender, MAX_MESSAGE_BYTES,
+    ToFront, ToWorker,
 };
 
 /// Frames buffered between the session's task and its consumers, in each direction.
@@ -99,8 +99,11 @@ async fn open_session(
             permit.send(message);
         }
     });
-    let incoming = frames.filter_map(move |frame| ready(admissions.lock().incoming(frame)));
-    Ok(End::new(sender, incoming))
+    let incoming = frames.flat_map(move |frame| {
+        let events = admissions.lock().incoming(frame);
+        stream::iter(events.into_iter().flatten())
+    });
+    Ok(End::with_events(sender, incoming))
 }
 
 pub(super) async fn dial(
@@ -207,12 +210,57 @@ impl Admissions {
         Some(message)
     }
 
-    fn incoming(&mut self, mut frame: Frame<ToFront>) -> Option<ToFront> {
+    /// The change of the reserved memory that `frame` causes, and the message that it completes.
+    fn incoming(&mut self, mut frame: Frame<ToFront>) -> [Option<LinkEvent<ToFront>>; 2] {
         if let ToFront::ReadPolicy { .. } = frame.message {
-            return Some(frame.message);
+            return [None, Some(LinkEvent::Message(frame.message))];
         }
-        let (id, reassembler) = self.by_wire_id.get_mut(frame.message.id_mut())?;
+        let Some((id, reassembler)) = self.by_wire_id.get_mut(frame.message.id_mut()) else {
+            return [None, None];
+        };
         *frame.message.id_mut() = *id;
-        reassembler.push(frame)
+
+        let was_reserved = reassembler.reserved_bytes();
+        if let ToFront::Close { .. } = frame.message {
+            // A worker that evicts a connection discards the remaining fragments.
+            *reassembler = Reassembler::default();
+        }
+        let message = reassembler.push(frame);
+
+        let bytes = reassembler.reserved_bytes();
+        let connection = ConnectionId(*id);
+        let change = (bytes != was_reserved).then_some(LinkEvent::Reserved { connection, bytes });
+        [change, message.map(LinkEvent::Message)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_incomplete_message_is_reported_until_it_completes_or_its_connection_closes() {
+        let connection = ConnectionId(7);
+        let mut admissions = Admissions::default();
+        admissions.by_wire_id.insert(7, (7, Reassembler::default()));
+        let mut receive = |message, remaining| admissions.incoming(Frame { message, remaining });
+        let send = |length| ToFront::Send {
+            connection,
+            bytes: vec![0; length].into(),
+        };
+        let reserved = |bytes| Some(LinkEvent::Reserved { connection, bytes });
+
+        assert_eq!(receive(send(10), 90), [reserved(100), None]);
+        assert_eq!(receive(send(10), 80), [None, None]);
+        let whole = Some(LinkEvent::Message(send(100)));
+        assert_eq!(receive(send(80), 0), [reserved(0), whole]);
+
+        assert_eq!(receive(send(10), 90), [reserved(100), None]);
+        let close = ToFront::Close {
+            connection,
+            code: 1013,
+        };
+        let closed = Some(LinkEvent::Message(close.clone()));
+        assert_eq!(receive(close, 0), [reserved(0), closed]);
     }
 }
