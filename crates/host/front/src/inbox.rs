@@ -36,17 +36,25 @@ struct Inner {
     signals: Vec<Signal>,
     /// Whether the worker is rate limiting the peer.
     is_throttled: bool,
-    /// The payer that the worker has named, until the socket is counted against it.
+    /// The payer that the worker named last.
     payer: Option<u64>,
+    /// Whether the socket has yet to be counted against `payer`.
+    is_payer_new: bool,
     outgoing: VecDeque<Bytes>,
     /// Number of priority messages, which are at the front of `outgoing`.
     priority_count: usize,
     /// Bytes in `outgoing`, plus the message being written.
     unsent_bytes: usize,
+    /// Bytes that the link has reserved for messages that are still arriving from the worker.
+    arriving_bytes: usize,
 }
 
 /// Maximum capacity retained by an empty queue.
 const MAX_IDLE_CAPACITY: usize = 8;
+
+/// A smaller reservation of the link does not wake the socket's task. Its message has few
+/// fragments, and wakes the task once it is complete.
+const MIN_WAKING_RESERVATION: usize = 64 << 10;
 
 impl Inbox {
     /// Waits for a change since the previous call returned.
@@ -105,12 +113,22 @@ impl Inbox {
     }
 
     pub(crate) fn set_payer(&self, payer: u64) {
-        self.inner.lock().payer = Some(payer);
+        let mut inner = self.inner.lock();
+        inner.payer = Some(payer);
+        inner.is_payer_new = true;
+        drop(inner);
         self.changed.notify_one();
     }
 
+    pub(crate) fn payer(&self) -> Option<u64> {
+        self.inner.lock().payer
+    }
+
+    /// The payer, if the worker has named one since the previous call.
     pub(crate) fn take_payer(&self) -> Option<u64> {
-        self.inner.lock().payer.take()
+        let mut inner = self.inner.lock();
+        let is_new = std::mem::take(&mut inner.is_payer_new);
+        inner.payer.filter(|_| is_new)
     }
 
     /// Takes all signals at once, so that credit is never seen without the withdrawal before it.
@@ -168,6 +186,20 @@ impl Inbox {
         inner.outgoing = VecDeque::new();
         inner.priority_count = 0;
         inner.unsent_bytes = inner.unsent_bytes.saturating_sub(discarded);
+    }
+
+    /// Records the bytes that the link has reserved for this socket's incomplete messages.
+    pub(crate) fn set_arriving_bytes(&self, bytes: usize) {
+        self.inner.lock().arriving_bytes = bytes;
+        if bytes >= MIN_WAKING_RESERVATION {
+            self.changed.notify_one();
+        }
+    }
+
+    /// The memory of the socket's output in bytes, including what is still arriving.
+    pub(crate) fn output_bytes(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.unsent_bytes + inner.arriving_bytes
     }
 
     /// Bytes not yet written.

@@ -140,7 +140,11 @@ where
     // Steps 3 and 4.
     let challenge_sent_at = Instant::now();
     let hello = match first_message(peer, shared.timeouts.hello).await? {
-        Incoming::Text(text) => parse_hello(Frame::Text(&text)),
+        Incoming::Text(text) => {
+            // The parsed hello keeps strings of any length until it is verified.
+            peer.held_input = text.len();
+            parse_hello(Frame::Text(&text))
+        }
         _ => Err(Close::ExpectedHello),
     };
     progress.started += challenge_sent_at.elapsed();
@@ -174,6 +178,7 @@ where
     };
     let deadline = Instant::now() + shared.timeouts.handshake_wait;
     let proof = drive(peer, verify, false, Some(deadline)).await?;
+    peer.held_input = 0;
     let proof = proof
         .ok_or(Disconnect::close(Close::TryAgainLater))?
         .ok_or(Disconnect::close(Close::InternalError))?
@@ -297,7 +302,7 @@ where
         let event = tokio::select! {
             biased;
             value = &mut future => return Ok(Some(value)),
-            event = peer.next_event(reading, saved, None, deadline) => event,
+            event = peer.next_event(reading, peer.held_input + saved, None, deadline) => event,
         };
 
         match event {

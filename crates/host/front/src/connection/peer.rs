@@ -129,7 +129,8 @@ pub(crate) struct Peer<S> {
     pub(crate) early_message: Option<Incoming>,
     /// Bytes of messages written since the relay was last told.
     pub(crate) written: usize,
-    /// Bytes of input that outlive the socket, and count against the memory budget while it closes.
+    /// Bytes of input that count against the memory budget while no relay reports them: a hello
+    /// that is not verified yet, or writes that outlive a closing socket.
     pub(crate) held_input: usize,
     /// False once the connection is lost.
     can_send: bool,
@@ -269,9 +270,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         self.memory.set(MemoryUsage {
             in_flight,
             is_throttled: self.permit.inbox.is_throttled(),
-            incomplete: self.socket.decoder.buffered_bytes(),
+            incomplete: self.socket.input_bytes(),
             incomplete_since: self.receive_timer.map(|(since, _)| since),
-            unsent: self.permit.inbox.unsent_bytes(),
+            unsent: self.permit.inbox.output_bytes(),
+            payer: self.permit.inbox.payer(),
         });
     }
 
@@ -520,6 +522,23 @@ mod tests {
             () = std::future::ready(()) => {}
         }
         assert!((1..1 << 20).contains(&peer.socket.decoder.buffered_bytes()));
+    }
+
+    #[tokio::test]
+    async fn undecoded_input_and_arriving_output_count_while_reading_is_paused() {
+        let (io, mut client) = duplex(10_000);
+        let (mut peer, _worker) = peer(&FrontConfig::default(), io);
+        let counted = peer.shared.metrics.message_memory.clone();
+        client.write_all(&[0; 10_000]).await.unwrap();
+        peer.next_event(true, 0, None, None).await.unwrap();
+
+        let now = Some(Instant::now());
+        peer.next_event(false, 0, None, now).await.unwrap();
+        assert_eq!(counted.get(), 10_000);
+
+        peer.permit.inbox.set_arriving_bytes(1_000_000);
+        peer.next_event(false, 0, None, now).await.unwrap();
+        assert_eq!(counted.get(), 1_010_000);
     }
 
     #[tokio::test]

@@ -49,7 +49,8 @@ pub(super) async fn receive(
                 while !memory.may_read() {
                     sleep(MEMORY_POLL_INTERVAL).await;
                 }
-                bytes.reserve_exact((2 * MAX_CHUNK).min(length - bytes.len()));
+                let growth = bytes.len().max(2 * MAX_CHUNK);
+                bytes.reserve_exact(growth.min(length - bytes.len()));
                 memory.set(MemoryUsage {
                     incomplete: bytes.capacity(),
                     incomplete_since: Some(started),

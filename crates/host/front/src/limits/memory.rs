@@ -10,8 +10,15 @@ use limits::AddressKey;
 use link::ConnectionId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeSet, HashMap};
+use std::hash::Hash;
 use std::sync::Arc;
 use tokio::time::Instant;
+
+/// The memory that a socket may need beside a message of the maximum size, in bytes.
+const MESSAGE_SLACK: usize = 1 << 20;
+
+/// The share that a worker has named for a socket. Request bodies and handshakes share `None`.
+type Payer = Option<u64>;
 
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
@@ -19,6 +26,8 @@ pub(crate) struct MemoryBudget {
     limit_per_address: usize,
     /// The eviction threshold in bytes. Sockets that each pin less cannot exhaust the budget.
     fair_share: usize,
+    /// The most bytes that a device pins with one message.
+    single_message: usize,
     inner: Mutex<Inner>,
     metrics: FrontMetrics,
 }
@@ -29,11 +38,47 @@ struct Inner {
     /// The part of `total` that the host frees without any action by a peer.
     backlog: usize,
     addresses: HashMap<AddressKey, AddressUsage>,
-    /// Addresses with heavy sockets, ordered by pinned bytes.
-    heaviest: BTreeSet<(usize, AddressKey)>,
+    /// The bytes that heavy sockets pin, by address, by payer, and by both.
+    by_address: Ranking<AddressKey>,
+    by_payer: Ranking<Payer>,
+    by_payer_and_address: HashMap<Payer, Ranking<AddressKey>>,
     /// The socket being evicted. Evictions are serial, because memory is freed only when one
     /// completes.
     evicting: Option<ConnectionId>,
+}
+
+/// A total of bytes for each key, ordered by size. Keys without bytes have no entry.
+#[derive(Debug)]
+struct Ranking<K> {
+    totals: HashMap<K, usize>,
+    order: BTreeSet<(usize, K)>,
+}
+
+impl<K> Default for Ranking<K> {
+    fn default() -> Self {
+        Self {
+            totals: HashMap::new(),
+            order: BTreeSet::new(),
+        }
+    }
+}
+
+impl<K: Copy + Hash + Ord> Ranking<K> {
+    /// Replaces `from` bytes of the key's total with `to` bytes.
+    fn replace(&mut self, key: K, from: usize, to: usize) {
+        let previous = self.totals.remove(&key).unwrap_or(0);
+        self.order.remove(&(previous, key));
+
+        let total = previous + to - from;
+        if total > 0 {
+            self.totals.insert(key, total);
+            self.order.insert((total, key));
+        }
+    }
+
+    fn heaviest(&self) -> Option<(usize, K)> {
+        self.order.last().copied()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -48,19 +93,21 @@ struct AddressUsage {
     other_pinned: usize,
 }
 
-/// One socket's buffered bytes.
+/// The bytes that one socket's buffers have reserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemoryUsage {
     /// Complete inbound messages that the worker has not processed.
     pub(crate) in_flight: usize,
     /// Whether the peer's own rate limit is delaying them.
     pub(crate) is_throttled: bool,
-    /// The incomplete inbound message.
+    /// The incomplete inbound message, and input that is not decoded yet.
     pub(crate) incomplete: usize,
     /// When that message began.
     pub(crate) incomplete_since: Option<Instant>,
-    /// Queued output.
+    /// Queued output, and output that is still arriving from the worker.
     pub(crate) unsent: usize,
+    /// The share that the bytes count against.
+    pub(crate) payer: Payer,
 }
 
 /// One socket's part of the budget, released on drop.
@@ -95,6 +142,7 @@ impl MemoryBudget {
             limit: limits.message_memory,
             limit_per_address: limits.message_memory_per_address,
             fair_share: (limits.message_memory / limits.sockets.max(1)).max(1),
+            single_message: limits.message + MESSAGE_SLACK,
             inner: Mutex::default(),
             metrics,
         }
@@ -138,14 +186,29 @@ impl MemoryBudget {
         }
     }
 
-    /// Evicts a socket of the heaviest address if the global budget is exhausted, or of `address`
-    /// if only its own budget is.
+    /// The address that gives way in an exhausted budget.
+    ///
+    /// That is the heaviest address, if it pins more than one message. Otherwise it is the heaviest
+    /// address of the heaviest payer, so that a visitor who spreads its bytes over many addresses
+    /// cannot displace another payer's large message.
+    fn offender(&self, inner: &Inner) -> Option<AddressKey> {
+        let (bytes, address) = inner.by_address.heaviest()?;
+        if bytes > self.single_message {
+            return Some(address);
+        }
+        let (_, payer) = inner.by_payer.heaviest()?;
+        let (_, address) = inner.by_payer_and_address.get(&payer)?.heaviest()?;
+        Some(address)
+    }
+
+    /// Evicts a socket of the [offender](Self::offender) if the global budget is exhausted, or of
+    /// `address` if only its own budget is.
     fn evict_if_needed(&self, mut inner: MutexGuard<'_, Inner>, address: AddressKey) {
         if inner.evicting.is_some() {
             return;
         }
         let offender = if inner.total >= self.limit {
-            inner.heaviest.last().map(|(_, heaviest)| *heaviest)
+            self.offender(&inner)
         } else {
             (inner.address_bytes(address) >= self.limit_per_address).then_some(address)
         };
@@ -198,27 +261,40 @@ impl Inner {
         };
         self.backlog = self.backlog + backlog(to) - backlog(from);
         per_address.backlog = per_address.backlog + backlog(to) - backlog(from);
-        let pinned = per_address.pinned();
         per_address.set_heavy(share, to);
-        let now_pinned = per_address.pinned();
         if per_address.bytes == 0 {
             self.addresses.remove(&address);
         }
-        if now_pinned != pinned {
-            self.heaviest.remove(&(pinned, address));
-            if now_pinned > 0 {
-                self.heaviest.insert((now_pinned, address));
-            }
+
+        let ranked = |usage: MemoryUsage| {
+            let is_heavy = usage.pinned() >= share.memory.fair_share;
+            if is_heavy { usage.pinned() } else { 0 }
+        };
+        if from.payer == to.payer {
+            self.rank(address, to.payer, ranked(from), ranked(to));
+        } else {
+            self.rank(address, from.payer, ranked(from), 0);
+            self.rank(address, to.payer, 0, ranked(to));
+        }
+    }
+
+    /// Replaces `from` pinned bytes with `to` in each ranking.
+    fn rank(&mut self, address: AddressKey, payer: Payer, from: usize, to: usize) {
+        if from == to {
+            return;
+        }
+        self.by_address.replace(address, from, to);
+        self.by_payer.replace(payer, from, to);
+
+        let addresses = self.by_payer_and_address.entry(payer).or_default();
+        addresses.replace(address, from, to);
+        if addresses.heaviest().is_none() {
+            self.by_payer_and_address.remove(&payer);
         }
     }
 }
 
 impl AddressUsage {
-    /// Bytes pinned by the address's heavy sockets.
-    fn pinned(&self) -> usize {
-        self.incomplete + self.other_pinned
-    }
-
     fn set_heavy(&mut self, share: &MemoryShare, usage: MemoryUsage) {
         if let Some((previous, _)) = self.heavy.remove(&share.connection) {
             self.incomplete -= previous.incomplete;
@@ -438,6 +514,37 @@ mod tests {
         let evicted: Vec<_> = heaviest.iter().map(is_evicted).collect();
         assert_eq!(evicted, [false, true, false]);
         assert!(!is_evicted(&older));
+    }
+
+    #[test]
+    fn the_heaviest_payer_gives_way_unless_an_address_pins_more_than_one_message() {
+        const MIB: usize = 1 << 20;
+        let limits = Limits {
+            message_memory: 100 * MIB,
+            ..Limits::default()
+        };
+        let paid_by = |payer, mib| MemoryUsage {
+            payer: Some(payer),
+            ..incomplete(mib * MIB, Instant::now())
+        };
+
+        for (device_mib, is_device_evicted) in [(16, false), (18, true)] {
+            let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
+            let memory = Arc::new(MemoryBudget::new(&limits, metrics));
+            let mut device = socket(&memory, 0, 0);
+            // A device counts among a payer's visitors until it proves its membership.
+            device.set(paid_by(1, device_mib));
+            device.set(paid_by(2, device_mib));
+            let mut visitors: Vec<_> = (1..=21).map(|n| socket(&memory, n.into(), n)).collect();
+            for visitor in &mut visitors {
+                visitor.set(paid_by(1, 4));
+            }
+
+            assert_eq!(is_evicted(&device), is_device_evicted);
+            assert_eq!(visitors.iter().any(is_evicted), !is_device_evicted);
+            drop((device, visitors));
+            assert!(memory.inner.lock().by_payer_and_address.is_empty());
+        }
     }
 
     #[test]

@@ -107,9 +107,9 @@ impl Session {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let reading = self.inbox.unsent_bytes() <= MAX_BACKLOG;
-        let request = match peer.next_event(reading, 0, None, None).await? {
-            Event::Message(Incoming::Text(text)) => Request::parse(&text),
-            _ => None,
+        let (request, length) = match peer.next_event(reading, 0, None, None).await? {
+            Event::Message(Incoming::Text(text)) => (Request::parse(&text), text.len()),
+            _ => (None, 0),
         };
         let Some(request) = request else {
             return Ok(());
@@ -128,7 +128,7 @@ impl Session {
                 tokio::select! {
                     biased;
                     () = &mut handled => break,
-                    event = peer.next_event(false, 0, None, None) => event?,
+                    event = peer.next_event(false, length, None, None) => event?,
                 };
             }
         }

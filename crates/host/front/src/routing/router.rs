@@ -7,7 +7,7 @@ use crate::inbox::Inbox;
 use crate::metrics::FrontMetrics;
 use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use instrumentation::{GaugeGuard, child_span};
-use link::{ConnectionId, FrontEnd, ReadPolicy, Request, ToFront, ToWorker, Urgency};
+use link::{ConnectionId, FrontEnd, LinkEvent, ReadPolicy, Request, ToFront, ToWorker, Urgency};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_sync::close::Close;
@@ -362,8 +362,13 @@ impl Router {
         self.directory.set_connected(worker, true);
 
         let dispatch = async {
-            while let Some(message) = receiver.recv().await {
-                session.dispatch(message);
+            while let Some(event) = receiver.next_event().await {
+                match event {
+                    LinkEvent::Message(message) => session.dispatch(message),
+                    LinkEvent::Reserved { connection, bytes } => {
+                        session.set_arriving_bytes(connection, bytes);
+                    }
+                }
             }
         };
         let maintain = async {

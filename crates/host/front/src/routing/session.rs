@@ -27,6 +27,14 @@ struct RouteTable {
     admitted: HashMap<ConnectionId, (ContentId, Arc<Inbox>)>,
 }
 
+impl RouteTable {
+    fn stop_delivery(&mut self, id: ConnectionId) {
+        if let Some((_, inbox)) = self.admitted.remove(&id) {
+            inbox.set_arriving_bytes(0);
+        }
+    }
+}
+
 struct PendingRequest {
     space: ContentId,
     /// `None` for a lookup.
@@ -105,6 +113,13 @@ impl Session {
         }
     }
 
+    /// Charges the memory that the link holds for a connection to its socket.
+    pub(super) fn set_arriving_bytes(&self, id: ConnectionId, bytes: usize) {
+        if let Some((_, inbox)) = self.table.lock().admitted.get(&id) {
+            inbox.set_arriving_bytes(bytes);
+        }
+    }
+
     /// For each space that now has another owner, drops its pending requests so that their callers
     /// retry. Tells its sockets that this worker has until `deadline` to finish.
     pub(super) fn report_moves(&self, has_moved: impl Fn(&ContentId) -> bool, deadline: Instant) {
@@ -173,7 +188,7 @@ impl Route {
     /// Drops the worker's further messages. The worker keeps the connection until the route is
     /// dropped.
     pub(crate) fn stop_delivery(&self) {
-        self.session.table.lock().admitted.remove(&self.id);
+        self.session.table.lock().stop_delivery(self.id);
     }
 
     /// Sends `message` and awaits the reply. `None` if the session ends or the shard moves first.
@@ -197,7 +212,7 @@ impl Drop for Route {
         let connection = self.id;
         let mut table = self.session.table.lock();
         table.pending.remove(&connection);
-        table.admitted.remove(&connection);
+        table.stop_delivery(connection);
         drop(table);
         if self.needs_close
             && let Err(TrySendError::Full(closed)) =

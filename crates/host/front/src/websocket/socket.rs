@@ -177,6 +177,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.has_decode_error
     }
 
+    /// The bytes reserved for an incomplete message and for input that is not decoded yet.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.decoder.buffered_bytes() + self.unread.capacity()
+    }
+
     /// Whether all buffered input is decoded.
     pub(crate) fn is_drained(&self) -> bool {
         self.unread.is_empty() && !self.decoder.is_inflating()

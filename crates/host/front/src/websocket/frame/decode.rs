@@ -14,10 +14,6 @@ const MAX_HEADER_LEN: usize = 14;
 /// Initial buffer capacity. It grows with the bytes received, not with the announced length.
 const INITIAL_CAPACITY: usize = 4 << 10;
 
-/// At this size the full length is reserved, because copying larger buffers would block the thread
-/// for milliseconds.
-const FULL_RESERVE_THRESHOLD: usize = 1 << 20;
-
 /// The most bytes that one call of [`Decoder::feed`] inflates.
 const MAX_INFLATE_STEP: usize = 16 << 10;
 
@@ -103,15 +99,17 @@ impl OpenMessage {
         if buffer.capacity() - buffer.len() >= needed {
             return;
         }
-        // Double the capacity, so that many small frames do not each reallocate.
-        let additional = if buffer.len() + needed < FULL_RESERVE_THRESHOLD {
-            (buffer.len() + 2 * needed)
-                .max(INITIAL_CAPACITY)
-                .min(FULL_RESERVE_THRESHOLD - buffer.len())
+
+        // Doubling copies each byte about once, however small the frames are. The capacity never
+        // exceeds twice the bytes that have arrived.
+        let required = buffer.len() + needed;
+        let largest = buffer.len().saturating_add(max_growth);
+        let capacity = if largest <= INITIAL_CAPACITY.max(2 * required) {
+            largest
         } else {
-            max_growth
+            required.next_power_of_two().max(INITIAL_CAPACITY)
         };
-        buffer.reserve_exact(additional.min(max_growth));
+        buffer.reserve_exact(capacity - buffer.len());
     }
 
     fn is_inflating(&self) -> bool {
@@ -198,16 +196,11 @@ impl Decoder {
         self.frame.map_or(0, |frame| frame.remaining)
     }
 
-    /// Memory used by an incomplete message. For a large one only received bytes count, because
-    /// untouched pages are not resident.
+    /// The bytes reserved for an incomplete message. Unused capacity counts, because the allocator
+    /// may have supplied pages that are already resident.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.message.as_ref().map_or(0, |open| {
-            let inflater = open.inflater.as_deref().map_or(0, Inflater::memory);
-            if open.buffer.len() < FULL_RESERVE_THRESHOLD {
-                inflater + open.buffer.capacity()
-            } else {
-                inflater + open.buffer.len()
-            }
+            open.buffer.capacity() + open.inflater.as_deref().map_or(0, Inflater::memory)
         })
     }
 

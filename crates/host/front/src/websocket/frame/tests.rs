@@ -301,7 +301,7 @@ fn tungstenite_decodes_our_frames() {
 }
 
 #[test]
-fn a_large_buffer_is_not_reallocated() {
+fn a_large_buffer_doubles_and_all_of_its_capacity_counts() {
     const MESSAGE_SIZE: u32 = 16 << 20;
     // Not aligned with any buffer capacity.
     const CHUNK_SIZE: u32 = 33_000;
@@ -316,7 +316,7 @@ fn a_large_buffer_is_not_reallocated() {
         let decoded = decode(&mut decoder, &vec![0; CHUNK_SIZE as usize], &[]);
         assert!(decoded.unwrap().is_empty());
         capacities.insert(decoder.capacity());
-        // Untouched capacity is not counted.
+        assert_eq!(decoder.buffered_bytes(), decoder.capacity());
         received += CHUNK_SIZE as usize;
         assert!(decoder.buffered_bytes() <= (2 * received).max(4 << 10));
     }
@@ -324,7 +324,7 @@ fn a_large_buffer_is_not_reallocated() {
         .into_iter()
         .filter(|capacity| *capacity > 1 << 20)
         .collect();
-    assert_eq!(large_capacities, [MESSAGE_SIZE as usize]);
+    assert_eq!(large_capacities, [2 << 20, 4 << 20, 8 << 20, 16 << 20]);
 }
 
 #[test]
