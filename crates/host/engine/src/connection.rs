@@ -28,7 +28,10 @@ const MAX_SLOWED_BACKLOG_BYTES: usize = 64 << 10;
 
 /// Encodes a sync message in its envelope (04 §9). `host` is the host's DID or its string.
 pub(crate) fn encode(host: &impl Display, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
-    Bytes::from(write_sync(host, write))
+    let mut message = write_sync(host, write);
+    // The budgets count a queued message by its length.
+    message.shrink_to_fit();
+    Bytes::from(message)
 }
 
 /// Looks up connections, for components that choose which peer to send to.
