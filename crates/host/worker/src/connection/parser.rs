@@ -37,6 +37,8 @@ const BYTES_PER_VALUE: usize = 8;
 /// hold this many bytes of such excess memory without a reservation, so that small messages never
 /// wait for another peer.
 pub(crate) const UNRESERVED_BYTES: usize = 128 << 10;
+/// Parsing makes an ordinary message at most this many times as large.
+const PARSED_SIZE_FACTOR: usize = 5;
 /// The minimum time between warnings about an unknown sync protocol version. Any peer can cause the
 /// warning, and without this limit could flood the log.
 const VERSION_WARNING_INTERVAL: Duration = Duration::from_secs(600);
@@ -103,11 +105,9 @@ impl Parser {
         disconnected: &CancellationToken,
     ) -> Result<ParsedMessage, ParseError> {
         let length = bytes.len();
-        let cost = estimate_micros(length);
         let is_large = length > MAX_POOLED_BYTES;
         let excess = if is_large {
-            let bytes = bytes.clone();
-            let scan = self.pool.run(from, cost, move || excess_memory(&bytes));
+            let scan = self.run_on_pool(from, &bytes, excess_memory);
             scan.await.ok_or(ParseError::Panicked)?
         } else {
             consume_budget_for(length).await;
@@ -123,21 +123,28 @@ impl Parser {
             };
             Ok((reservation, thread))
         };
-        let (reservation, _thread) = tokio::select! {
+        let (reservation, thread) = tokio::select! {
             biased;
             admitted = admission => admitted?,
             () = disconnected.cancelled() => return Err(ParseError::Disconnected),
         };
 
-        let work = move || parse_message(&bytes);
-        let result = if is_large {
-            tokio::task::spawn_blocking(work).await.ok()
-        } else if length > MAX_INLINE_BYTES {
-            self.pool.run(from, cost, work).await
+        let ((message, limit), reservation) = if is_large {
+            // The thread keeps the permits, because it continues if this future is dropped.
+            let work = move || {
+                let _thread = thread;
+                (parse_message(&bytes), reservation)
+            };
+            let result = tokio::task::spawn_blocking(work).await;
+            result.map_err(|_| ParseError::Panicked)?
         } else {
-            catch_unwind(work).ok()
+            let result = if length > MAX_INLINE_BYTES {
+                self.run_on_pool(from, &bytes, parse_message).await
+            } else {
+                catch_unwind(|| parse_message(&bytes)).ok()
+            };
+            (result.ok_or(ParseError::Panicked)?, reservation)
         };
-        let (message, limit) = result.ok_or(ParseError::Panicked)?;
 
         if let Some(limit) = limit {
             self.count_limit_hit(limit);
@@ -151,6 +158,31 @@ impl Parser {
             excess,
             reservation,
         })
+    }
+
+    /// Reserves the memory for `bytes` of messages whose peer has disconnected, which no other
+    /// budget counts. `None` if that much is not free.
+    pub(crate) fn try_reserve_abandoned(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let permits = u32::try_from(bytes.saturating_mul(PARSED_SIZE_FACTOR)).ok()?;
+        let reservation = Arc::clone(&self.memory).try_acquire_many_owned(permits);
+        if reservation.is_err() {
+            self.count_limit_hit("parse_memory");
+        }
+        reservation.ok()
+    }
+
+    /// Runs `work` on the CPU pool. The pool's queue does not keep a cancelled call's message.
+    async fn run_on_pool<T: Send + 'static>(
+        &self,
+        from: Submitter,
+        bytes: &Bytes,
+        work: fn(&[u8]) -> T,
+    ) -> Option<T> {
+        let message = Arc::new(bytes.clone());
+        let queued = Arc::downgrade(&message);
+        let job = move || queued.upgrade().map(|message| work(&message));
+        let result = self.pool.run(from, estimate_micros(bytes.len()), job);
+        result.await.flatten()
     }
 
     async fn reserve(

@@ -36,6 +36,7 @@ pub(super) struct Connection {
     /// keep 1.5 KB allocated even while empty.
     messages: queue::Sender<InboundMessage>,
     credit: Arc<PendingCredit>,
+    queued_bytes: Arc<AtomicUsize>,
     _connected: DropGuard,
 }
 
@@ -71,11 +72,13 @@ impl Connection {
             to_front,
             parser,
             credit: Arc::default(),
+            queued_bytes: Arc::default(),
             disconnected: CancellationToken::new(),
         };
         let handle = Connection {
             messages,
             credit: Arc::clone(&task.credit),
+            queued_bytes: Arc::clone(&task.queued_bytes),
             _connected: task.disconnected.clone().drop_guard(),
         };
 
@@ -94,6 +97,8 @@ impl Connection {
     /// Queues a message from the peer. Returns false if the queue is full, which means that the
     /// front-end exceeded the link window.
     pub(super) fn try_enqueue(&mut self, bytes: Bytes) -> bool {
+        self.queued_bytes.fetch_add(bytes.len(), Ordering::AcqRel);
+
         // Ignore a closed queue: the task has ended, and has closed the connection itself.
         let result = self.messages.try_send(InboundMessage::Message(bytes));
         !result.is_err_and(|error| error.is_full())
@@ -119,6 +124,8 @@ struct Task {
     to_front: LinkSender<ToFront>,
     parser: Arc<Parser>,
     credit: Arc<PendingCredit>,
+    /// The length of the messages that have not reached the space yet.
+    queued_bytes: Arc<AtomicUsize>,
     disconnected: CancellationToken,
 }
 
@@ -140,9 +147,21 @@ impl Task {
             result = AssertUnwindSafe(self.forward_messages(inbound)).catch_unwind() => {
                 result.unwrap_or(Err(Close::InternalError))
             }
+            () = self.wait_for_unreserved_messages() => Ok(()),
         };
         let _ = self.send(Input::Leave { connection }).await;
         result
+    }
+
+    /// Returns if the peer has disconnected, and there is no memory for its remaining messages.
+    /// They were not acknowledged. A front-end keeps a connection until its writes are handled,
+    /// unless the socket was evicted or broke the protocol.
+    async fn wait_for_unreserved_messages(&self) {
+        self.disconnected.cancelled().await;
+        let bytes = self.queued_bytes.load(Ordering::Acquire);
+        if let Some(_reservation) = self.parser.try_reserve_abandoned(bytes) {
+            std::future::pending::<()>().await;
+        }
     }
 
     async fn forward_credit(&self) -> Result<(), Close> {
@@ -194,6 +213,7 @@ impl Task {
             };
 
             forward(parsed.message, length, span).await?;
+            self.queued_bytes.fetch_sub(length, Ordering::AcqRel);
             excess += parsed.excess;
             if excess > UNRESERVED_BYTES {
                 let (barrier, passed) = Barrier::new(parsed.reservation);
@@ -212,5 +232,54 @@ impl Task {
             .send(input)
             .await
             .map_err(|_| Close::InternalError)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::WorkerConfig;
+    use crate::metrics::WorkerMetrics;
+    use crate::scheduling::CpuPool;
+    use link::SocketId;
+
+    /// The number of messages that reach a busy space, of ten that a disconnected peer has left.
+    async fn forwarded_with(parse_memory: usize) -> usize {
+        let metrics = WorkerMetrics::for_test();
+        let config = WorkerConfig {
+            parse_memory,
+            ..WorkerConfig::default()
+        };
+        let pool = CpuPool::start(1, Default::default(), &metrics).unwrap();
+        let parser = Arc::new(Parser::new(Arc::new(pool), &config, &metrics));
+        let (_front, worker) = link::pair();
+        let (to_front, _from_front) = worker.split();
+        let (space, mut inputs) = mpsc::channel(1);
+        let peer = AuthenticatedPeer {
+            connection: ConnectionId(1),
+            did: testkit::signer::key(1).did(),
+            read_key: None,
+            address: 0,
+            socket: SocketId(0),
+            ticket: None,
+        };
+
+        let mut connection = Connection::start(peer, ContentId::of(b"a"), space, to_front, parser);
+        for _ in 0..10 {
+            assert!(connection.try_enqueue(vec![b' '; 1_000].into()));
+        }
+        drop(connection);
+
+        let mut messages = 0;
+        while let Some(input) = inputs.recv().await {
+            messages += usize::from(matches!(input, Input::Message { .. }));
+        }
+        messages
+    }
+
+    #[tokio::test]
+    async fn a_disconnected_peers_messages_are_kept_only_within_the_budget() {
+        assert_eq!(forwarded_with(50_000).await, 10);
+        assert_eq!(forwarded_with(49_999).await, 0);
     }
 }
