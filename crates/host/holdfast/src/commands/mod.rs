@@ -11,6 +11,7 @@ pub mod doctor;
 pub mod explain;
 pub mod export;
 pub(crate) mod failed_objects;
+mod freed_pages;
 pub mod health;
 pub mod import;
 pub mod key;

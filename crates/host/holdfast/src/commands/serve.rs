@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::{ArgMatches, Args};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::freed_pages;
 use super::output::{format_error, print};
 use super::systemd::{self, Notifier};
 use server::admin_access::local_address;
@@ -55,6 +56,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
 
+    freed_pages::start_purging().context("cannot start the thread that returns freed memory")?;
     let limits = loaded.fit(Resources::detect()).map(|(_, report)| report);
     let limits = limits.into_iter().collect::<Result<Vec<_>, _>>()?;
     for variable in &loaded.unknown_variables {
