@@ -5,6 +5,7 @@
 
 mod attacks;
 mod peer;
+mod resident_size;
 mod slow_readers;
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use minca_hosting::allowances::CEILING_FACTOR;
 use sqlx::{Connection, PgConnection};
-use testkit::cluster::{Cluster, Role};
+use testkit::cluster::{Cluster, Node, Role};
 use testkit::signer::{Draft, VersionSigner, version_id};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -33,6 +34,14 @@ const STORED: &str = "SELECT (
     )::bigint, (
         (SELECT sum(file_bytes) FROM spaces) + (SELECT coalesce(sum(bytes), 0) FROM segments)
     )::bigint";
+
+/// The most memory that the node's process has had resident, in MiB.
+fn peak_memory(node: &Node) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let kib = line.unwrap().trim_end_matches("kB").trim();
+    kib.parse::<u64>().unwrap() / 1024
+}
 
 /// Signs up, then connects and writes every two seconds until `end`. Returns the writes' latencies.
 async fn use_honestly(origin: Origin, delay: Duration, end: Instant) -> Outcome<Vec<Duration>> {

@@ -111,6 +111,12 @@ impl Peer {
         sent.map_err(|error| format!("send: {error}"))
     }
 
+    /// Writes bytes that need not be a whole frame.
+    pub(super) async fn send_raw(&mut self, bytes: &[u8]) -> Outcome {
+        let sent = self.0.send_bytes(bytes).await;
+        sent.map_err(|error| format!("send: {error}"))
+    }
+
     pub(super) async fn push(&mut self, version: &Object) -> Outcome {
         self.send(|out| write_push_update(out, &version.canonical()))
             .await
@@ -136,6 +142,11 @@ impl Peer {
     /// Pushes a version and waits for its acknowledgement.
     pub(super) async fn write(&mut self, version: &Object) -> Outcome {
         self.push(version).await?;
+        self.until_stored(version).await
+    }
+
+    /// Waits for the acknowledgement of a version.
+    pub(super) async fn until_stored(&mut self, version: &Object) -> Outcome {
         let acknowledged = async {
             while !matches!(self.receive(TIMEOUT).await?, Some(Message::Stored(stored)) if stored.ids.contains(&version_id(version)))
             {

@@ -15,6 +15,7 @@ use testkit::cluster::{Cluster, Node, Role};
 use testkit::signer::{Draft, VersionSigner, key};
 use tokio::time::{sleep, timeout};
 
+use super::peak_memory;
 use super::peer::{Origin, Outcome, Peer, Tenant};
 use crate::cluster::{TIMEOUT, log, until};
 use crate::support::BINARY;
@@ -173,14 +174,6 @@ impl Reader {
         }
         Ok(())
     }
-}
-
-/// The most memory that the node's process has had resident, in MiB.
-fn peak_memory(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kib = line.unwrap().trim_end_matches("kB").trim();
-    kib.parse::<u64>().unwrap() / 1024
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
