@@ -460,6 +460,10 @@ impl Bucket {
 }
 
 fn join(prefix: Path, key: &str) -> Path {
+    // An empty part would make a listing ask for `prefix//`, which matches no object.
+    if key.is_empty() {
+        return prefix;
+    }
     key.split('/')
         .map(|part| PathPart::parse(part).unwrap_or_else(|_| PathPart::from(part)))
         .fold(prefix, Path::join)

@@ -95,9 +95,8 @@ async fn a_folder_has_the_objects_copied_from_s3() {
     }
 }
 
-#[tokio::test]
-async fn s3_has_the_objects_copied_from_a_folder() {
-    let server = S3Server::start().await;
+/// Opens the prefix `Prefix` of the server's bucket.
+fn open_prefix(server: &S3Server) -> Bucket {
     let remote = RemoteBucket {
         name: BUCKET.to_owned(),
         prefix: "Prefix".to_owned(),
@@ -110,9 +109,27 @@ async fn s3_has_the_objects_copied_from_a_folder() {
             key: Some((OWNER.0.to_owned().into(), OWNER.1.to_owned().into())),
         },
     };
-    let bucket = remote.open().unwrap();
+    remote.open().unwrap()
+}
+
+#[tokio::test]
+async fn s3_has_the_objects_copied_from_a_folder() {
+    let server = S3Server::start().await;
+    let bucket = open_prefix(&server);
     let root = server.bucket_folder().join("Prefix/records");
     for (key, encoded) in KEYS {
         check_key(&bucket, &root, key, key, encoded).await;
     }
+}
+
+#[tokio::test]
+async fn a_listing_of_the_whole_bucket_has_every_name_below_its_prefix() {
+    let server = S3Server::start().await;
+    plant(server.bucket_folder().join("Prefix/records/5 (1)"), "1");
+    plant(server.bucket_folder().join("Prefix2/other"), "1");
+
+    let listed = open_prefix(&server).list_names("");
+    let listed = listed.map_ok(|entry| entry.name);
+    let names: Vec<String> = listed.try_collect().await.unwrap();
+    assert_eq!(names, ["records/5 (1)"]);
 }
