@@ -18,6 +18,10 @@ global:
   # Added to imagePullSecrets. Each entry is a name or {name: ...}.
   imagePullSecrets: []
 
+# Refuses a Secret that neither exists nor is named in extraObjects. Turn this off if a parent chart
+# or an operator creates the Secrets with the release, and see migration.preInstallHook.
+checkSecrets: true
+
 hostKey:
   # Required. The host's identity: never replace it, and keep a copy outside the cluster.
   existingSecret: ""
@@ -117,7 +121,8 @@ settings:
   # tracing:
   #   otlp-endpoint: http://otel-collector.monitoring:4317
 
-# TLS on the front-ends' public port, from a kubernetes.io/tls Secret.
+# TLS on the front-ends' public port, from a kubernetes.io/tls Secret. For the certificate of an
+# Ingress, use ingress.tlsSecret instead.
 tls:
   existingSecret: ""
 
@@ -155,10 +160,10 @@ front:
   podDisruptionBudget:
     enabled: true
     maxUnavailable: 1
-  # The chart adds the label selector. List zones only if all nodes have that label.
-  topologySpreadConstraints: &spread
-    - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
-  # These maps are merged into the top-level values of the same names. The list and the string
+  # A role's pods prefer separate zones and nodes. Constraints here, or affinity.podAntiAffinity,
+  # replace that rule. The chart adds the label selector. List zones only if all nodes have that label.
+  topologySpreadConstraints: []
+  # These maps are merged into the top-level values of the same names. The lists and the string
   # replace the top-level values, unless they are empty.
   podLabels: {}
   podAnnotations: {}
@@ -166,6 +171,8 @@ front:
   affinity: {}
   tolerations: []
   priorityClassName: ""
+  initContainers: []
+  extraContainers: []
 
 worker:
   replicas: 2
@@ -187,13 +194,15 @@ worker:
   podDisruptionBudget:
     enabled: true
     maxUnavailable: 1
-  topologySpreadConstraints: *spread
+  topologySpreadConstraints: []
   podLabels: {}
   podAnnotations: {}
   nodeSelector: {}
   affinity: {}
   tolerations: []
   priorityClassName: ""
+  initContainers: []
+  extraContainers: []
 
 # Runs `holdfast migrate` before each install and upgrade.
 migration:
@@ -201,6 +210,9 @@ migration:
   shards: null
   # How long to wait for Postgres. Keep it below Helm's --timeout.
   wait: 3m
+  # With false, the first migration is an ordinary Job, so that its Secrets, its database and its
+  # service account can arrive with the release. The pods restart until it has completed.
+  preInstallHook: true
 
 # For commands that need a stopped cluster.
 maintenance:
@@ -219,6 +231,8 @@ jobs:
   affinity: {}
   tolerations: []
   priorityClassName: ""
+  initContainers: []
+  extraContainers: []
 # The resources of those pods.
 jobResources:
   requests: {cpu: 100m, memory: 256Mi}
@@ -229,6 +243,10 @@ service:
   port: 4440
   # Some Gateways pass WebSockets only if this is kubernetes.io/ws.
   appProtocol: ""
+  # For dual stack, set PreferDualStack or RequireDualStack. Both also apply to the admin Service.
+  ipFamilyPolicy: ""
+  ipFamilies: []
+  labels: {}
   annotations: {}
   # For NodePort and LoadBalancer. Local preserves client addresses, which rate limits depend on.
   externalTrafficPolicy: Local
@@ -268,6 +286,8 @@ networkPolicy:
   publicFrom: []
   metricsFrom: [{namespaceSelector: {}}]
   adminFrom: [{podSelector: {}}]
+  # More rules for both roles, such as [{ports: [{port: 15008}]}] for a service mesh's own port.
+  extraIngress: []
 
 # Needs the Prometheus Operator. The labels must match your Prometheus' selectors.
 serviceMonitor:
@@ -296,17 +316,20 @@ serviceAccount:
   create: true
   # Defaults to the release's full name.
   name: ""
+  # Holdfast does not use the Kubernetes API, but some sidecars and service meshes need the token.
+  automountServiceAccountToken: false
   # For example eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
   annotations: {}
 
 # The following apply to all pods.
 podLabels: {}
 podAnnotations: {}
+# On OpenShift, set the three ids to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
-  # Secrets are mounted with mode 0440 and this group.
+  # Secrets are mounted with mode 0440 and this group, or with 0444 if there is none.
   fsGroup: 65532
   seccompProfile: {type: RuntimeDefault}
 securityContext:
@@ -315,8 +338,14 @@ securityContext:
   capabilities: {drop: [ALL]}
 nodeSelector: {}
 affinity: {}
+# Front-ends and workers also tolerate node.kubernetes.io/unreachable and not-ready for 20 s, after
+# which Kubernetes replaces them. An entry with one of those keys overrides the chart's.
 tolerations: []
 priorityClassName: ""
+initContainers: []
+# Sidecars, such as a database proxy. They start after initContainers and before Holdfast, and stop
+# after Holdfast, also in the jobs.
+extraContainers: []
 # The migration gets these too, so the Secrets and ConfigMaps they name must exist before installation.
 extraEnv: []
 # The variables that the chart sets override those from these sources.
@@ -329,7 +358,7 @@ commonLabels: {}
 commonAnnotations: {}
 
 # More objects to install. Each entry is a map or a string, and is rendered as a template.
-# Helm creates them after the migration, so they cannot provide the Secrets that the chart requires.
+# They may provide the Secrets. For those of `postgres`, also set migration.preInstallHook to false.
 extraObjects: []
 
 fullnameOverride: ""

@@ -47,15 +47,11 @@ front:
   autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 6}
   # A cloud load balancer needs longer to remove a target.
   preStopSeconds: 60
-  topologySpreadConstraints: &spread
-    - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
-    - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
 worker:
   autoscaling: {enabled: true, minReplicas: 3, maxReplicas: 12}
   resources:
     requests: {cpu: 1, memory: 4Gi}
     limits: {memory: 4Gi}
-  topologySpreadConstraints: *spread
 serviceMonitor:
   enabled: true
 prometheusRule:

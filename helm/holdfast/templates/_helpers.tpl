@@ -128,3 +128,40 @@ https://{{ .Values.httpRoute.host }}
 {{- $seconds := sub (dateModify $timeout $start | unixEpoch) (unixEpoch $start) -}}
 {{- add $seconds (.Values.front.preStopSeconds | default 0) -}}
 {{- end }}
+
+{{/* The rendered extraObjects, as a JSON list. */}}
+{{- define "holdfast.extraObjects" -}}
+{{- $objects := list -}}
+{{- range $index, $entry := .Values.extraObjects -}}
+  {{- $text := tpl (ternary $entry (toYaml $entry) (kindIs "string" $entry)) $ -}}
+  {{- /* A string may render to several documents, or to none. */ -}}
+  {{- range regexSplit "(?m)^---( .*)?$" $text -1 -}}
+    {{- with fromYaml . -}}
+      {{- if not (dig "metadata" "name" "" .) -}}
+        {{- fail (printf "extraObjects[%d] is invalid: %s" $index (.Error | default "metadata.name is required")) -}}
+      {{- end -}}
+      {{- $objects = append $objects . -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $objects -}}
+{{- end }}
+
+{{/* Not empty if this revision migrates. Stopping the cluster must work without a database. */}}
+{{- define "holdfast.migrates" -}}
+{{- if or (not .Values.maintenance.enabled) .Values.maintenance.command }}true{{ end -}}
+{{- end }}
+
+{{/* Not empty if the migration runs before the release's other objects are applied. */}}
+{{- define "holdfast.isMigrationHook" -}}
+{{- if or .Release.IsUpgrade (ne (toString .Values.migration.preInstallHook) "false") }}true{{ end -}}
+{{- end }}
+
+{{/* The IP families of the Services that have a cluster address, as a YAML map. */}}
+{{- define "holdfast.ipFamilies" -}}
+{{- range $field, $value := pick .Values.service "ipFamilyPolicy" "ipFamilies" }}
+{{- with $value }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}

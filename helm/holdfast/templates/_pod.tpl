@@ -69,24 +69,38 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
 
 {{- $options := include "holdfast.podOptions" (list $values (ternary $own $values.jobs $isServer)) | fromYaml -}}
 {{- $selector := set (include "holdfast.selectorLabels" $root | fromYaml) "app.kubernetes.io/component" $component -}}
+{{- if $isServer -}}
+  {{- $_ := set $options "tolerations" (include "holdfast.serverTolerations" ($options.tolerations | default list) | fromYamlArray) -}}
+  {{- $_ := set $options "affinity" (include "holdfast.serverAffinity" (dict "root" $root "options" $options "selector" $selector) | fromYaml) -}}
+{{- end -}}
+
+{{- /* A native sidecar starts before Holdfast, outlasts its shutdown, and lets a job complete. */ -}}
+{{- $initContainers := $options.initContainers | default list -}}
+{{- range $options.extraContainers -}}
+  {{- $initContainers = append $initContainers (set . "restartPolicy" "Always") -}}
+{{- end -}}
 
 metadata:
   labels: {{- mergeOverwrite (dict) $values.commonLabels $options.podLabels $selector | toYaml | nindent 4 }}
-  {{- $annotations := dict -}}
-  {{- if eq $component "maintenance" -}}
+  {{- /* A service mesh may put its proxy first. */ -}}
+  {{- $annotations := dict "kubectl.kubernetes.io/default-container" "holdfast" -}}
+  {{- if $isServer -}}
+    {{- /* The cluster autoscaler would otherwise never remove a node with these pods. */ -}}
+    {{- $scratch := list "tmp" -}}
+    {{- range $values.extraVolumes }}{{ if hasKey . "emptyDir" }}{{ $scratch = append $scratch .name }}{{ end }}{{ end -}}
+    {{- $_ := set $annotations "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" (join "," $scratch) -}}
+  {{- else if eq $component "maintenance" -}}
     {{- /* A restore can take hours, and an evicted job is not restarted. */ -}}
     {{- $_ := set $annotations "cluster-autoscaler.kubernetes.io/safe-to-evict" "false" -}}
     {{- $_ := set $annotations "karpenter.sh/do-not-disrupt" "true" -}}
   {{- end }}
-  {{- with mergeOverwrite $annotations $values.commonAnnotations $options.podAnnotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  annotations: {{- mergeOverwrite $annotations $values.commonAnnotations $options.podAnnotations | toYaml | nindent 4 }}
 spec:
-  {{- /* The migration runs before the chart's own service account exists. */}}
-  {{- if not (and $isMigration $values.serviceAccount.create) }}
+  {{- /* The migration's hook runs before the chart's own service account exists. */}}
+  {{- if not (and $isMigration $values.serviceAccount.create (include "holdfast.isMigrationHook" $root)) }}
   serviceAccountName: {{ include "holdfast.serviceAccountName" $root }}
   {{- end }}
-  automountServiceAccountToken: false
+  automountServiceAccountToken: {{ $values.serviceAccount.automountServiceAccountToken | default false }}
   enableServiceLinks: false
   securityContext: {{- toYaml $values.podSecurityContext | nindent 4 }}
   {{- with include "holdfast.imagePullSecrets" $root | fromYamlArray }}
@@ -113,6 +127,9 @@ spec:
   terminationGracePeriodSeconds: {{ $own.terminationGracePeriodSeconds }}
   {{- else }}
   restartPolicy: Never
+  {{- end }}
+  {{- with $initContainers }}
+  initContainers: {{- toYaml . | nindent 4 }}
   {{- end }}
   containers:
     - name: holdfast
@@ -178,7 +195,12 @@ spec:
   volumes:
     - name: secrets
       projected:
+        {{- /* Without an fsGroup, the files belong to root. OpenShift assigns one itself. */}}
+        {{- if or ($values.podSecurityContext).fsGroup ($root.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
         defaultMode: 288 # 0440
+        {{- else }}
+        defaultMode: 292 # 0444
+        {{- end }}
         sources:
           {{- range $variable, $source := $files }}
           {{- if first $source }}
@@ -192,13 +214,13 @@ spec:
 {{- end }}
 
 {{/*
-A pod's scheduling and metadata values, as YAML. Takes a list of the top-level values and the role's.
+A pod's scheduling, metadata and container values, as YAML. Takes a list of the top-level values and the role's.
 Maps are merged. A later list or string replaces an earlier one, unless it is empty.
 */}}
 {{- define "holdfast.podOptions" -}}
 {{- $options := dict "podLabels" (dict) "podAnnotations" (dict) -}}
 {{- range . -}}
-  {{- range $field, $value := pick . "podLabels" "podAnnotations" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" -}}
+  {{- range $field, $value := pick . "podLabels" "podAnnotations" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName" "initContainers" "extraContainers" -}}
     {{- if $value }}{{ $_ := mergeOverwrite $options (dict $field (deepCopy $value)) }}{{ end -}}
   {{- end -}}
 {{- end -}}

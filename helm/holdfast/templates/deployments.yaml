@@ -56,8 +56,16 @@ spec:
   minReplicas: {{ $own.autoscaling.minReplicas }}
   maxReplicas: {{ $own.autoscaling.maxReplicas }}
   metrics:
+    {{- $options := include "holdfast.podOptions" (list $.Values $own) | fromYaml }}
+    {{- if or $options.initContainers $options.extraContainers }}
+    {{- /* The metric of the whole pod is unavailable if a sidecar requests no CPU time. */}}
+    - type: ContainerResource
+      containerResource:
+        container: holdfast
+    {{- else }}
     - type: Resource
       resource:
+    {{- end }}
         name: cpu
         target: {type: Utilization, averageUtilization: {{ $own.autoscaling.targetCPUUtilizationPercentage }}}
   {{- $behavior := deepCopy ($own.autoscaling.behavior | default dict) }}

@@ -34,5 +34,6 @@ spec:
       {{- end }}
     {{- end }}
     {{- end }}
+    {{- with $policy.extraIngress }}{{ toYaml . | nindent 4 }}{{ end }}
 {{- end }}
 {{- end }}

@@ -2,5 +2,5 @@
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "holdfast.metadata" (dict "root" $ "name" (include "holdfast.serviceAccountName" .) "annotations" .Values.serviceAccount.annotations) | nindent 2 }}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ .Values.serviceAccount.automountServiceAccountToken | default false }}
 {{- end }}

@@ -1,9 +1,10 @@
 {{- $name := include "holdfast.fullname" . -}}
 apiVersion: v1
 kind: Service
-metadata: {{- include "holdfast.metadata" (dict "root" $ "name" $name "annotations" .Values.service.annotations) | nindent 2 }}
+metadata: {{- include "holdfast.metadata" (dict "root" $ "name" $name "labels" .Values.service.labels "annotations" .Values.service.annotations) | nindent 2 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- include "holdfast.ipFamilies" . | indent 2 }}
   {{- if ne .Values.service.type "ClusterIP" }}
   externalTrafficPolicy: {{ .Values.service.externalTrafficPolicy }}
   {{- end }}
@@ -30,6 +31,10 @@ spec:
     app.kubernetes.io/component: {{ $role }}
   ports:
     - {name: metrics, port: 4441, targetPort: metrics}
+    {{- if eq $role "worker" }}
+    {{- /* Front-ends dial pod addresses, which a service mesh routes only if a Service lists the port. */}}
+    - {name: link, port: 4443, targetPort: link, appProtocol: tcp}
+    {{- end }}
 {{- end }}
 {{- if .Values.admin.expose }}
 ---
@@ -37,6 +42,7 @@ apiVersion: v1
 kind: Service
 metadata: {{- include "holdfast.metadata" (dict "root" $ "name" (printf "%s-admin" $name)) | nindent 2 }}
 spec:
+  {{- include "holdfast.ipFamilies" . | indent 2 }}
   selector:
     {{- include "holdfast.selectorLabels" . | nindent 4 }}
     app.kubernetes.io/component: front

@@ -84,6 +84,17 @@
 {{- if and .Values.maintenance.command (not .Values.maintenance.enabled) -}}
   {{- $errors = append $errors "maintenance.command needs maintenance.enabled, which stops the cluster" -}}
 {{- end -}}
+{{- if and .Values.maintenance.command (not (include "holdfast.isMigrationHook" .)) -}}
+  {{- $errors = append $errors "maintenance.command would not wait for the migration with migration.preInstallHook=false: install with only maintenance.enabled, and add the command in an upgrade" -}}
+{{- end -}}
+{{- $families := .Values.service.ipFamilies | default list -}}
+{{- $familyPolicy := .Values.service.ipFamilyPolicy | default "" -}}
+{{- if and (gt (len $families) 1) (not (hasSuffix "DualStack" $familyPolicy)) -}}
+  {{- $errors = append $errors "service.ipFamilies has two entries: set service.ipFamilyPolicy to PreferDualStack or RequireDualStack" -}}
+{{- end -}}
+{{- if and (eq .Values.listenAddress "0.0.0.0") (or (has "IPv6" $families) (hasSuffix "DualStack" $familyPolicy)) -}}
+  {{- $errors = append $errors "the Service asks for IPv6, but listenAddress accepts only IPv4: set listenAddress to \"[::]\"" -}}
+{{- end -}}
 {{- if not (regexMatch "^([0-9]+[hms])*$" (get $frontSettings "limits.drain-timeout")) -}}
   {{- $errors = append $errors "the chart cannot derive the grace period from settings.limits.drain-timeout: use the units h, m and s without spaces, such as 45s or 1m30s" -}}
 {{- end -}}
@@ -132,19 +143,19 @@
   {{- end -}}
 {{- end -}}
 
-{{- /* A pod would wait for a missing Secret until Helm times out. Offline, lookup returns no list. */ -}}
-{{- $secrets := lookup "v1" "Secret" .Release.Namespace "" -}}
-{{- if hasKey $secrets "items" -}}
-  {{- $data := dict -}}
-  {{- range $secrets.items }}{{ $_ := set $data .metadata.name (.data | default dict) }}{{ end -}}
-  {{- range $name, $source := dict "hostKey" .Values.hostKey "postgres" .Values.postgres "postgres.ca" .Values.postgres.ca "bucket" .Values.bucket "bucket.ca" .Values.bucket.ca "stripe" .Values.stripe "wallet" .Values.wallet "mail" .Values.mail "mail.ca" .Values.mail.ca "turn" .Values.turn -}}
-    {{- range $key := compact (list $source.key $source.secretKey $source.webhookSecretKey) -}}
-      {{- if and $source.existingSecret (not (dig $source.existingSecret $key "" $data)) -}}
-        {{- $errors = append $errors (printf "%s.existingSecret: namespace %s has no Secret %q with the key %q" $name $.Release.Namespace $source.existingSecret $key) -}}
-      {{- end -}}
-    {{- end -}}
+{{- $reports := list (include "holdfast.checkResources" .) -}}
+{{- range list "front" "worker" "maintenance" -}}
+  {{- with (include "holdfast.pod" (dict "root" $ "component" . "args" (list "serve")) | fromYaml).spec -}}
+    {{- $reports = append $reports (include "holdfast.checkPod" .) -}}
   {{- end -}}
 {{- end -}}
+{{- if .Values.ingress.enabled -}}
+  {{- $reports = append $reports (include "holdfast.checkIngressBackend" .) -}}
+{{- end -}}
+{{- if ne (toString .Values.checkSecrets) "false" -}}
+  {{- $reports = append $reports (include "holdfast.checkSecrets" .) -}}
+{{- end -}}
+{{- $errors = concat $errors (join "\n" $reports | splitList "\n" | compact | uniq) -}}
 
 {{- with $errors -}}
   {{- fail (printf "invalid values (see docs/operations/kubernetes.md):\n- %s" (join "\n- " .)) -}}
