@@ -6,19 +6,33 @@
 
 use std::time::Duration;
 
-/// How long freed pages stay resident. A busy host reuses most of them sooner, and so avoids the
-/// page faults of purging at once.
+/// How often the resident size is checked.
 const PURGE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Purges freed pages until the process exits. That takes a thread, because it must continue while
-/// the runtime is overloaded.
-pub(super) fn start_purging() -> std::io::Result<()> {
-    let purge = || {
+/// Purges freed pages whenever more than half of `memory_limit` bytes is resident. Below that,
+/// reusing them saves a page fault for each page of an upload.
+///
+/// It runs on a thread until the process exits, because it must continue while the runtime is
+/// overloaded.
+pub(super) fn start_purging(memory_limit: u64) -> std::io::Result<()> {
+    let purge = move || {
         loop {
             std::thread::sleep(PURGE_INTERVAL);
-            mimalloc::collect(true);
+            if resident_bytes().is_none_or(|bytes| bytes > memory_limit / 2) {
+                mimalloc::collect(true);
+            }
         }
     };
     let thread = std::thread::Builder::new().name("purge".to_owned());
     thread.spawn(purge).map(drop)
+}
+
+/// The process's resident size. `None` on a system without `/proc`.
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let kib: u64 = line.trim_end_matches("kB").trim().parse().ok()?;
+    Some(kib << 10)
 }

@@ -56,8 +56,10 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
 
-    freed_pages::start_purging().context("cannot start the thread that returns freed memory")?;
-    let limits = loaded.fit(Resources::detect()).map(|(_, report)| report);
+    let resources = Resources::detect();
+    freed_pages::start_purging(resources.memory().unwrap_or(0))
+        .context("cannot start the thread that returns freed memory")?;
+    let limits = loaded.fit(resources).map(|(_, report)| report);
     let limits = limits.into_iter().collect::<Result<Vec<_>, _>>()?;
     for variable in &loaded.unknown_variables {
         tracing::warn!(

@@ -102,6 +102,11 @@ impl Resources {
             cpus: cores(),
         }
     }
+
+    /// The memory limit in bytes, if it is known.
+    pub fn memory(&self) -> Option<u64> {
+        self.memory
+    }
 }
 
 /// Bytes that the cgroup allows, or else those of the machine.
