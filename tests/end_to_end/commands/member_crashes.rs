@@ -454,6 +454,61 @@ async fn deletion_of_a_file_survives() {
         .await;
 }
 
+/// Returns a device that has deleted its file since the copy `earlier` was made.
+async fn device_with_earlier_copy() -> Device {
+    let device = Device::with_file().await;
+    let account = children(&device.folder().join("accounts")).next().unwrap();
+    let mut copy = Command::new("cp");
+    copy.arg("-a").arg(account.join("stores/spaces"));
+    assert!(copy.arg(device.path("earlier")).status().unwrap().success());
+
+    let listed = device.run(&["list", "app.file", "--json"]).await;
+    let listed: serde_json::Value = serde_json::from_str(&listed).unwrap();
+    let key = listed["key"].as_str().unwrap();
+    device.run(&["delete", key]).await;
+    device
+}
+
+#[tokio::test]
+async fn import_keeps_no_edit_without_its_file_and_resumes() {
+    let device = device_with_earlier_copy().await;
+    let earlier = device.path("earlier");
+    let import = ["lost", "import", earlier.to_str().unwrap()];
+    let before = contents(&open_folder(&device.folder()));
+
+    let check = async |device: &Device, is_acknowledged: bool| {
+        assert_eq!(contents(&open_folder(&device.folder())), before);
+        let listed = device.run(&["lost", "list"]).await;
+        assert!(!listed.contains("missing"), "{listed}");
+        if !listed.contains("imported") {
+            assert!(!is_acknowledged);
+            device.run(&import).await;
+        }
+
+        device.run(&["lost", "restore", "--all"]).await;
+        assert!(contents(&open_folder(&device.folder())).contains("file of 300000 bytes"));
+        assert_eq!(device.run(&["lost", "list", "--json"]).await, "");
+    };
+    device.kill_at_every_change(&import, check).await;
+}
+
+#[tokio::test]
+async fn restore_of_an_imported_edit_leaves_the_edit_or_the_record() {
+    let device = device_with_earlier_copy().await;
+    let earlier = device.path("earlier");
+    device
+        .run(&["lost", "import", earlier.to_str().unwrap()])
+        .await;
+
+    let restore = ["lost", "restore", "--all"];
+    let check = async |device: &Device, _| {
+        device.run(&restore).await;
+        assert!(contents(&open_folder(&device.folder())).contains("file of 300000 bytes"));
+        assert_eq!(device.run(&["lost", "list", "--json"]).await, "");
+    };
+    device.kill_at_every_change(&restore, check).await;
+}
+
 #[tokio::test]
 async fn key_change_survives() {
     let device = Device::with_note().await;

@@ -15,6 +15,7 @@
 //! | Derive a key from a name | [`Collection::own_key`], [`Collection::shared_key`] |
 //! | Link records | [`Collection::create_with_links`], [`Collection::update_links`], [`Item::link`] |
 //! | Resolve conflicts, and show earlier versions | [`Collection::lost_edits`], [`Collection::history`] |
+//! | Bring back deleted records from an earlier copy | [`Client::import_lost_edits`] |
 //! | Read and write untyped [`json`] | [`SpaceHandle::record`], [`SpaceHandle::create`], [`SpaceHandle::edit`], [`to_body`] |
 //! | Use a host | [`HostInfo::fetch`], [`Hosts::subscribe`], [`Hosts::unsubscribe`] |
 //! | Sync once | [`SpaceHandle::until_synced`], [`Client::sync`] |
@@ -163,12 +164,13 @@ pub mod copies {
     };
 }
 
-/// Restoring an account from a directory. See [`Client::restore`].
+/// Restoring an account or earlier records from a directory. See [`Client::restore`] and
+/// [`Client::import_lost_edits`].
 pub mod restore {
     #[doc(inline)]
     pub use crate::{
         api::{Backup, RestoreReport, RestoredSpace, SkipReason},
-        replica::mirrors::RestoreProblem,
+        replica::mirrors::{ImportReport, RestoreProblem},
     };
 }
 

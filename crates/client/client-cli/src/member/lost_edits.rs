@@ -1,11 +1,13 @@
-//! `holdfast member lost`: lists, shows, restores and dismisses this device's lost edits.
+//! `holdfast member lost`: lists, shows, restores, dismisses and imports this device's lost edits.
 
 use std::collections::HashSet;
+use std::path::PathBuf;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, RestoreRisk, SpaceHandle};
 use minca_record::json::{Object, Value};
+use units::plural;
 
 use super::args::CommonArgs;
 use super::hints::{explain, print_notices};
@@ -24,11 +26,27 @@ pub(super) enum LostCommand {
     /// content.
     ///
     /// After a conflict, --all restores an edit only if it and the winner replace the same version.
-    /// It restores at most one edit of each record, and no other device's withdrawn write. It names
-    /// and keeps the other edits.
+    /// It restores an imported edit only if the record is deleted, and this account wrote or
+    /// deleted it. It restores at most one edit of each record, and no other device's withdrawn
+    /// write. It names and keeps the other edits.
     Restore(Selection),
     /// Erase lost edits and their files.
     Dismiss(Selection),
+    /// Keep the deleted and overwritten records of an earlier copy as lost edits, with their files.
+    ///
+    /// This changes neither the space nor the copy. Opening a space erases earlier contents from
+    /// its mirrors, so stop any watch, and copy a mirror before you run any command.
+    Import(ImportArgs),
+}
+
+/// `holdfast member lost import`
+#[derive(Clone, Debug, Args)]
+pub(super) struct ImportArgs {
+    /// A copy of a mirror or of a host's bucket. It needs only SPACE/ and files/SPACE/.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// Selects lost edits.
@@ -64,6 +82,8 @@ fn select(space: &SpaceHandle, input: Option<&str>) -> Result<Vec<LostEdit>> {
 
 pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Result<()> {
     let (common, input) = match command {
+        // An import must check the directory before it opens the space.
+        LostCommand::Import(args) => return import(client, args, out),
         LostCommand::List(common) => (common, None),
         LostCommand::Show(selection)
         | LostCommand::Restore(selection)
@@ -91,7 +111,60 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
             edit.dismiss()?;
             print_outcome("Dismissed", &record, common.json, out)
         }),
+        LostCommand::Import(_) => Ok(()),
     }
+}
+
+fn import(client: &Client, args: &ImportArgs, out: Output<'_>) -> Result<()> {
+    let json = args.common.json;
+    let space = args.common.selector.find(client.folder())?.space.id();
+    let report = client.import_lost_edits(space, &args.directory)?;
+    let problems: Vec<String> = report.problems.iter().map(ToString::to_string).collect();
+
+    if json {
+        let count = |count: usize| Value::from(count as u64);
+        let summary = Object::from([
+            ("imported", count(report.imported)),
+            ("alreadyKept", count(report.already_kept)),
+            ("unknown", count(report.unknown)),
+            ("problems", Value::array(problems.clone())),
+        ]);
+        print_json(out, &summary)?;
+    } else {
+        writeln!(out, "Imported {}.", plural(report.imported, "lost edit"))?;
+        if report.already_kept > 0 {
+            let kept = plural(report.already_kept, "lost edit");
+            writeln!(out, "This device already had {kept} from that copy.")?;
+        }
+        if report.imported + report.already_kept > 0 {
+            writeln!(
+                out,
+                "See `{MEMBER} lost list`. `{MEMBER} lost restore --all` brings back the records that this account wrote or deleted, if they are deleted now."
+            )?;
+        }
+        for problem in &problems {
+            print_line(out, &format!("Incomplete: {problem}"))?;
+        }
+    }
+
+    if report.unknown > 0 {
+        let line = format!(
+            "Skipped {} whose version in the copy has not reached this device. Run `{MEMBER} sync`, and import again.",
+            plural(report.unknown, "record")
+        );
+        warn(&line, json, out)?;
+    }
+    if report.has_hub_records {
+        let line = "Skipped hub's records. To bring back a folder's files, run `hub restore --at` in its working directory.";
+        warn(line, json, out)?;
+    }
+    print_notices(client, json, out)?;
+
+    ensure!(
+        problems.is_empty(),
+        "the copy is damaged or incomplete, and the rest was imported: to add what is missing, import another copy"
+    );
+    Ok(())
 }
 
 /// Names the edits that the user must select singly, and returns the others, latest first.
@@ -104,6 +177,9 @@ fn skip_risky(edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<L
                 "another device signed it, with the key {}",
                 edit.device_key()
             ),
+            Some(RestoreRisk::OtherAccount) => {
+                "this account has neither written nor deleted it".to_owned()
+            }
             Some(_) => "it would erase other changes to the record".to_owned(),
             None if keys.insert(edit.key().to_owned()) => {
                 selected.push(edit);
@@ -186,6 +262,7 @@ fn describe_cause(cause: LossCause) -> (&'static str, &'static str) {
     match cause {
         LossCause::Conflict => ("conflict", "lost to a concurrent edit"),
         LossCause::Withdrawn => ("withdrawn", "withdrawn by an access change or a fork"),
+        LossCause::Imported => ("imported", "imported from an earlier copy"),
         _ => ("hidden", "replaced by an edit that is withdrawn"),
     }
 }

@@ -138,8 +138,8 @@ enum Command {
     Delete(records::DeleteArgs),
     /// List the records of a space.
     List(records::ListArgs),
-    /// Show, restore or dismiss the lost edits: content that only this device has, and that readers
-    /// do not see.
+    /// Show, restore, dismiss or import lost edits: content that only this device has, and that
+    /// readers do not see.
     #[command(subcommand)]
     Lost(lost_edits::LostCommand),
     /// Upload and download files attached to records.

@@ -6,6 +6,7 @@ mod components;
 mod exclusive_files;
 mod founding;
 mod handle;
+mod import;
 mod manual;
 mod members;
 pub(crate) mod membership;

@@ -14,7 +14,9 @@ use super::forks::OwnForks;
 use super::{Record, Replica, Write, WriteError};
 use crate::model::space::{OpenedBody, Space};
 use crate::replica::protocol::gatekeeper::author_account;
-use crate::replica::protocol::lost_edits::{RecordVersions, is_same_write, is_withdrawn_work};
+use crate::replica::protocol::lost_edits::{
+    RecordVersions, is_same_write, is_withdrawn_work, outranks,
+};
 use crate::storage::local_store::DatabaseError;
 
 /// Why readers do not see a [lost edit](crate::LostEdit).
@@ -29,6 +31,9 @@ pub enum LossCause {
     /// A withdrawn edit has replaced this content, which **another account may have written**.
     /// Restoring it makes this account its author, so only the user should do that.
     Hidden,
+    /// The user has [imported](crate::Client::import_lost_edits) this content from an earlier copy.
+    /// **Another account may have written it.** No sync and no later edit restores or erases it.
+    Imported,
 }
 
 /// Why a [lost edit](crate::LostEdit) should be restored only after the user has looked at it.
@@ -38,8 +43,11 @@ pub enum RestoreRisk {
     /// Another device signed the withdrawn write, and that device may be stolen.
     OtherDevice,
     /// A restore erases changes that the edit has not seen. After a conflict, an edit has this risk
-    /// unless it and the winner replace the same version.
+    /// unless it and the winner replace the same version. An imported edit has this risk unless its
+    /// record is deleted and has no later lost edit.
     NewerWork,
+    /// This account has neither written the imported edit nor deleted its record.
+    OtherAccount,
 }
 
 impl Replica {
@@ -64,12 +72,16 @@ impl Replica {
     }
 
     /// An access change can make an edit obsolete before the next rescue erases it.
-    fn is_offered(&self, edit: &Version) -> bool {
-        self.is_rescuable(edit)
-            && !RecordVersions::of(edit, self.gatekeeper(), &self.store).is_obsolete(edit)
+    pub(super) fn is_offered(&self, edit: &Version) -> bool {
+        self.store.lost_edits().is_imported(edit)
+            || (self.is_rescuable(edit)
+                && !RecordVersions::of(edit, self.gatekeeper(), &self.store).is_obsolete(edit))
     }
 
     pub(crate) fn loss_cause(&self, edit: &Version) -> LossCause {
+        if self.store.lost_edits().is_imported(edit) {
+            return LossCause::Imported;
+        }
         let record = RecordVersions::of(edit, self.gatekeeper(), &self.store);
         let is_source = record
             .source()
@@ -88,9 +100,28 @@ impl Replica {
         if !record.stands(edit) && !self.is_signed_here(edit) {
             return Some(RestoreRisk::OtherDevice);
         }
+        if self.store.lost_edits().is_imported(edit) {
+            return self.import_risk(&record, edit);
+        }
         record
             .has_newer_work(edit)
             .then_some(RestoreRisk::NewerWork)
+    }
+
+    fn import_risk(&self, record: &RecordVersions<'_>, edit: &Version) -> Option<RestoreRisk> {
+        let Some(delete) = record.visible().filter(|visible| visible.deleted()) else {
+            return Some(RestoreRisk::NewerWork);
+        };
+
+        let mut others = self.store.lost_edits().all_at(edit.key()).into_iter();
+        if others.any(|other| outranks(&other, edit) && !other.deleted() && self.is_offered(&other))
+        {
+            return Some(RestoreRisk::NewerWork);
+        }
+
+        let account = Some(self.device.account().did());
+        let is_own = author_account(edit) == account || author_account(&delete) == account;
+        (!is_own).then_some(RestoreRisk::OtherAccount)
     }
 
     /// Returns the files of a version that this device lacks.
@@ -159,13 +190,19 @@ impl Replica {
         id: ContentId,
         now: UnixTime,
     ) -> Result<(), WriteError> {
-        let edits = self.store.lost_edits().at(key);
+        let edits = self.store.lost_edits().all_at(key);
         let lost = edits
             .iter()
             .find(|edit| edit.id() == id && self.is_offered(edit))
             .ok_or(WriteError::NoRecord)?;
-        self.write(repetition(self.space(), lost)?, now)?;
-        Ok(())
+        let write = repetition(self.space(), lost)?;
+        let version = self.drafter().prepare(write, now)?;
+
+        // Storing the version erases any other kind of lost edit.
+        if self.store.lost_edits().is_imported(lost) {
+            self.store.erase_lost_edit(&id);
+        }
+        Ok(self.insert_own(version)?)
     }
 
     /// Erases a lost edit, and the files that nothing else references.
@@ -174,6 +211,8 @@ impl Replica {
         self.store.erase_lost_edit(&id);
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);
+        // No version has changed, but the mirrors must delete the files.
+        self.request_push();
         Ok(())
     }
 }

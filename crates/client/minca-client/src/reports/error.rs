@@ -23,6 +23,7 @@ use crate::network::connection::mailbox::MailboxError;
 use crate::network::connection::reconnect::DisconnectReason;
 use crate::network::connection::{ConnectError, ConnectionError};
 use crate::network::hosting::api::CallError;
+use crate::replica::mirrors::RestoreProblem;
 use crate::replica::protocol::{SyncStatus, TransferError};
 use crate::replica::{WriteError, list_keys};
 use crate::storage::StorageError;
@@ -61,7 +62,7 @@ pub enum ClientError {
     #[error(transparent)]
     Randomness(#[from] RandomnessError),
     /// The call applies only to user spaces.
-    #[error("this space is internal to the account and cannot be shared or left")]
+    #[error("this space is internal to the account and cannot be shared, left or imported into")]
     AccountSpace,
     /// The call needs a Tokio runtime, and this thread has none.
     #[error("this call needs a Tokio runtime: make it in a task, or after `Handle::enter`")]
@@ -248,6 +249,24 @@ pub enum ClientError {
          release 0.2.0 has written first needs a sync from a device of the account"
     )]
     AccountNotInBackup(PathBuf),
+    /// This device syncs with this directory, so opening the space would erase the earlier contents
+    /// there. The space was not opened.
+    #[error(
+        "{0} is this device's own mirror or data folder, in which opening a space erases the earlier \
+         contents: copy the directory before any other command, and import from the copy"
+    )]
+    OwnMirror(PathBuf),
+    /// The directory has no intact version of the space.
+    #[error(
+        "{directory} has no version of this space{}. Name the directory whose subdirectories are space ids",
+        describe_problems(problems)
+    )]
+    SpaceNotInCopy {
+        /// The directory.
+        directory: PathBuf,
+        /// The damaged and unreadable parts, which may have had versions.
+        problems: Vec<RestoreProblem>,
+    },
 
     /// The text is not a valid invite or link.
     #[error("invalid invite: {0}")]
@@ -326,7 +345,8 @@ pub enum Obstacle {
     NoHost,
     /// Leaving deletes this many of this device's writes, which no host has confirmed.
     UnsentWrites(usize),
-    /// Leaving deletes this many [lost edits](crate::LostEdit) that an access change has caused.
+    /// Leaving deletes this many [lost edits](crate::LostEdit) that an access change has caused,
+    /// or that the user has imported.
     LostEdits(usize),
     /// A host did not take all of this device's writes and files.
     UploadFailed {
@@ -505,6 +525,14 @@ pub fn parse_node_url(text: &str) -> Result<NodeUrl> {
         url: text.to_owned(),
         source,
     })
+}
+
+fn describe_problems(problems: &[RestoreProblem]) -> String {
+    let parts: Vec<String> = problems.iter().map(ToString::to_string).collect();
+    if parts.is_empty() {
+        return String::new();
+    }
+    format!(" ({})", parts.join("; "))
 }
 
 pub(super) fn describe_obstacles(obstacles: &[Obstacle]) -> String {

@@ -110,6 +110,7 @@ impl ClientError {
             AccountNotFound(_) | AccountNotInBackup(_) | InvalidInvite(_) | OtherSpace => {
                 ErrorKind::Invalid
             }
+            OwnMirror(_) | SpaceNotInCopy { .. } => ErrorKind::Invalid,
             ViewOnlyInvite | UnknownInvite | LinkTooLarge(_) => ErrorKind::Invalid,
             LinkExpired | LinkOutdated | InvalidLink(_) => ErrorKind::Invalid,
         }

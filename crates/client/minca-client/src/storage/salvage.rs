@@ -25,7 +25,7 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
     let mut stores: HashMap<ContentId, LocalStore> = HashMap::new();
     let copied = Database::read_damaged(directory, |sql| {
         for table in [LOST_EDITS, KEPT_VERSIONS, VERSIONS] {
-            for (version, is_own) in readable_versions(sql, table) {
+            for (row, version, is_own) in readable_versions(sql, table) {
                 let is_valid = |space: &ContentId| {
                     version::check(version.object().clone().into(), *space).is_ok()
                 };
@@ -42,7 +42,11 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
                     // A body outside `versions` is found through its stub, whose own row may be
                     // unreadable.
                     store.stage(to_stub(&version), is_own);
-                    store.lost_edits().keep(&version);
+                    if table == LOST_EDITS && is_imported(sql, row) {
+                        store.lost_edits().keep_imported(&version);
+                    } else {
+                        store.lost_edits().keep(&version);
+                    }
                 }
             }
         }
@@ -51,9 +55,15 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
     copied.unwrap_or(Ok(()))
 }
 
-/// Returns each version, and whether this device wrote it. Each row has its own query, so that a
-/// damaged page hides only its own rows.
-fn readable_versions(sql: Sql<'_>, table: &str) -> impl Iterator<Item = (Version, bool)> {
+/// The query fails in a database of an earlier format, which has no imported edits.
+fn is_imported(sql: Sql<'_>, row: i64) -> bool {
+    let query = "SELECT 1 FROM lost_edits WHERE rowid = ?1 AND is_imported";
+    sql.exists(query, [row]).unwrap_or(false)
+}
+
+/// Returns each row's id and version, and whether this device wrote the version. Each row has its
+/// own query, so that a damaged page hides only its own rows.
+fn readable_versions(sql: Sql<'_>, table: &str) -> impl Iterator<Item = (i64, Version, bool)> {
     // If in doubt, a lost edit counts as this device's own, because those are kept longer.
     let is_own_by_default = table == LOST_EDITS;
     let is_listed = sql.exists("SELECT 1 FROM sqlite_schema WHERE name = ?1", [table]);
@@ -75,7 +85,7 @@ fn readable_versions(sql: Sql<'_>, table: &str) -> impl Iterator<Item = (Version
                 let (space, version) = found?;
                 let query = "SELECT 1 FROM confirmations WHERE space = ?1 AND digest = ?2 AND collection > 0";
                 let is_own = sql.exists(query, params![space, version.id().digest()]);
-                return Some((version, is_own.unwrap_or(is_own_by_default)));
+                return Some((last_row, version, is_own.unwrap_or(is_own_by_default)));
             }
         }
         None

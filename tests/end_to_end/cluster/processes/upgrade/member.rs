@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_success};
+use crate::support::{BINARY, RunningHost, expect_failure, expect_success};
 
 fn member(program: &Path, home: &Path, line: &str) -> Command {
     fs::create_dir_all(home).unwrap();
@@ -67,8 +67,9 @@ fn an_upgraded_device_keeps_its_unsent_records_and_files() {
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
         file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
     }
-    // The database's format is unchanged, so the old release still reads what the new one wrote.
-    assert_complete(&old, &home, &file_keys);
+    // The new release has converted the database, which the old one must leave intact.
+    let refusal = expect_failure(&mut member(&old, &home, "list"));
+    assert!(refusal.contains("written by a later release"), "{refusal}");
     run(&new, "sync");
     assert_complete(&new, &home, &file_keys);
 

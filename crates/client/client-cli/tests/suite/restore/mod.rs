@@ -1,6 +1,7 @@
 //! Restoring an account from a directory, and keeping the registry in a mirror current.
 
 mod damage;
+mod import;
 mod own_copy;
 mod registry;
 mod sources;

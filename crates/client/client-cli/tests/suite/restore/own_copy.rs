@@ -1,4 +1,5 @@
-//! Runs the commands of "Keep your own copy" with a real host, rclone, the AWS CLI and MinIO.
+//! Runs the commands of "Keep your own copy", and the support guide's answer to a deletion, with a
+//! real host, rclone, the AWS CLI and MinIO.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::process::{Command, Output};
 
 use clock::UnixTime;
 use minca_client::{Client, DataFolder, HostInfo};
-use testkit::host_process::RunningHost;
+use testkit::host_process::{Process, RunningHost, binary};
 use testkit::minio_server::{Minio, OWNER};
 
 use super::{Contents, Setup, contents, fill_space};
@@ -134,8 +135,14 @@ impl Guide {
         contents(&self.setup.device("new/data"))
     }
 
+    /// Returns the scripts that copy the drive, copy the bucket, import, and recover.
+    fn earlier_day_commands(&self) -> [String; 4] {
+        self.commands("Restore an earlier day").try_into().unwrap()
+    }
+
     async fn restore_earlier(&self, machine: &str, time: UnixTime) -> Contents {
-        let script = self.commands("Restore an earlier day").concat();
+        let [_, from_bucket, _, recover] = self.earlier_day_commands();
+        let script = from_bucket + &recover;
         self.run(machine, &script.replace("TIME", &time.to_string()))
             .await;
         let earlier = self.setup.path(machine).join("earlier");
@@ -171,11 +178,7 @@ async fn the_bucket_survives_a_deletion_and_ransomware() {
     assert_eq!(expected.len(), 3);
     let before_the_damage = UnixTime::now();
 
-    let old = guide.old();
-    for (space, key) in expected.keys() {
-        old.space(*space).unwrap().delete(key).unwrap();
-    }
-    drop(old);
+    delete_everything(&guide.old());
     guide.sync_and_copy().await;
     assert!(guide.restore_earlier("a", UnixTime::now()).await.is_empty());
     for path in testkit::files_below(&guide.setup.path("old/minca-mirror")) {
@@ -197,6 +200,139 @@ async fn the_bucket_survives_a_deletion_and_ransomware() {
         assert!(error.contains("AccessDenied"), "{attack}: {error}");
     }
     assert!(guide.restore_earlier("b", before_the_damage).await == expected);
+}
+
+fn delete_everything(client: &Client) {
+    for (space, key) in contents(client).keys() {
+        client.space(*space).unwrap().delete(key).unwrap();
+    }
+}
+
+/// Returns what a new device of the account gets from the host.
+async fn hosted_contents(setup: &Setup, device: &str, host: &RunningHost) -> Contents {
+    let url = format!("http://{}", host.address);
+    let (output, result) = setup.run(device, &["recover", &url]).await;
+    assert!(result.is_ok(), "{output}{result:?}");
+    let client = setup.device(device);
+    for space in client.spaces().unwrap() {
+        let space = client.space(space.id()).unwrap();
+        for file in space.absent_files().unwrap() {
+            space.download_file(file).await.unwrap();
+        }
+    }
+    contents(&client)
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO, rclone and the AWS CLI"]
+async fn a_deletion_is_undone_from_the_bucket_or_the_drive() {
+    let guide = Guide::follow(&[(2, 1)]).await;
+    let [from_drive, from_bucket, import, _] = guide.earlier_day_commands();
+    let host = guide.host.as_ref().unwrap();
+    let expected = contents(&guide.old());
+    let before_the_damage = UnixTime::now().to_string();
+
+    delete_everything(&guide.old());
+    guide.sync_and_copy().await;
+    let from_bucket = from_bucket.replace("TIME", &before_the_damage);
+    guide.run("old", &(from_bucket + &import)).await;
+    assert!(hosted_contents(&guide.setup, "laptop", host).await == expected);
+
+    fs::remove_dir_all(guide.setup.path("old/earlier")).unwrap();
+    delete_everything(&guide.setup.device("laptop"));
+    guide.setup.run("laptop", &["sync"]).await.1.unwrap();
+    guide.run("old", &(from_drive + &import)).await;
+    assert!(hosted_contents(&guide.setup, "phone", host).await == expected);
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO, rclone and the AWS CLI"]
+async fn support_undoes_a_deletion_from_the_hosts_versioned_bucket() {
+    testkit::services::require("rclone");
+    let bucket = Minio::start();
+    let setup = Setup::new();
+    let endpoint = bucket.endpoint();
+    let host_folder = setup.path("host").display().to_string();
+    let programs = binary().with_file_name("");
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let remote = format!(
+        "[backup]\ntype = s3\nprovider = Other\nendpoint = {endpoint}\n\
+         access_key_id = {}\nsecret_access_key = {}\n",
+        OWNER.0, OWNER.1
+    );
+    fs::write(setup.path("rclone.conf"), remote).unwrap();
+    let as_operator = |program: &str| {
+        let mut command = Command::new(program);
+        command.current_dir(setup.path("")).env_clear().envs([
+            ("PATH", path.as_str()),
+            ("RCLONE_CONFIG", "rclone.conf"),
+            ("HOLDFAST_DATA", &host_folder),
+            ("HOLDFAST_BUCKET_URL", "s3://hosted/holdfast"),
+            ("HOLDFAST_BUCKET_ENDPOINT", &endpoint),
+            ("HOLDFAST_BUCKET_REGION", "us-east-1"),
+            ("HOLDFAST_BUCKET_ALLOW_HTTP", "true"),
+            ("HOLDFAST_BUCKET_KEY_ID", OWNER.0),
+            ("HOLDFAST_BUCKET_SECRET", OWNER.1),
+            ("HOLDFAST_BUCKET_FLUSH_INTERVAL", "1s"),
+            ("HOLDFAST_BUCKET_COMPACTION_DELAY", "1s"),
+        ]);
+        command
+    };
+    let shell = |script: &str| as_operator("sh").args(["-ec", script]).output().unwrap();
+    let run = |script: &str| {
+        let output = shell(script);
+        assert!(output.status.success(), "{script}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+
+    run("rclone mkdir backup:hosted; rclone backend versioning backup:hosted Enabled");
+    let mut serve = as_operator("holdfast");
+    serve.arg("serve");
+    let host = Process::spawn(serve, &setup.path("host"), &[]).until_serving();
+    let client = setup.device("user");
+    let info = HostInfo::fetch(&format!("http://{}", host.address)).await;
+    client.hosts().subscribe(&info.unwrap()).await.unwrap();
+    let id = fill_space(&client, 2, 1).id().to_string();
+    client.sync().await.unwrap();
+    let expected = contents(&client);
+    run("holdfast bucket pause; holdfast bucket resume");
+    let before_the_mistake = UnixTime::now().to_string();
+
+    delete_everything(&client);
+    client.sync().await.unwrap();
+    drop(client);
+    let files = format!("rclone lsf -R --files-only backup:hosted/holdfast/files/{id}");
+    testkit::eventually!(run(&files).is_empty());
+
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operations/support.md");
+    let text = fs::read_to_string(page).unwrap();
+    let (_, section) = text.split_once("## \"I deleted something").unwrap();
+    let script = |index: usize, space: &str| {
+        let block = section.split("```sh\n").nth(index).unwrap();
+        let (script, _) = block.split_once("```").unwrap();
+        script
+            .replace("BUCKET/PREFIX", "hosted/holdfast")
+            .replace("TIME", &before_the_mistake)
+            .replace("SPACE", space)
+            .replace(" ID ", &format!(" {} ", setup.account.did()))
+    };
+    run(&script(1, &id));
+    let stranger = fill_space(&Client::in_memory().unwrap(), 0, 0).id();
+    run("rm account.tar");
+    assert!(!shell(&script(1, &stranger.to_string())).status.success());
+    run(&script(2, &id));
+    assert_eq!(run("ls earlier; rm -r earlier"), format!("{id}\nfiles\n"));
+
+    let for_the_user = script(3, &id);
+    let mut commands = for_the_user.split("holdfast member ");
+    run(commands.next().unwrap());
+    for line in commands {
+        let line = line.replace("earlier", setup.path("earlier").to_str().unwrap());
+        let arguments: Vec<&str> = line.split_whitespace().collect();
+        let (output, result) = setup.run("user", &arguments).await;
+        assert!(result.is_ok(), "{line}: {output}{result:?}");
+    }
+    assert!(hosted_contents(&setup, "laptop", &host).await == expected);
 }
 
 #[tokio::test]

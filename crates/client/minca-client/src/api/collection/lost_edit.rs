@@ -18,6 +18,7 @@ use crate::reports::{Result, Unfit};
 /// The device keeps it, with its files, until the app calls [`restore`](LostEdit::restore) or
 /// [`dismiss`](LostEdit::dismiss), or until the record has that content again.
 /// [Hidden](LossCause::Hidden) content is also erased once the record has any content again.
+/// Only those two calls erase an [imported](LossCause::Imported) edit.
 #[derive(Debug)]
 pub struct LostEdit<T = serde_json::Value> {
     space: SpaceHandle,

@@ -1,6 +1,7 @@
 //! Syncs a [`Replica`] with its data folder and with extra mirror directories (05 §14.5, §16.4).
 
 mod cards;
+mod earlier_copy;
 mod files;
 mod import;
 mod losses;
@@ -32,6 +33,8 @@ use segments::SegmentMirror;
 pub(crate) use segments::{is_valid_copy, read_versions};
 
 pub(crate) use cards::Cards;
+pub(crate) use earlier_copy::EarlierCopy;
+pub use earlier_copy::ImportReport;
 pub use import::RestoreProblem;
 pub(crate) use import::{Import, Problems};
 
@@ -466,6 +469,13 @@ impl Replica {
     pub(crate) fn has_readable_mirror(&self) -> bool {
         self.extra_mirrors()
             .any(|mirror| mirror.is_pulled && mirror.segments.describe_unread().is_none())
+    }
+
+    /// Makes the next [sync](Replica::sync_mirrors) push to every mirror.
+    pub(super) fn request_push(&mut self) {
+        for mirror in self.mirrors.iter_mut().flat_map(|mirrors| &mut mirrors.all) {
+            mirror.pushed = None;
+        }
     }
 
     /// Makes the next [sync](Replica::sync_mirrors) list each extra mirror's files, and repeat

@@ -310,15 +310,18 @@ impl<'a> RecordVersions<'a> {
             })
     }
 
-    /// Returns the version that readers see, unless it is a stub.
-    fn shown(&self) -> Option<Arc<Version>> {
-        let visible = self
-            .gatekeeper
-            .visible_version(self.collection, self.key, self.store);
-        visible.filter(|version| !version.is_stub())
+    /// Returns the version that readers see, which may be a delete or a stub.
+    pub(crate) fn visible(&self) -> Option<Arc<Version>> {
+        self.gatekeeper
+            .visible_version(self.collection, self.key, self.store)
     }
 
-    fn has_same_content(&self, one: &Version, other: &Version) -> bool {
+    /// Returns the version that readers see, unless it is a stub.
+    fn shown(&self) -> Option<Arc<Version>> {
+        self.visible().filter(|version| !version.is_stub())
+    }
+
+    pub(crate) fn has_same_content(&self, one: &Version, other: &Version) -> bool {
         let space = self.gatekeeper.space();
         let content = space.open_with_links(one);
         content.0 != OpenedBody::Unreadable

@@ -26,7 +26,13 @@ pub(crate) use space::SpaceDatabase;
 use sql::{Sql, id_column};
 use version_cache::VersionCache;
 
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
+
+/// Each later format, with the statements that convert the format before it.
+const MIGRATIONS: [(u32, &str); 2] = [
+    (2, include_str!("format-2.sql")),
+    (3, include_str!("format-3.sql")),
+];
 
 /// More than the number of distinct statements.
 const CACHED_STATEMENTS: usize = 128;
@@ -97,11 +103,10 @@ impl Database {
             return Err(DatabaseError::Damaged(path));
         }
 
-        if format == 1 {
-            let migration = include_str!("format-2.sql");
+        for (next, migration) in MIGRATIONS.into_iter().filter(|(next, _)| *next > format) {
             connection
                 .execute_batch(&format!(
-                    "BEGIN; {migration} PRAGMA user_version = 2; COMMIT;"
+                    "BEGIN; {migration} PRAGMA user_version = {next}; COMMIT;"
                 ))
                 .map_err(sqlite_error)?;
         }

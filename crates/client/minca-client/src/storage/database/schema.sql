@@ -128,6 +128,7 @@ CREATE TABLE lost_edits (
     key TEXT NOT NULL,
     id TEXT NOT NULL,
     json BLOB NOT NULL,
+    is_imported INTEGER NOT NULL DEFAULT 0,
     UNIQUE (space, key, id)
 );
 

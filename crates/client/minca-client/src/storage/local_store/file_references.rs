@@ -104,10 +104,7 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
             // Peers delete an unreferenced file, so they must confirm it again if a later version
             // references it.
             confirmations::remove_file(sql, space, &file.id)?;
-            sql.execute(
-                "INSERT OR IGNORE INTO pending_file_deletions (space, file) VALUES (?1, ?2)",
-                params![space, file.id.as_bytes()],
-            )?;
+            add_pending_deletion(sql, space, &file.id)?;
         }
     }
     Ok(())
@@ -116,6 +113,13 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
 fn is_referenced(sql: Sql<'_>, space: i64, file: &FileId) -> Result<bool> {
     let query = "SELECT 1 FROM file_refs WHERE space = ?1 AND is_whole = 1 AND file = ?2";
     sql.exists(query, params![space, file.as_bytes()])
+}
+
+/// A pending deletion waits while anything references the file.
+pub(super) fn add_pending_deletion(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {
+    let statement = "INSERT OR IGNORE INTO pending_file_deletions (space, file) VALUES (?1, ?2)";
+    sql.execute(statement, params![space, file.as_bytes()])
+        .map(drop)
 }
 
 fn remove_pending_deletion(sql: Sql<'_>, space: i64, file: &FileId) -> Result<()> {

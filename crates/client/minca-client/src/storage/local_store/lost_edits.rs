@@ -1,5 +1,8 @@
 //! The versions whose bodies readers do not see, and that this device keeps for the user. They stay
 //! whole, with their files, until they are erased here.
+//!
+//! Only the user restores or erases an imported edit. The queries that syncs and writes use,
+//! [`LostEdits::keys`] and [`LostEdits::at`], therefore omit imported edits.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,6 +12,7 @@ use minca_record::files::{FileId, file_refs};
 use minca_record::version::Version;
 use rusqlite::params;
 
+use super::file_references;
 use crate::storage::database::SpaceDatabase;
 use crate::storage::database::sql::version_column;
 
@@ -41,6 +45,28 @@ impl<'a> LostEdits<'a> {
         });
     }
 
+    /// Keeps a superseded version from an earlier copy of the space, and its files.
+    pub(crate) fn keep_imported(self, version: &Version) {
+        self.keep(version);
+        self.database.write(|sql, space| {
+            // The data folder must drop these files again once the edit is erased.
+            for file in file_refs(version) {
+                file_references::add_pending_deletion(sql, space, &file.id)?;
+            }
+            sql.execute(
+                "UPDATE lost_edits SET is_imported = 1 WHERE space = ?1 AND key = ?2 AND id = ?3",
+                params![space, version.key(), version.id().to_string()],
+            )
+        });
+    }
+
+    pub(crate) fn is_imported(self, edit: &Version) -> bool {
+        let query =
+            "SELECT 1 FROM lost_edits WHERE space = ?1 AND key = ?2 AND id = ?3 AND is_imported";
+        self.database
+            .exists(query, params![edit.key(), edit.id().to_string()])
+    }
+
     /// Returns the edits in the order in which they lost.
     pub(crate) fn all(self) -> Vec<Version> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 ORDER BY rowid";
@@ -48,16 +74,26 @@ impl<'a> LostEdits<'a> {
             .all(query, params![], |row| version_column(row, 0))
     }
 
-    /// Returns the keys of the records that have an edit.
+    /// Returns the keys of the records that have an edit which is not imported.
     pub(crate) fn keys(self) -> BTreeSet<String> {
-        let query = "SELECT key FROM lost_edits WHERE space = ?1";
+        let query = "SELECT key FROM lost_edits WHERE space = ?1 AND NOT is_imported";
         let keys = self.database.all(query, params![], |row| row.get(0));
         keys.into_iter().collect()
     }
 
-    /// Returns the edits of one record, latest first (02 §4.3).
+    /// Returns the edits of one record that are not imported, latest first (02 §4.3).
     pub(crate) fn at(self, key: &str) -> Vec<Version> {
+        let query = "SELECT json FROM lost_edits WHERE space = ?1 AND key = ?2 AND NOT is_imported";
+        self.latest_first(query, key)
+    }
+
+    /// Like [`at`](LostEdits::at), including the imported edits.
+    pub(crate) fn all_at(self, key: &str) -> Vec<Version> {
         let query = "SELECT json FROM lost_edits WHERE space = ?1 AND key = ?2";
+        self.latest_first(query, key)
+    }
+
+    fn latest_first(self, query: &'static str, key: &str) -> Vec<Version> {
         let mut edits = self
             .database
             .all(query, params![key], |row| version_column(row, 0));

@@ -487,8 +487,18 @@ fn a_rebuilt_or_converted_database_has_the_bodies_that_await_a_rescue() {
         INSERT INTO kept_versions SELECT space, id, json FROM lost_edits;
         DELETE FROM lost_edits;
         DELETE FROM lost_edit_files;
+        ALTER TABLE lost_edits DROP COLUMN is_imported;
         PRAGMA user_version = 1;";
-    for (statements, is_damaged) in [("", true), (TO_FORMAT_1, true), (TO_FORMAT_1, false)] {
+    const TO_FORMAT_2: &str = "
+        ALTER TABLE lost_edits DROP COLUMN is_imported;
+        PRAGMA user_version = 2;";
+    for (statements, is_damaged) in [
+        ("", true),
+        (TO_FORMAT_1, true),
+        (TO_FORMAT_1, false),
+        (TO_FORMAT_2, true),
+        (TO_FORMAT_2, false),
+    ] {
         let shared = SharedFolder::new();
         let mut alice = shared.replica("a");
         let (record, file) = write_film(&mut alice);
