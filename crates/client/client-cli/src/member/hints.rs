@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow};
 
 use super::output::{Output, escape_control, format_error};
 use super::program::{Advice, MEMBER};
-use minca_client::advanced::connection::{ConnectError, DialError};
+use minca_client::advanced::connection::ConnectError;
 use minca_client::advanced::hosts::CallError;
 use minca_client::error::{SpaceError, WriteError};
 use minca_client::subscription::{HostNotice, Subscriber, Warning};
@@ -230,11 +230,12 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::DetachFailed(cause) => {
             format!("{}. {LEAVE_ANYWAY}, although any monthly payment may then continue", retry_hint(cause))
         }
-        ClientError::Connect(ConnectError::Dial(
-            DialError::Io(_)
-            | DialError::PinMismatch { .. }
-            | DialError::UpgradeRejected { status: 200..=399 | 404 | 410, .. },
-        )) => format!("{MOVED}. If the host is gone, see \"Move to another host\" in docs/own-copy.md"),
+        ClientError::Connect(ConnectError::Dial(error)) if error.suggests_move() => {
+            format!("{MOVED}. If the host is gone, see \"Move to another host\" in docs/own-copy.md")
+        }
+        ClientError::Connect(ConnectError::Dial(error)) if error.suggests_no_network() => {
+            "Check this device's network connection, and try again".to_owned()
+        }
         ClientError::DepartureUnconfirmed(cause) => format!("{}. Use `--force` to leave anyway", retry_hint(cause)),
         ClientError::FilesNotStored => "See `holdfast member host status`".to_owned(),
         ClientError::ViewOnlyInvite => "Run `holdfast member key change`".to_owned(),
@@ -374,4 +375,31 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
         500.. => format!("The host has a server error: try again {when}"),
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Error, ErrorKind};
+
+    use minca_client::error::DialError;
+
+    use super::*;
+
+    #[test]
+    fn only_an_answer_suggests_that_the_host_has_moved() {
+        let lookup = |text| Error::other(format!("failed to lookup address information: {text}"));
+        for (error, is_moved, is_offline) in [
+            (ErrorKind::ConnectionRefused.into(), true, false),
+            (lookup("Name or service not known"), true, false),
+            (lookup("Temporary failure in name resolution"), false, true),
+            (ErrorKind::NetworkUnreachable.into(), false, true),
+            (ErrorKind::TimedOut.into(), false, true),
+            (ErrorKind::ConnectionReset.into(), false, false),
+            (ErrorKind::InvalidData.into(), false, false),
+        ] {
+            let text = explain(&ConnectError::Dial(DialError::Io(error)).into());
+            assert_eq!(text.contains("host move"), is_moved, "{text}");
+            assert_eq!(text.contains("network connection"), is_offline, "{text}");
+        }
+    }
 }

@@ -424,7 +424,7 @@ impl<'a> Watcher<'a> {
         } else {
             self.login.console().explain(lost.error.into())
         };
-        self.reporter.disconnected(cause);
+        self.reporter.disconnected(lost.url, &cause);
     }
 
     /// Downloads or uploads file contents if either is due. Returns whether it was.

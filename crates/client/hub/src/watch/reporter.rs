@@ -84,6 +84,8 @@ pub(super) struct Reporter<'a> {
     is_ready: bool,
     /// What the user was last told about the connection, if anything.
     is_connected: Option<bool>,
+    /// The kind of each host's last failure since the last connection, by node URL.
+    failure_kinds: BTreeMap<String, String>,
     /// `None` before the first report, and after a disconnection, a recording or a report of
     /// progress.
     outcome: Option<Outcome>,
@@ -101,6 +103,7 @@ impl<'a> Reporter<'a> {
             login,
             is_ready: false,
             is_connected: None,
+            failure_kinds: BTreeMap::new(),
             outcome: None,
             problems: BTreeMap::new(),
             conflicts: Vec::new(),
@@ -137,16 +140,23 @@ impl<'a> Reporter<'a> {
 
     pub(super) fn connected(&mut self) {
         if self.is_connected.replace(true) != Some(true) {
+            self.failure_kinds.clear();
             self.store_problems(Task::Connect, Vec::new());
             self.print(Event::new("connected", "Connected"));
         }
     }
 
-    pub(super) fn disconnected(&mut self, cause: String) {
+    /// Stores the cause for `hub status`, and prints it if its kind is new for the host at `url`.
+    pub(super) fn disconnected(&mut self, url: String, cause: &str) {
         if self.is_connected.replace(false) != Some(false) {
             self.outcome = None;
-            let problem = format!("not connected, so head may be outdated: {cause}");
-            self.store_problems(Task::Connect, vec![problem]);
+        }
+        let problem = format!("not connected, so head may be outdated: {cause}");
+        self.store_problems(Task::Connect, vec![problem]);
+
+        // Causes of one kind can differ in their times and counts.
+        let kind = cause.replace(|character: char| character.is_ascii_digit(), "");
+        if self.failure_kinds.insert(url, kind.clone()) != Some(kind) {
             let message = format!("Not connected, but still recording: {cause}");
             self.print(Event::new("disconnected", message));
         }

@@ -271,7 +271,8 @@ impl Client {
     }
 
     /// Replaces the background connections at once, without backoff. Call this after a suspend, or
-    /// when the network has changed. Without it, a dead connection is replaced within a minute.
+    /// when the network has changed. Without it, the client reconnects within 20 s after a
+    /// suspend or the loss of its address, and replaces any other dead connection within a minute.
     pub fn reconnect(&self) {
         self.parts.background.reconnect();
     }

@@ -1,4 +1,4 @@
-//! Commands finish on a link that keeps dropping its connections.
+//! Commands finish on a link that keeps dropping its connections, and `watch` says why it has none.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,4 +39,19 @@ async fn sync_clone_and_verify_continue_after_each_lost_connection() {
     alice.shell("hub member verify --all");
     assert!(proxy.cuts() >= transfer_cuts + 4);
     cutter.abort();
+}
+
+#[test]
+#[ignore = "slow"]
+fn watch_and_status_give_the_current_cause_of_a_disconnection() {
+    let mut host = Host::start(&[]);
+    let alice = host.init("alice");
+    let watcher = alice.watch();
+    watcher.wait_for("synced");
+    host.kill();
+
+    // The first cause is the lost connection, and each new attempt is refused.
+    while !watcher.wait_for("disconnected").contains("refused") {}
+    let status = alice.shell("hub status 2>&1");
+    assert!(status.contains("refused"), "{status}");
 }

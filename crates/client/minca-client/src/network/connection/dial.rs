@@ -21,13 +21,13 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 
 use super::error::{DialError, code_and_reason};
-use super::stream::{self, Counted, SEND_BUFFER_BYTES};
+use super::stream::{Counted, Route, SEND_BUFFER_BYTES};
 
 /// Limit on a socket's unsent bytes. Pongs bypass the send queue, so a host that pings without
 /// reading could otherwise grow this buffer without bound.
 const MAX_WRITE_BUFFER_BYTES: usize = 2 * MAX_MESSAGE_BYTES;
 
-/// Timeout for connecting and upgrading, and for closing.
+/// Timeout for the steps between the TCP connection and the end of the upgrade, and for closing.
 const IO_TIMEOUT: Duration = Duration::from_millis(HELLO_TIMEOUT_MS);
 
 /// Timeout for each handshake step. It exceeds the time for which a host may delay the handshake
@@ -58,8 +58,7 @@ pub(super) async fn dial(
     params: &DialParams<'_>,
 ) -> Result<(Socket, Did), DialError> {
     let address = url.url_for_space(params.space);
-    let upgrade = upgrade(&address, &params.extra_roots, MAX_MESSAGE_BYTES);
-    let mut socket = with_timeout(IO_TIMEOUT, "the WebSocket upgrade", upgrade).await?;
+    let mut socket = upgrade(&address, &params.extra_roots, MAX_MESSAGE_BYTES).await?;
     let did = params.session.did();
     let pin = url.pin();
     let view = ClientView {
@@ -107,18 +106,20 @@ pub(super) async fn upgrade(
     max_message_bytes: usize,
 ) -> Result<Socket, DialError> {
     let request = url.into_client_request()?;
-    let stream = stream::connect(request.uri(), extra_roots)
-        .await
-        .map_err(DialError::Io)?;
+    let route = Route::connect(request.uri()).await.map_err(DialError::Io)?;
     let config = WebSocketConfig::default()
         .write_buffer_size(SEND_BUFFER_BYTES as usize)
         .max_write_buffer_size(MAX_WRITE_BUFFER_BYTES)
         .max_message_size(Some(max_message_bytes))
         .max_frame_size(Some(max_message_bytes));
-    let (socket, _) =
-        tokio_tungstenite::client_async_with_config(request, Counted::new(stream), Some(config))
-            .await?;
-    Ok(socket)
+
+    let upgrade = async {
+        let stream = route.open(extra_roots).await.map_err(DialError::Io)?;
+        let (socket, _) =
+            tokio_tungstenite::client_async_with_config(request, stream, Some(config)).await?;
+        Ok(socket)
+    };
+    with_timeout(IO_TIMEOUT, "the WebSocket upgrade", Box::pin(upgrade)).await
 }
 
 pub(super) async fn with_timeout<T, E: From<DialError>>(

@@ -1,5 +1,6 @@
 //! Errors of opening and using a connection, and their classification for reconnecting.
 
+use std::error::Error;
 use std::io;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub(super) const MAX_QUEUED_BYTES: usize = 256 * 1024 * 1024;
 #[non_exhaustive]
 pub enum DialError {
     /// The connection could not be established, or failed.
-    #[error("cannot connect: {}", outbound::describe(.0))]
+    #[error("cannot connect: {}", describe_failure(.0))]
     Io(io::Error),
     /// The host rejected the WebSocket upgrade.
     #[error("the host rejected the WebSocket upgrade with HTTP {status}")]
@@ -65,7 +66,58 @@ pub enum DialError {
     WebSocket(#[source] Box<tungstenite::Error>),
 }
 
+/// Describes a failure to reach a host. A network's login page answers with its own certificate,
+/// so the user must rule that out before trusting a CA.
+pub(crate) fn describe_failure(error: &(dyn Error + 'static)) -> String {
+    let cause = outbound::describe(error);
+    let mut causes = outbound::causes(error);
+    if causes.any(|cause| {
+        matches!(
+            cause.downcast_ref(),
+            Some(rustls::Error::InvalidCertificate(_))
+        )
+    }) {
+        return format!(
+            "if this network has a login page, first log in with a browser. Otherwise {cause}"
+        );
+    }
+    cause
+}
+
+/// Resolver failures have no `ErrorKind`. Without a network, glibc reports a temporary failure
+/// instead of this text.
+const UNKNOWN_NAME: &str = "Name or service not known";
+
 impl DialError {
+    /// Returns whether something has answered that the host is not at this address.
+    pub fn suggests_move(&self) -> bool {
+        match self {
+            DialError::Io(error) => {
+                error.kind() == io::ErrorKind::ConnectionRefused
+                    || error.to_string().contains(UNKNOWN_NAME)
+            }
+            DialError::UpgradeRejected { status, .. } => matches!(status, 200..=399 | 404 | 410),
+            DialError::PinMismatch { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Returns whether nothing has answered, as when this device has no network.
+    pub fn suggests_no_network(&self) -> bool {
+        use io::ErrorKind::{
+            AddrNotAvailable, HostUnreachable, NetworkDown, NetworkUnreachable, TimedOut,
+        };
+        let DialError::Io(error) = self else {
+            return false;
+        };
+        let is_lookup = error.to_string().contains("failed to lookup address");
+        let is_silent = matches!(
+            error.kind(),
+            AddrNotAvailable | HostUnreachable | NetworkDown | NetworkUnreachable | TimedOut
+        );
+        (is_lookup || is_silent) && !self.suggests_move()
+    }
+
     /// Classifies the failure for reconnecting.
     pub fn disconnect_reason(&self) -> DisconnectReason {
         match self {

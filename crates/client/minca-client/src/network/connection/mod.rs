@@ -14,12 +14,14 @@ pub(crate) mod reconnect;
 mod redial;
 mod stream;
 mod sync_clock;
+mod tcp;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
+use std::net::SocketAddr;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 pub use access::{BorrowedReplica, ReplicaAccess};
 pub use dial::DialParams;
+pub(crate) use error::describe_failure;
 pub use error::{ConnectError, ConnectionError, DialError};
 pub use files::FetchError;
 pub use redial::Redial;
@@ -271,6 +274,11 @@ impl Connection {
     /// Returns the node's authenticated DID.
     pub fn node(&self) -> Did {
         self.node
+    }
+
+    /// Returns this device's end of the socket, or `None` for a host in memory.
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
+        self.socket.get_ref().local_address
     }
 
     /// Sends, receives and handles messages until `done` returns true. `done` is evaluated after

@@ -1,7 +1,10 @@
 //! Opens the byte stream to a host: TCP or a proxy's tunnel, with TLS if the URL's scheme requires
 //! it.
 
+use std::error::Error;
+use std::future::ready;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::http::Uri;
 use tower::{ServiceExt, service_fn};
 
-use super::proxy;
+use super::{proxy, tcp};
 use crate::network::memory_host;
 
 /// Size of the WebSocket write buffer, and the limit on unsent bytes in the kernel. Together they
@@ -34,6 +37,8 @@ pub(crate) struct Counted {
     inner: Box<dyn Stream>,
     pub(super) received: u64,
     pub(super) sent: u64,
+    /// `None` for a stream in memory.
+    pub(super) local_address: Option<SocketAddr>,
 }
 
 impl Counted {
@@ -42,6 +47,7 @@ impl Counted {
             inner,
             received: 0,
             sent: 0,
+            local_address: None,
         }
     }
 }
@@ -81,53 +87,94 @@ impl AsyncWrite for Counted {
     }
 }
 
-/// Connects to the host of `uri`, using TLS for `wss` and `https`. `extra_roots` are trusted in
-/// addition to the system's CAs.
-pub(crate) async fn connect(
-    uri: &Uri,
-    extra_roots: &[CertificateDer<'static>],
-) -> io::Result<Box<dyn Stream>> {
-    if memory_host::is_address(uri) {
-        return Ok(Box::new(memory_host::connect(uri)?));
-    }
-    let endpoint = Endpoint::parse(uri)?;
-    let origin = endpoint.origin()?;
-    let stream = match proxy::for_url(&origin)? {
-        Some(proxy) => open_tunnel(&proxy, origin, extra_roots).await?,
-        None => endpoint.connect_tcp().await?,
-    };
-    endpoint.start_tls(stream, extra_roots).await
+/// A TCP connection to a host or to its proxy, on which nothing has been sent.
+pub(super) struct Route {
+    stream: Box<dyn Stream>,
+    local_address: Option<SocketAddr>,
+    host: Endpoint,
+    proxy: Option<Intercept>,
 }
 
-/// Asks a proxy to `CONNECT` to `origin`. The proxy resolves the host's name.
+impl Route {
+    /// Connects to the host of `uri`, or to its proxy. This step has its own timeouts.
+    pub(super) async fn connect(uri: &Uri) -> io::Result<Route> {
+        if memory_host::is_address(uri) {
+            let host = Endpoint {
+                is_tls: false,
+                ..Endpoint::parse(uri)?
+            };
+            return Ok(Route {
+                stream: Box::new(memory_host::connect(uri)?),
+                local_address: None,
+                host,
+                proxy: None,
+            });
+        }
+
+        let host = Endpoint::parse(uri)?;
+        let proxy = proxy::for_url(&host.origin()?)?;
+        let tcp = match &proxy {
+            Some(proxy) => {
+                let connected = Endpoint::parse(proxy.uri())?.connect_tcp().await;
+                connected.map_err(|error| proxy_error(&error))?
+            }
+            None => host.connect_tcp().await?,
+        };
+        Ok(Route {
+            local_address: tcp.local_addr().ok(),
+            stream: Box::new(tcp),
+            host,
+            proxy,
+        })
+    }
+
+    /// Opens the proxy's tunnel, and starts TLS for `wss` and `https`. `extra_roots` are trusted in
+    /// addition to the system's CAs.
+    pub(super) async fn open(self, extra_roots: &[CertificateDer<'static>]) -> io::Result<Counted> {
+        let stream = match &self.proxy {
+            Some(proxy) => {
+                open_tunnel(self.stream, proxy, self.host.origin()?, extra_roots).await?
+            }
+            None => self.stream,
+        };
+        Ok(Counted {
+            local_address: self.local_address,
+            ..Counted::new(self.host.start_tls(stream, extra_roots).await?)
+        })
+    }
+}
+
+/// Asks the proxy at the other end of `stream` to `CONNECT` to `origin`. The proxy resolves the
+/// host's name.
 async fn open_tunnel(
+    stream: Box<dyn Stream>,
     proxy: &Intercept,
     origin: Uri,
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<Box<dyn Stream>> {
-    let extra_roots = extra_roots.to_vec();
-    let connector = service_fn(move |uri: Uri| {
-        let extra_roots = extra_roots.clone();
-        async move {
-            let endpoint = Endpoint::parse(&uri)?;
-            let stream = endpoint.connect_tcp().await?;
-            endpoint
-                .start_tls(stream, &extra_roots)
-                .await
-                .map(TokioIo::new)
-        }
+    let endpoint = Endpoint::parse(proxy.uri())?;
+    let secured = endpoint.start_tls(stream, extra_roots).await;
+    let mut stream = Some(TokioIo::new(secured.map_err(|error| proxy_error(&error))?));
+    let connector = service_fn(move |_: Uri| {
+        ready(
+            stream
+                .take()
+                .ok_or(io::Error::from(io::ErrorKind::NotConnected)),
+        )
     });
+
     let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
     match tunnel.oneshot(origin).boxed().await {
         Ok(stream) => Ok(stream.into_inner()),
-        Err(error) => {
-            let cause = outbound::describe(&error);
-            Err(io::Error::other(format!("the proxy failed: {cause}")))
-        }
+        Err(error) => Err(proxy_error(&error)),
     }
+}
+
+fn proxy_error(error: &(dyn Error + 'static)) -> io::Error {
+    io::Error::other(format!("the proxy failed: {}", outbound::describe(error)))
 }
 
 /// The address of a host or a proxy.
@@ -159,12 +206,11 @@ impl Endpoint {
         self.host.trim_matches(['[', ']'])
     }
 
-    async fn connect_tcp(&self) -> io::Result<Box<dyn Stream>> {
-        let tcp = TcpStream::connect((self.bare_host(), self.port)).await?;
-        tcp.set_nodelay(true)?;
+    async fn connect_tcp(&self) -> io::Result<TcpStream> {
+        let tcp = tcp::connect(self.bare_host(), self.port).await?;
         #[cfg(any(target_os = "linux", target_os = "android"))]
         socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(SEND_BUFFER_BYTES)?;
-        Ok(Box::new(tcp))
+        Ok(tcp)
     }
 
     /// Performs the TLS handshake, if the endpoint uses TLS.

@@ -24,10 +24,14 @@ use reqwest::{Response, header};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
-use crate::network::connection::proxy;
+use crate::network::connection::{describe_failure, proxy};
 
 /// Default timeout for a whole request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The connector divides this among a host's addresses of one family. Without it, an address that
+/// does not answer would take the request's whole time.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum size of a response body.
 pub const MAX_RESPONSE_BYTES: usize = 256 * 1024;
@@ -165,10 +169,10 @@ impl HostClient {
         request: &Request<'_>,
         authorization: Option<String>,
     ) -> Result<Vec<u8>, CallError> {
-        let map_error = |error: reqwest::Error| match outbound::describe(&error) {
+        let map_error = |error: reqwest::Error| match describe_failure(&error) {
+            cause if error.is_connect() => CallError::Connect(cause),
             _ if error.is_timeout() => CallError::TimedOut(self.timeout),
             _ if error.is_builder() => CallError::InvalidUrl,
-            cause if error.is_connect() => CallError::Connect(cause),
             cause => CallError::Transport(cause),
         };
         let method = request.method.parse().map_err(|_| CallError::InvalidUrl)?;
@@ -176,6 +180,7 @@ impl HostClient {
         let url = url.map_err(|_| CallError::InvalidUrl)?;
         let client = client_builder(&url, &self.extra_roots)
             .map_err(|error| CallError::Connect(error.to_string()))?
+            .connect_timeout(CONNECT_TIMEOUT)
             .timeout(self.timeout)
             .build()
             .map_err(map_error)?;

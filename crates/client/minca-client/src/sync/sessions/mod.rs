@@ -5,6 +5,7 @@ mod session;
 mod transfers;
 mod upload_total;
 mod visit;
+mod wake;
 mod warnings;
 
 pub(crate) use concurrent::{LinkFailures, run_concurrently, run_with_retries};

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
+use super::wake::WakeCheck;
 use super::warnings::offline_error;
 use crate::folder::entry::is_same_node;
 use crate::model::alarm::Alarm;
@@ -50,7 +51,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
 type Dial = BoxFuture<'static, Result<Handshake>>;
 
 /// Keeps a replica connected to one of its hosts: it sends hellos, notices a dead connection, and
-/// reconnects with backoff and jitter, to the host that can be tried soonest.
+/// reconnects with backoff and jitter, to the host that can be tried soonest. It also reconnects
+/// within 20 s after the machine has slept, or has lost the socket's address.
 ///
 /// Most apps want [`Client::start_syncing`](crate::Client::start_syncing), which runs a session for
 /// each space. Use a session directly to keep the [`Replica`] in your own loop. Pass the same
@@ -66,6 +68,7 @@ pub struct Session {
     /// reported.
     admission: Option<Range<Instant>>,
     connection_count: u64,
+    pub(super) wake: WakeCheck,
     alarm: Alarm,
 }
 
@@ -131,6 +134,7 @@ impl Session {
             state: State::Waiting,
             admission: None,
             connection_count: 0,
+            wake: WakeCheck::new(),
             alarm: Alarm::default(),
         }
     }
@@ -280,6 +284,13 @@ impl Session {
         context: &mut Context<'_>,
         replica: &mut Replica,
     ) -> Poll<Result<SessionEvent>> {
+        if !self.hosts.is_empty() && self.wake.poll(context) {
+            tracing::debug!("reconnecting, because the clock or the network has changed");
+            self.abort(replica);
+            self.retry_now();
+            return Poll::Ready(Ok(SessionEvent::Progress));
+        }
+
         loop {
             match &mut self.state {
                 State::Waiting => {
@@ -471,8 +482,10 @@ impl Session {
         replica.sync_mut().disconnect_all();
         replica.set_refused(self.url().unwrap_or_default(), false);
         self.connection_count += 1;
+        let connection = Connection::start(handshake, replica, None);
+        self.wake.note_connected(connection.local_address());
         self.state = State::Connected(Box::new(Link {
-            connection: Connection::start(handshake, replica, None),
+            connection,
             hellos: HelloSchedule::new(Instant::now()),
             successor: None,
         }));

@@ -39,6 +39,9 @@ async fn tls_connection_requires_a_trusted_certificate() {
     let error = Connection::open(&url, &mut device, Options::default())
         .await
         .unwrap_err();
+    let text = error.to_string();
+    let (before, _) = text.split_once("is not trusted").unwrap();
+    assert!(before.contains("login page"), "{text}");
     let ConnectError::Dial(DialError::Io(error)) = error else {
         panic!("{error}");
     };
