@@ -187,6 +187,9 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::NoHost => {
             "Add one with `holdfast member host use <url>` or `holdfast member sync --node <node URL>`".to_owned()
         }
+        ClientError::InvalidHostUrl { url, .. } | ClientError::InvalidNodeUrl { url, .. } if url.starts_with("ssh:") => {
+            "See \"Sync through your own server with SSH\" in docs/hub.md".to_owned()
+        }
         ClientError::UnknownHost(url) => format!(
             "`holdfast member host status` lists its hosts, and `holdfast member host use {url}` subscribes"
         ),

@@ -9,10 +9,10 @@ use units::{describe_size, format_time};
 
 use super::FolderArgs;
 use super::hints::print_notices;
-use super::output::Output;
+use super::output::{Output, print_line};
 use super::program::MEMBER;
 use super::sync::print_space_summaries;
-use minca_client::advanced::replica::mirrors::is_available;
+use minca_client::advanced::replica::mirrors::{is_available, wait_until_awake};
 use minca_client::copies::ListedMirror;
 use minca_client::{Client, ClientError};
 
@@ -98,8 +98,19 @@ fn print_mirror(mirror: &ListedMirror, foreign_bytes: u64, out: Output<'_>) -> R
     Ok(())
 }
 
+/// Gives the mirrors' disks time to wake.
+pub(super) fn wait_for_mirrors(client: &Client) -> Result<()> {
+    wait_until_awake(&client.folder().mirrors()?, |path| {
+        let line = format!("Waiting up to 30 s for the mirror {path:?} to answer");
+        // A closed standard error must not fail the command.
+        let _ = print_line(&mut std::io::stderr(), &line);
+    });
+    Ok(())
+}
+
 async fn add(client: &Client, directory: &Path, out: Output<'_>) -> Result<()> {
     client.folder().add_mirror(directory)?;
+    wait_for_mirrors(client)?;
     let outcomes = Box::pin(client.sync())
         .await
         .or_else(ClientError::into_outcomes);

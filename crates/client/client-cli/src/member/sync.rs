@@ -10,6 +10,7 @@ use minca_record::json::{Object, Value};
 
 use super::args::SpaceSelector;
 use super::hints::{describe_notice, explain, print_notices, take_messages};
+use super::mirrors::wait_for_mirrors;
 use super::output::{Output, display_name, print_json, print_line};
 use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
@@ -53,6 +54,9 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
         return watch_spaces(client, space, out).await;
     }
 
+    if !args.watch {
+        wait_for_mirrors(&client)?;
+    }
     let outcomes = match space {
         Some(space) => Box::pin(client.manual().sync(space, &args.node)).await,
         None => Box::pin(client.sync()).await,

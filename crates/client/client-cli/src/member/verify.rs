@@ -13,6 +13,7 @@ use units::{describe_size, plural};
 
 use super::args::SpaceSelector;
 use super::hints::print_notices;
+use super::mirrors::wait_for_mirrors;
 use super::output::{Output, print_json, print_line};
 use super::program::default_space;
 use super::sync::{LOST_ACCESS, space_name};
@@ -43,6 +44,7 @@ pub struct VerifyArgs {
 /// A loss, a place that was not checked, or a local failure.
 pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Result<()> {
     client.set_timeout(args.timeout);
+    wait_for_mirrors(client)?;
     let mut space = None;
     if args.selector.is_explicit() || default_space().is_some() {
         space = Some(args.selector.find(client.folder())?.space.id());

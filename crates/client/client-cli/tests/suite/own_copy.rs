@@ -119,6 +119,14 @@ async fn a_remote_mirror_is_an_error_that_names_the_guide() {
         let error = run_err(&folder, &["mirror", "add", remote]).await;
         assert!(error.contains("docs/own-copy.md"), "{error}");
     }
+    for command in [
+        ["mirror", "add", "ssh://server/notes"],
+        ["mirror", "add", "ann@server:notes"],
+        ["host", "use", "ssh://server"],
+    ] {
+        let error = run_err(&folder, &command).await;
+        assert!(error.contains("your own server with SSH"), "{error}");
+    }
     assert_eq!(run_ok(&folder, &["mirror", "list"]).await, "");
 }
 

@@ -12,7 +12,7 @@ use units::{describe_size, plural};
 use super::Session;
 use super::sync::list_conflicts;
 use crate::prune::{PrunePlan, PruneStep, Role, begin_prune, finish_prune, plan_prune};
-use crate::repository::{ConflictReport, ProblemReport, Repository, list_files};
+use crate::repository::{ConflictReport, MirrorReport, ProblemReport, Repository, list_files};
 use crate::space::Sizes;
 
 const MAX_LISTED_PATHS: usize = 50;
@@ -61,6 +61,7 @@ pub(super) fn describe_sizes(sizes: Sizes) -> String {
 
 pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<PruneReport> {
     let login = session.login()?;
+    MirrorReport::wait_for_all(login.location(), &session.console);
     let (mut repository, mut step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
 
     if let PruneStep::Confirm(plan) = &step {

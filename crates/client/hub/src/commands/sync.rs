@@ -130,6 +130,7 @@ pub(super) async fn sync(
         ..options
     };
 
+    MirrorReport::wait_for_all(login.location(), &session.console);
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     repository.client.set_timeout(timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;

@@ -145,8 +145,10 @@ pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<
     let folder = repository.client.folder();
     let mut directories = vec![folder.discard_contents(id)?];
     for mirror in folder.mirrors()? {
-        let [_, packs] = mirrors::space_directories(&mirror, id);
-        directories.push(packs);
+        if mirrors::answers(&mirror) {
+            let [_, packs] = mirrors::space_directories(&mirror, id);
+            directories.push(packs);
+        }
     }
     for directory in directories {
         if let bytes @ 1.. = bytes_below(&directory) {

@@ -4,12 +4,15 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use minca_client::advanced::replica::mirrors::{MirrorFailure, MirrorStatus, is_absent};
+use minca_client::advanced::replica::mirrors::{
+    MirrorFailure, MirrorStatus, is_absent, wait_until_awake,
+};
 use serde::{Deserialize, Serialize};
 use units::plural;
 
 use super::files::{UnsentFile, list_files};
 use super::location::Location;
+use crate::console::Console;
 use crate::fs::{StateError, read_cache, update_cache};
 use crate::text::path_word;
 
@@ -38,6 +41,18 @@ impl MirrorReport {
             report.connected = !is_absent(&report.path);
         }
         reports
+    }
+
+    /// Gives the mirrors' disks time to wake. Call this without the lock, so that other commands
+    /// can run meanwhile.
+    pub(crate) fn wait_for_all(location: &Location, console: &Console) {
+        let reports: Vec<MirrorReport> = read_cache(&location.state_path(FILE), FORMAT);
+        let paths: Vec<PathBuf> = reports.into_iter().map(|report| report.path).collect();
+        wait_until_awake(&paths, |path| {
+            console.notify(&format!(
+                "Waiting up to 30 s for the mirror {path:?} to answer"
+            ));
+        });
     }
 
     /// Returns whether the mirror lacks none of this device's records and no current file.

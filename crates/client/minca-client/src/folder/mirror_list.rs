@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 
 use super::FolderError;
+use super::data_folder::resolve;
 use super::entry::string_list;
 use super::state::{read_parsed, write, writer_id_at};
+use crate::replica::mirrors::answers;
 use crate::storage::StorageError;
 use crate::storage::registry::parse_object;
 
@@ -59,13 +61,36 @@ impl ListedMirror {
 /// a colon.
 ///
 /// # Errors
-/// [`FolderError::RemoteMirror`] if the path's first component contains a colon.
+/// [`FolderError::SshMirror`] or [`FolderError::RemoteMirror`] if the path's first component
+/// contains a colon.
 pub fn check_mirror_is_local(path: &Path) -> Result<(), FolderError> {
-    let first = path.iter().next().unwrap_or_default();
-    if first.as_encoded_bytes().contains(&b':') {
-        return Err(FolderError::RemoteMirror);
+    let first = path.iter().next().unwrap_or_default().to_string_lossy();
+    match first.split_once(':') {
+        None => Ok(()),
+        Some(("ssh" | "sftp" | "scp", _)) => Err(FolderError::SshMirror),
+        Some((login, _)) if login.contains('@') => Err(FolderError::SshMirror),
+        Some(_) => Err(FolderError::RemoteMirror),
     }
-    Ok(())
+}
+
+/// Returns the path under which the list would have the mirror at `path`. Symbolic links stay
+/// unresolved if the mirror does not answer.
+pub(super) fn listed_path(path: &Path) -> Result<PathBuf, StorageError> {
+    let mut plain = PathBuf::new();
+    for component in std::path::absolute(path)
+        .map_err(StorageError::at(path))?
+        .components()
+    {
+        match component {
+            Component::ParentDir => _ = plain.pop(),
+            other => plain.push(other),
+        }
+    }
+    if answers(&plain) {
+        resolve(path)
+    } else {
+        Ok(plain)
+    }
 }
 
 /// Reads the list in an account's state directory. This needs no lock, because the file is replaced
@@ -123,6 +148,10 @@ fn format_time(time: Option<UnixTime>) -> Value {
 /// not written under its current store writer ids. A directory that cannot be read counts as empty.
 pub(super) fn foreign_bytes(state: &Path, path: &Path) -> u64 {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    if !answers(path) {
+        return 0;
+    }
+
     let mut total = 0;
     for space in entries(path).chain(entries(&path.join("files"))) {
         let Ok(id) = ContentId::parse(&space.file_name().to_string_lossy()) else {

@@ -136,6 +136,12 @@ pub enum FolderError {
          the guide \"Keep your own copy\" (docs/own-copy.md)"
     )]
     RemoteMirror,
+    /// A mirror's path is the address of an SSH server.
+    #[error(
+        "a mirror must be a local directory, not an SSH address: run `holdfast serve` on that server and \
+         forward its port, as in \"Sync through your own server with SSH\" (docs/hub.md)"
+    )]
+    SshMirror,
     /// The directory is a hub drive, which must not get the account's registry and other spaces.
     #[error(
         "{0} is the mirror of a hub folder, which other members may hold: mirror the account in another directory"
@@ -603,7 +609,7 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the list cannot be read.
     pub fn has_mirror(&self, path: &Path) -> Result<bool, FolderError> {
-        Ok(self.mirrors()?.contains(&resolve(path)?))
+        Ok(self.mirrors()?.contains(&mirror_list::listed_path(path)?))
     }
 
     /// Adds a mirror for the replicas that this device opens from now on, and creates its directory
@@ -612,7 +618,8 @@ impl MemberFolder {
     /// [`Notice::MirrorIncomplete`](crate::Notice::MirrorIncomplete).
     ///
     /// # Errors
-    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
+    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`], [`FolderError::SshMirror`] or
+    /// [`FolderError::Storage`].
     pub fn add_mirror(&self, path: &Path) -> Result<(), FolderError> {
         self.add_mirror_with_access(path, Access::Owner)
     }
@@ -622,7 +629,8 @@ impl MemberFolder {
     /// differ. An existing mirror keeps its permissions.
     ///
     /// # Errors
-    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`] or [`FolderError::Storage`].
+    /// [`FolderError::InvalidMirror`], [`FolderError::RemoteMirror`], [`FolderError::SshMirror`] or
+    /// [`FolderError::Storage`].
     pub fn add_shared_mirror(&self, path: &Path) -> Result<(), FolderError> {
         self.add_mirror_with_access(path, Access::AllUsers)
     }
@@ -652,7 +660,7 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the list cannot be read or written.
     pub fn remove_mirror(&self, path: &Path) -> Result<bool, FolderError> {
-        let path = resolve(path)?;
+        let path = mirror_list::listed_path(path)?;
         let was_used = self.mirrors()?.contains(&path);
         self.edit_mirrors(|mirrors| mirrors.retain(|mirror| mirror.path != path))?;
         Ok(was_used)
@@ -664,7 +672,7 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError`] if the list cannot be read.
     pub fn mirror_complete_at(&self, path: &Path) -> Result<Option<UnixTime>, FolderError> {
-        let path = resolve(path)?;
+        let path = mirror_list::listed_path(path)?;
         let mirrors = mirror_list::load(self.state_path()?)?;
         let mirror = mirrors.iter().find(|mirror| mirror.path == path);
         Ok(mirror.and_then(|mirror| mirror.complete_at))

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
 use crate::model::alarm::Alarm;
+use crate::replica::mirrors::answers;
 
 /// The delay between a change and the sync, in which further changes are collected.
 const BATCH_DELAY: Duration = Duration::from_millis(250);
@@ -108,7 +109,7 @@ fn start_watcher(
         .with_follow_symlinks(false);
     let mut watcher = RecommendedWatcher::new(handler, config)?;
     watcher.watch(account, RecursiveMode::Recursive)?;
-    for mirror in mirrors {
+    for mirror in mirrors.iter().filter(|mirror| answers(mirror)) {
         // The mirror's drive may be unplugged.
         let _ = watcher.watch(mirror, RecursiveMode::Recursive);
     }

@@ -16,7 +16,7 @@ use durable_fs::{Directory as Handle, ignore_not_found};
 use minca_record::hex;
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 
-use super::StorageError;
+use super::{StorageError, probe};
 use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 
 const TEMP_SUFFIX: &str = ".tmp";
@@ -89,7 +89,7 @@ impl Directory {
 
     /// Like [`new`](Directory::new), but operations also fail while `root` lacks the file `marker`.
     /// If a drive is unplugged between two operations, the second one thus leaves the mount point
-    /// empty.
+    /// empty. Operations also fail while the root's file system [does not answer](probe).
     pub(crate) fn with_marker(root: &Path, marker: &'static str) -> Directory {
         Directory {
             marker: Some(marker),
@@ -286,10 +286,14 @@ impl Directory {
     }
 
     fn open_root(&self) -> io::Result<(Handle, Access)> {
-        let root = Handle::open(&self.root)?;
         let Some(marker) = self.marker else {
-            return Ok((root, Access::Owner));
+            return Ok((Handle::open(&self.root)?, Access::Owner));
         };
+        if !probe::answers(&self.root.join(marker)) {
+            return Err(io::Error::other("the drive does not answer"));
+        }
+
+        let root = Handle::open(&self.root)?;
         let Some(stat) = root.file_stat(marker.as_bytes())? else {
             return Err(io::Error::other(format!("{marker} is missing")));
         };

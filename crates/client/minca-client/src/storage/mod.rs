@@ -8,6 +8,7 @@ mod entries;
 mod error;
 pub(crate) mod files;
 pub(crate) mod local_store;
+pub(crate) mod probe;
 pub(crate) mod registry;
 pub(crate) mod salvage;
 pub(crate) mod space_locks;

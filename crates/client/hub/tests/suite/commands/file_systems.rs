@@ -183,3 +183,31 @@ fn a_locked_file_is_neither_replaced_nor_deleted() {
     b.sync();
     assert_eq!(b.files(), a.files());
 }
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn a_mirror_that_stops_answering_counts_as_unplugged_as_root() {
+    // A command that hangs on FUSE cannot be killed, so a timer resumes the server instead.
+    let script = r#"
+        sed -i 's|^exec|echo $$ > "${0%/*}/pid"; exec|' ssh
+        mount_it; hub -C a sync --mirror "$PWD/usb/m" > /dev/null; hub clone notes b > /dev/null
+        ( for i in $(seq 200); do sleep 1; test -e done && break; done; touch resumed; kill -CONT $(cat pid) ) &> /dev/null &
+
+        kill -STOP $(cat pid); echo 1 > a/first
+        hub -C a record > /dev/null; hub -C a log > /dev/null; hub -C a status | grep -c 'is not connected, and'
+        hub -C a watch &> /dev/null & watch=$!
+        echo 2 > b/second; s b
+        until test -e a/second || test -e resumed; do sleep 0.1; done; kill $watch; wait $watch
+
+        hub -C a sync &> log & sync=$!
+        until grep -q Waiting log || test -e resumed; do sleep 0.1; done
+        kill -CONT $(cat pid); wait $sync; grep -c 'mirror .* is up to date' log
+
+        kill -STOP $(cat pid); hub -C a member mirror remove "$PWD/usb/m"
+        test ! -e resumed; touch done; wait
+    "#;
+    assert_eq!(
+        run(SSHFS, script),
+        "1\n1\nThis working directory has no mirror.\n"
+    );
+}

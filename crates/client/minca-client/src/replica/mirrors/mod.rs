@@ -27,7 +27,7 @@ use crate::storage::local_store::LocalStore;
 use crate::storage::registry::Registry;
 use crate::storage::space_locks::SpaceLock;
 use crate::storage::writer::WriterState;
-use crate::storage::{StorageError, Warnings};
+use crate::storage::{StorageError, Warnings, probe};
 use files::FileIndex;
 use segments::SegmentMirror;
 pub(crate) use segments::{is_valid_copy, read_versions};
@@ -47,7 +47,7 @@ const FOLDER_NOT_SYNCED: &str = "the data folder was not synced";
 /// Makes `path` an extra mirror, unless it is one. A directory that already exists keeps its mode,
 /// and thus limits `access`.
 pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
-    if is_available(path) {
+    if has_marker(path) {
         return Ok(());
     }
     if !path.is_dir() {
@@ -66,9 +66,37 @@ pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
     }
 }
 
-/// Returns whether the extra mirror at `path` is present.
+/// Returns whether the extra mirror at `path` is present and [answers].
 pub fn is_available(path: &Path) -> bool {
+    answers(path) && has_marker(path)
+}
+
+/// This waits for as long as the drive takes, which suits a directory that the user has just named.
+fn has_marker(path: &Path) -> bool {
     path.join(MARKER).is_file()
+}
+
+/// Returns whether the file system of the extra mirror at `path` answers within about 2 s. A mirror
+/// that does not answer counts as unplugged, and further calls return at once until it answers.
+pub fn answers(path: &Path) -> bool {
+    probe::answers(&path.join(MARKER))
+}
+
+/// Waits for up to 30 s for the extra mirrors at `paths`, because a disk may be waking. Calls
+/// `on_wait` for each one that does not [answer](answers) soon.
+///
+/// This process then always waits that long for these mirrors, so a watch must not call this.
+pub fn wait_until_awake(paths: &[PathBuf], mut on_wait: impl FnMut(&Path)) {
+    // Each probe starts here, so the waits overlap.
+    for path in paths {
+        if !answers(path) {
+            on_wait(path);
+        }
+    }
+    for path in paths {
+        probe::allow_waking(&path.join(MARKER));
+        answers(path);
+    }
 }
 
 /// Returns whether `path` is a hub drive, by its [cards].
@@ -93,7 +121,7 @@ pub(crate) fn has_founders_version(root: &Directory, space: &Space) -> bool {
 
 /// Returns whether the extra mirror at `path` has a directory for the space `id`.
 pub fn has_space(path: &Path, id: ContentId) -> bool {
-    is_available(path) && path.join(id.to_string()).is_dir()
+    has_marker(path) && path.join(id.to_string()).is_dir()
 }
 
 /// Returns the directories of the extra mirror at `path` that hold the space `id`: its versions,
@@ -112,10 +140,10 @@ pub fn delete_files(path: &Path, id: ContentId) -> Result<(), StorageError> {
     FileMirror::delete_space(&blob_store(path), id)
 }
 
-/// Returns whether the marker of the extra mirror at `path` is known to be missing. A mirror that
-/// this user may not read is neither absent nor available.
+/// Returns whether the extra mirror at `path` does not [answer](answers), or its marker is known to
+/// be missing. A mirror that this user may not read is neither absent nor available.
 pub fn is_absent(path: &Path) -> bool {
-    matches!(path.join(MARKER).try_exists(), Ok(false))
+    !answers(path) || matches!(path.join(MARKER).try_exists(), Ok(false))
 }
 
 /// What an extra mirror lacks of one space. For an absent mirror, this is what it lacked when this
@@ -136,7 +164,7 @@ pub struct MirrorStatus {
 /// Why a sync with an extra mirror was incomplete. The texts may quote untrusted names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MirrorFailure {
-    /// The marker file is missing, for example because the drive is unplugged.
+    /// The drive does not answer, or the marker file is missing, as on an unplugged drive.
     Absent,
     /// The mirror may have versions that this device has not stored, for this reason.
     Read(String),
@@ -240,8 +268,11 @@ impl Mirror {
     ) -> Result<bool, StorageError> {
         let was_pulled = std::mem::take(&mut self.is_pulled);
         if let Some(path) = self.extra_path.as_ref().filter(|path| is_absent(path)) {
-            let message =
-                format!("{MARKER} is missing: connect the drive, or add the mirror again");
+            let message = if answers(path) {
+                format!("{MARKER} is missing: connect the drive, or add the mirror again")
+            } else {
+                "the drive does not answer".to_owned()
+            };
             return Err(StorageError::at(path)(io::Error::other(message)));
         }
         // Listing the files is expensive, and they rarely change without a segment.
