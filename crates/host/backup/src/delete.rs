@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
 
 use crate::error::{BackupError, BucketError};
-use crate::files::delete_dropped_files;
+use crate::files::delete_recorded_files;
 use crate::host_bucket::{DeletionKind, HostBucket};
 use crate::keys::FileLocation;
 use crate::metadata::{Writers, ensure_metadata_merged};
@@ -41,7 +41,7 @@ pub async fn delete_space(
         // Only a quarantined copy of the space's rows is to be deleted. Delete those rows without
         // reading them, because they may be too damaged to decode.
         Ok(Some(PendingDeletion::QuarantinedCopy)) => {
-            while !store.delete_rows(lease, space).await? {}
+            store.delete_rows(lease, space).await?;
             store.finish_deleting(lease, space).await?;
             bucket.deletions().record(DeletionKind::Space, 1);
             return Ok(true);
@@ -81,7 +81,7 @@ pub async fn delete_space(
     // the database can also record segments of store writers that are not the host's own. Those
     // segments must not be deleted, so filter them out.
     let mut to_delete = store.replaced_segments(space).await?;
-    to_delete.extend(store.segments(space).await?.iter().map(SegmentKey::from));
+    to_delete.extend(store.segment_keys(space).await?);
     to_delete.retain(|segment| own.contains(&segment.writer));
     for _ in 0..MAX_LISTINGS {
         delete_segments(store, bucket, lease, space, &to_delete).await?;
@@ -96,7 +96,7 @@ pub async fn delete_space(
     }
     delete_segments(store, bucket, lease, space, &to_delete).await?;
 
-    while delete_dropped_files(store, bucket, lease, space, u64::MAX).await? {}
+    delete_recorded_files(store, bucket, lease, space).await?;
     for _ in 0..MAX_LISTINGS {
         let listed = bucket.list_files(space).await?;
         let remaining: Vec<FileLocation> = listed
@@ -116,7 +116,7 @@ pub async fn delete_space(
 
     store.begin_deleting(lease, space).await?;
     bucket.delete_writer_markers(space, own.iter()).await?;
-    while !store.delete_rows(lease, space).await? {}
+    store.delete_rows(lease, space).await?;
     bucket.delete_purge_marker(space).await?;
     store.finish_deleting(lease, space).await?;
     bucket.deletions().record(DeletionKind::Space, 1);

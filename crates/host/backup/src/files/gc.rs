@@ -1,8 +1,8 @@
-//! Garbage collection of files that no version references any more.
+//! Deletes files that no version references any more, and the files of a deleted space.
 
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
-use store::{Lease, Store};
+use store::{DroppedFile, Lease, Store};
 
 use super::FileLocation;
 use crate::error::BackupError;
@@ -31,8 +31,44 @@ pub async fn delete_dropped_files(
     if dropped.is_empty() {
         return Ok(false);
     }
-    let mut locations = Vec::with_capacity(dropped.len());
-    for file in &dropped {
+    delete_objects(bucket, space, &dropped).await?;
+    let deleted: Vec<FileRef> = dropped.iter().map(|file| file.file_ref).collect();
+    store.finish_deleting_files(lease, space, &deleted).await?;
+    Ok(true)
+}
+
+/// Deletes every file that the database records for a space that is being deleted. Safe to retry
+/// after an interruption, which loses at most one batch of progress.
+pub(crate) async fn delete_recorded_files(
+    store: &Store,
+    bucket: &HostBucket,
+    lease: &Lease,
+    space: &ContentId,
+) -> Result<(), BackupError> {
+    let mut after = None;
+    loop {
+        let files = store
+            .files_to_erase(lease, space, after, DELETE_BATCH_SIZE)
+            .await?;
+        let (Some(first), Some(last)) = (files.first(), files.last()) else {
+            return Ok(());
+        };
+        delete_objects(bucket, space, &files).await?;
+        store
+            .delete_file_rows(lease, space, first.file_ref, last.file_ref)
+            .await?;
+        after = Some(last.file_ref);
+    }
+}
+
+/// Aborts the uploads of `files`, and deletes their objects.
+async fn delete_objects(
+    bucket: &HostBucket,
+    space: &ContentId,
+    files: &[DroppedFile],
+) -> Result<(), BackupError> {
+    let mut locations = Vec::with_capacity(files.len());
+    for file in files {
         let location = FileLocation {
             space: *space,
             writer: file.writer,
@@ -44,7 +80,5 @@ pub async fn delete_dropped_files(
         locations.push(location);
     }
     bucket.delete_files(&locations).await?;
-    let deleted: Vec<FileRef> = dropped.iter().map(|file| file.file_ref).collect();
-    store.finish_deleting_files(lease, space, &deleted).await?;
-    Ok(true)
+    Ok(())
 }

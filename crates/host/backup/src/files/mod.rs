@@ -27,6 +27,7 @@ use crate::keys::{self, FileLocation, WriterId};
 
 pub(crate) use batch::{BATCH_FILES, read_batch};
 pub use gc::delete_dropped_files;
+pub(crate) use gc::delete_recorded_files;
 pub(crate) use read::{MAX_CHUNK_LIST_BYTES, SCAN_RANGE_BYTES};
 pub use rows::FILE_PART_BYTES;
 pub(crate) use unrecorded::{pending_copies, writers_with_files};

@@ -63,6 +63,13 @@ impl Row {
         Ok(&list[self.position(list.len())?])
     }
 
+    pub(crate) fn column_count(&self) -> usize {
+        match self {
+            Row::Postgres(row) => row.len(),
+            Row::Sqlite(row) => row.len(),
+        }
+    }
+
     pub(crate) fn is_null(&self, column: impl ColumnKey) -> StoreResult<bool> {
         let index = column.index_in(self)?;
         let is_null = match self {

@@ -50,9 +50,6 @@ macro_rules! file_is {
     (ToDelete) => {
         "stage >= 3"
     };
-    (NotToDelete) => {
-        "stage < 3"
-    };
     ($stage:ident) => {
         concat!("stage = ", $crate::sql::states::file_stage!($stage))
     };
@@ -148,7 +145,6 @@ mod tests {
             (file_is!(t, DeletingByIndex), &[Deleting]),
             (file_is!(ToFetchOrStored), &[ToFetch, Stored]),
             (file_is!(ToDelete), &[Dropped, Deleting]),
-            (file_is!(NotToDelete), &[ToFetch, Stored, WrongSize]),
         ];
         for (condition, expected) in cases {
             let numbers = matching("stage", 4, condition).await.into_iter();

@@ -16,7 +16,9 @@ use crate::sql::operations::hosting::{
     references, reviews, shared_space_limit, subscription_row, subscriptions,
 };
 use crate::sql::operations::operators::{audit, decisions, erasure, search};
-use crate::sql::operations::spaces::{files, lifecycle, strip, summaries, tombstones, versions};
+use crate::sql::operations::spaces::{
+    deletion, files, lifecycle, strip, summaries, tombstones, versions,
+};
 
 /// The plan steps of every statement in `sql`.
 async fn plan(pool: &SqlitePool, sql: impl Into<Sql>) -> Vec<String> {
@@ -136,6 +138,8 @@ async fn statements_read_only_the_requested_rows() {
         passes::CHANGED_IN_CARRY_SPACE,
         passes::SPACE_BY_KEY,
         passes::VERSIONS_BY_KEYS,
+        deletion::FILES_WITH_OBJECTS,
+        deletion::DELETE_FILE_RANGE,
         strip::FIRST_RUN,
         strip::FIRST_VERSIONS,
         strip::TO_STRIP,

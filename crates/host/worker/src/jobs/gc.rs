@@ -148,7 +148,7 @@ impl SpaceJob for SpaceDeletion {
     }
 }
 
-/// Deletes one batch of a space's unreferenced files.
+/// Deletes a space's unreferenced files, in batches.
 struct FileDeletion(Arc<GarbageCollector>);
 
 impl SpaceJob for FileDeletion {
@@ -180,26 +180,35 @@ impl SpaceJob for FileDeletion {
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
         let gc = &self.0;
-        let _lock = gc.locks.lock(space).await;
-        let Some(_permit) = gc.pause.try_permit().await? else {
-            return Ok(Next::Continue);
-        };
-        // If the reference counts are wrong, a file that looks unreferenced may be in use. Delete
-        // nothing, and have the space repaired.
-        if !gc.store.has_consistent_file_counts(&space).await? {
-            gc.damage.trigger((space, Damage::CorruptRows));
-            return Ok(Next::Done);
+        let mut are_counts_checked = false;
+        loop {
+            let _lock = gc.locks.lock(space).await;
+            let Some(_permit) = gc.pause.try_permit().await? else {
+                return Ok(Next::Continue);
+            };
+            // If the reference counts are wrong, a file that looks unreferenced may be in use.
+            // Delete nothing, and have the space repaired. The check reads all of the space's
+            // files, so it is not repeated for each batch.
+            if !are_counts_checked && !gc.store.has_consistent_file_counts(&space).await? {
+                gc.damage.trigger((space, Damage::CorruptRows));
+                return Ok(Next::Done);
+            }
+            are_counts_checked = true;
+
+            let cutoff = gc.file_cutoff().await?;
+            let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
+            // A new version may have referenced one of the files while it was being deleted. The
+            // host must then fetch that file again, so make the open space reload its list of files
+            // to fetch.
+            gc.router.rescan_files(space).await;
+            // A restore or a takedown may have begun during the batch.
+            if !has_more?
+                || !self
+                    .is_needed(lease, space, gc.files.spaces().scan_limit())
+                    .await?
+            {
+                return Ok(Next::Done);
+            }
         }
-        let cutoff = gc.file_cutoff().await?;
-        let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
-        // A new version may have referenced one of the files while it was being deleted. The host
-        // must then fetch that file again, so make the open space reload its list of files to
-        // fetch.
-        gc.router.rescan_files(space).await;
-        Ok(if has_more? {
-            Next::Continue
-        } else {
-            Next::Done
-        })
     }
 }

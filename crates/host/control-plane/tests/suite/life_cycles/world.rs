@@ -495,7 +495,7 @@ impl World {
                     .await
                     .unwrap()
             {
-                while !store.delete_rows(lease, &space).await.unwrap() {}
+                store.delete_rows(lease, &space).await.unwrap();
                 store.finish_deleting(lease, &space).await.unwrap();
                 self.stored.remove(&space);
                 self.passes

@@ -409,31 +409,32 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
         None
     );
 
+    let unmarked = store.files_to_erase(&lease, &space_id, None, 9).await;
+    assert_eq!(unmarked.unwrap(), []);
     assert!(store.begin_deleting(&lease, &space_id).await.unwrap());
-    // Dropped files are deleted first, then every other file with data in the bucket, referenced or
-    // not.
+    // Every file with data in the bucket is listed, referenced or not.
     let mut deleted = Vec::new();
-    loop {
-        let started = store
-            .begin_deleting_files(&lease, &space_id, u64::MAX, 1)
-            .await
-            .unwrap();
-        let Some(file) = started.first() else {
-            break;
-        };
-        deleted.push((file.file_ref, file.upload.clone()));
-        let gone = [file.file_ref];
-        let finished = store.finish_deleting_files(&lease, &space_id, &gone).await;
-        finished.unwrap();
+    let mut after = None;
+    let page = async |after| store.files_to_erase(&lease, &space_id, after, 1).await;
+    while let Some(file) = page(after).await.unwrap().pop() {
+        let file_ref = file.file_ref;
+        deleted.push((file_ref, file.upload));
+        after = Some(file_ref);
         assert!(deleted.len() <= 3, "{deleted:?}");
+
+        // An interrupted deletion lists the file again until its row is deleted.
+        assert_eq!(page(None).await.unwrap()[0].file_ref, file_ref);
+        let finished = store.delete_file_rows(&lease, &space_id, file_ref, file_ref);
+        finished.await.unwrap();
     }
+    assert_eq!(page(None).await.unwrap(), []);
     deleted.sort();
     let upload = Some("upload".to_owned());
     let mut expected = [(file(1), upload), (file(2), None), (file(4), None)];
     expected.sort();
     assert_eq!(deleted, expected);
 
-    while !store.delete_rows(&lease, &space_id).await.unwrap() {}
+    store.delete_rows(&lease, &space_id).await.unwrap();
     store.finish_deleting(&lease, &space_id).await.unwrap();
     store.host_space(&lease, &new_space(1)).await.unwrap();
     subject.model = Model::default();

@@ -132,6 +132,7 @@ macro_rules! conformance_tests {
             deferrals::a_deferred_carry_space_defers_its_subscription,
             deferrals::a_deferred_record_is_listed_until_it_is_merged,
             deletion::an_unhosted_space_is_deleted_and_others_are_not,
+            deletion::a_large_space_is_deleted_and_its_progress_is_recorded,
             files::a_file_is_stored_while_a_version_references_it,
             files::files_are_embargoed_until_they_are_released,
             files::a_multipart_upload_is_resumable,

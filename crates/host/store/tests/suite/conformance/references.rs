@@ -147,7 +147,7 @@ pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty
     assert_eq!(store.orphaned_spaces(lease.shard, 9, 9).await.unwrap(), []);
     add_pass(store, &lease, 1, &pass_target(7)).await;
     assert_eq!(hosted_numbers(store).await, [1]);
-    while !store.delete_rows(&lease, &space(7)).await.unwrap() {}
+    store.delete_rows(&lease, &space(7)).await.unwrap();
     store.finish_deleting(&lease, &space(7)).await.unwrap();
     assert_eq!(hosted_numbers(store).await, [1, 7]);
     let opened = store.open_space(&space(7)).await.unwrap().unwrap();

@@ -386,7 +386,7 @@ async fn random_deletion(
     now: u64,
 ) {
     if let Some(number) = model.being_deleted.iter().copied().choose(rng) {
-        while !store.delete_rows(lease, &space(number)).await.unwrap() {}
+        store.delete_rows(lease, &space(number)).await.unwrap();
         store.finish_deleting(lease, &space(number)).await.unwrap();
         model.being_deleted.remove(&number);
         model.rows.remove(&number);

@@ -253,7 +253,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
             .await
             .unwrap()
     );
-    while !store.delete_rows(&lease, &passed).await.unwrap() {}
+    store.delete_rows(&lease, &passed).await.unwrap();
     store.finish_deleting(&lease, &passed).await.unwrap();
     assert_eq!(change(PassChange::Release).await, withheld(None));
 

@@ -188,7 +188,7 @@ pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &St
     assert_eq!(quarantined.len(), 1);
     assert_ne!(quarantined, [space_id]);
 
-    while !store.delete_rows(&lease, &quarantined[0]).await.unwrap() {}
+    store.delete_rows(&lease, &quarantined[0]).await.unwrap();
     store
         .finish_deleting(&lease, &quarantined[0])
         .await
@@ -287,7 +287,7 @@ pub(crate) async fn a_space_that_is_hosted_again_starts_at_its_tombstone(store: 
         assert!(revision >= last);
         store.unhost_space(&lease, &space_id).await.unwrap();
         assert!(store.begin_deleting(&lease, &space_id).await.unwrap());
-        while !store.delete_rows(&lease, &space_id).await.unwrap() {}
+        store.delete_rows(&lease, &space_id).await.unwrap();
         store.finish_deleting(&lease, &space_id).await.unwrap();
         last = store.tombstones(&[space_id]).await.unwrap()[&space_id];
         assert!(last > revision);

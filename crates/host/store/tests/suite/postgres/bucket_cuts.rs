@@ -231,7 +231,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
     harness
         .assert_atomic(
             being_deleted,
-            async |store, lease| store.delete_rows(lease, &space(1)).await.map(drop),
+            async |store, lease| store.delete_rows(lease, &space(1)).await,
             async |store, _| assert_eq!(store.segments(&space(1)).await.unwrap(), []),
         )
         .await;
@@ -240,7 +240,7 @@ async fn each_deletion_step_is_atomic_when_cut() {
         .assert_atomic(
             async |store| {
                 let lease = being_deleted(store).await;
-                while !store.delete_rows(&lease, &space(1)).await.unwrap() {}
+                store.delete_rows(&lease, &space(1)).await.unwrap();
                 lease
             },
             async |store, lease| match store.finish_deleting(lease, &space(1)).await {

@@ -585,7 +585,7 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
     for space in store.orphaned_spaces(lease.shard, 0, 1_000).await.unwrap() {
         let started = store.begin_deleting_orphan(&lease, &space, 0).await;
         assert!(started.unwrap());
-        while !store.delete_rows(&lease, &space).await.unwrap() {}
+        store.delete_rows(&lease, &space).await.unwrap();
         store.finish_deleting(&lease, &space).await.unwrap();
     }
 

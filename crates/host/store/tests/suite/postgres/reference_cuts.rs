@@ -275,7 +275,7 @@ async fn deleting_and_rehosting_an_orphan_are_atomic_when_cut() {
                 remove_pass(store, &lease, 1, 7, 0).await;
                 let started = store.begin_deleting_orphan(&lease, &space(7), 0).await;
                 assert!(started.unwrap());
-                while !store.delete_rows(&lease, &space(7)).await.unwrap() {}
+                store.delete_rows(&lease, &space(7)).await.unwrap();
                 add_pass(store, &lease, 1, &pass_target(7)).await;
                 lease
             },

@@ -104,7 +104,7 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
                 ignore_not_hosted(store.begin_deleting_orphan(lease, &space, 0).await)?;
             }
             for space in store.spaces_to_delete(lease.shard, 1).await? {
-                while ignore_not_hosted(store.delete_rows(lease, &space).await)? == Some(false) {}
+                ignore_not_hosted(store.delete_rows(lease, &space).await)?;
                 ignore_not_hosted(store.finish_deleting(lease, &space).await)?;
             }
         }

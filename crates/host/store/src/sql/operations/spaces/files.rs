@@ -66,7 +66,7 @@ pub(crate) const SPACES_WITH_FILES_TO_FETCH: &str = "SELECT id, files_to_fetch_s
 pub(crate) const EMBARGOED_VERSIONS: Sql = Sql::PerDatabase {
     postgres: "WITH target AS MATERIALIZED (
             SELECT s.space, coalesce(
-                (SELECT a.no FROM versions a WHERE a.space = s.space AND a.id = $2), 0
+                (SELECT a.no FROM versions a WHERE a.space = s.space AND same_id(a.id, $2)), 0
             ) AS after
             FROM spaces s WHERE s.id = $1 AND s.is_hosted
         )
@@ -262,38 +262,6 @@ pub(crate) const BEGIN_DELETING_DROPPED: Sql = Sql::PerDatabase {
         file_is!(ToDelete),
         " AND since <= $2
             ORDER BY since, id, size LIMIT $3
-        )
-        RETURNING id, size, writer, upload"
-    ),
-};
-
-/// Starts deleting the referenced files that have objects in the bucket. Has an effect only if the
-/// space itself is being deleted.
-const BEGIN_DELETING_REFERENCED: Sql = Sql::PerDatabase {
-    postgres: concat!(
-        "WITH due AS MATERIALIZED (
-            SELECT f.space, f.id, f.size FROM spaces s
-            JOIN files f ON f.space = s.space AND ",
-        file_is!(f, NotToDelete),
-        " AND f.writer IS NOT NULL
-            WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
-        )
-        UPDATE files f SET stage = ",
-        file_stage!(Deleting),
-        ", is_complete = false FROM due
-        WHERE f.space = due.space AND f.id = due.id AND f.size = due.size
-        RETURNING f.id, f.size, f.writer, f.upload"
-    ),
-    sqlite: concat!(
-        "UPDATE files SET stage = ",
-        file_stage!(Deleting),
-        ", is_complete = false
-        WHERE space = $1 AND (id, size) IN (
-            SELECT f.id, f.size FROM spaces s
-            CROSS JOIN files f ON f.space = s.space AND ",
-        file_is!(f, NotToDelete),
-        " AND f.writer IS NOT NULL
-            WHERE s.space = $1 AND s.deleting_since IS NOT NULL AND f.since <= $2 LIMIT $3
         )
         RETURNING id, size, writer, upload"
     ),
@@ -684,9 +652,7 @@ impl Store {
 
     /// Marks at most `limit` files as being deleted, and returns them. It picks the files that lost
     /// their last reference at or before `cutoff` (seconds since 1970), oldest first. Files whose
-    /// deletion was begun but not finished are returned again. If the space itself is being
-    /// deleted, referenced files with objects in the bucket are picked too, once no unreferenced
-    /// ones are left.
+    /// deletion was begun but not finished are returned again.
     pub fn begin_deleting_files<'a>(
         &'a self,
         lease: &'a Lease,
@@ -698,10 +664,7 @@ impl Store {
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
             let params: Params = &[&number, &cutoff, &limit];
-            let mut files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
-            if files.is_empty() {
-                files = tx.fetch_all(BEGIN_DELETING_REFERENCED, params).await?;
-            }
+            let files = tx.fetch_all(BEGIN_DELETING_DROPPED, params).await?;
             tx.commit().await?;
             Ok(files)
         })

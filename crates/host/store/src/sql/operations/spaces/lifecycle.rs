@@ -1,4 +1,4 @@
-//! The operator's references to spaces, lookups, and the deletion of a space's rows.
+//! The operator's references to spaces, lookups, and the start and end of a space's deletion.
 
 use std::collections::HashSet;
 
@@ -28,42 +28,6 @@ use crate::sql::transaction::Transaction;
 /// A DID that `read_policy` parses when a space is unknown or has no read key. Parsing takes time,
 /// so skipping it for an unknown space would let the response time reveal whether the space exists.
 const PLACEHOLDER_DID: &str = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
-
-/// The approximate number of rows that one call of `delete_rows` deletes.
-const ROWS_PER_DELETE: u64 = 5_000;
-
-/// The tables that hold a space's rows, in the order in which the rows are deleted. A table comes
-/// before the tables that it refers to. Each name is paired with the column by which a batch of
-/// rows is selected.
-const SPACE_TABLES: [(&str, &str); 19] = [
-    ("flush_queue", "version"),
-    ("dropped_bodies", "version"),
-    ("file_refs", "version"),
-    ("withheld_versions", "version"),
-    ("waiting", "id"),
-    ("file_parts", "part"),
-    ("files", "id"),
-    ("records", "key"),
-    ("versions", "no"),
-    ("removed_versions", "id"),
-    ("runs", "first"),
-    ("notes", "note"),
-    ("accounts", "account"),
-    ("read_keys", "read_key"),
-    ("collections", "collection"),
-    ("segments", "counter"),
-    ("replaced_segments", "counter"),
-    ("store_writers", "term"),
-    ("last_connections", "connected_at"),
-];
-
-/// Deletes the constitution of a space that is being deleted. Only Postgres has the table
-/// `constitutions`.
-const DELETE_CONSTITUTION: Sql = Sql::PerDatabase {
-    postgres: "DELETE FROM constitutions WHERE space = $1
-        AND EXISTS (SELECT FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)",
-    sqlite: "",
-};
 
 /// Adds the operator's reference to the space `$1`, with the read key `$3`. Inserts the space's row
 /// if there is none. An existing row is written only if the reference or the read key is new.
@@ -176,7 +140,7 @@ impl Store {
     }
 }
 
-/// The set of hosted spaces, and the deletion of their rows.
+/// The set of hosted spaces, and the start and end of their deletion.
 impl Store {
     /// Returns the number of shards.
     pub fn shards(&self) -> u32 {
@@ -340,40 +304,12 @@ impl Store {
         })
     }
 
-    /// Returns at most `limit` spaces that are being deleted, oldest first.
+    /// Returns at most `limit` spaces that are being deleted. The space whose deletion has gone
+    /// longest without progress comes first.
     pub fn spaces_to_delete(&self, shard: Shard, limit: usize) -> StoreFuture<'_, Vec<ContentId>> {
         let op = Operation::new("spaces_to_delete", "maintenance").with_kind(Read);
         self.run(op, async move {
             self.read_all(TO_DELETE, &[&shard, &limit]).await
-        })
-    }
-
-    /// Deletes a few thousand rows of a space that is being deleted. Returns true if there was
-    /// nothing to delete, because only the space's row in `spaces` is left.
-    pub fn delete_rows<'a>(
-        &'a self,
-        lease: &'a Lease,
-        space: &'a ContentId,
-    ) -> StoreFuture<'a, bool> {
-        let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
-        self.run(op, async move {
-            // Each deleted row can add several pages to the WAL, so delete fewer rows per
-            // transaction if the disk is nearly full.
-            let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
-            let rows = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
-            let kind = TransactionKind::DeleteVersions;
-            let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
-            let mut deleted = 0;
-            let statements = SPACE_TABLES.map(delete_rows_sql);
-            for sql in statements.into_iter().chain([DELETE_CONSTITUTION]) {
-                let remaining = rows - deleted;
-                deleted += tx.execute(sql, &[&number, &remaining]).await?;
-                if deleted >= rows {
-                    break;
-                }
-            }
-            tx.commit().await?;
-            Ok(deleted == 0)
         })
     }
 
@@ -410,15 +346,6 @@ fn decode_read_policy(row: &Row) -> StoreResult<Option<ReadPolicy>> {
     let current = codec::did(stored.unwrap_or(PLACEHOLDER_DID))?;
     let read_key = stored.map(|_| current);
     Ok(is_hosted.then_some(ReadPolicy { read_key }))
-}
-
-fn delete_rows_sql((table, column): (&'static str, &'static str)) -> Sql {
-    let text = format!(
-        "DELETE FROM {table} WHERE space = $1 AND {column} IN (
-            SELECT {column} FROM {table} WHERE space = $1 LIMIT $2
-        ) AND EXISTS (SELECT 1 FROM spaces WHERE space = $1 AND deleting_since IS NOT NULL)"
-    );
-    Sql::generated(text)
 }
 
 /// Adds the operator's reference to a space, or changes its read key.

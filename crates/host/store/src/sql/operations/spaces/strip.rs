@@ -34,20 +34,27 @@ pub(crate) const FIRST_RUN: &str = concat!(
     FROM spaces s
     INNER JOIN collections c ON c.space = s.space
         AND /*postgres*/ NOT starts_with(c.name, 'sys.') /*sqlite c.name NOT GLOB 'sys.*'*/
-    INNER JOIN runs r ON r.space = c.space AND r.collection = c.collection
+    INNER JOIN runs r ON r.space = c.space AND r.collection = c.collection AND r.first = (
+        SELECT first FROM runs WHERE space = c.space AND collection = c.collection
+        ORDER BY first LIMIT 1
+    )
     WHERE s.space = $1 AND s.is_hosted AND ",
     ingest_mode_is!(s, SystemOnly),
     " AND s.restore_priority IS NULL
         AND s.delete_at <= $2
-    ORDER BY c.collection, r.first LIMIT 1"
+    ORDER BY c.collection LIMIT 1"
 );
 
-/// Selects the first `$3` versions of the collection `$2` in the space `$1`. The caller passes the
-/// size of the collection's first run, and so gets the versions of that run.
-pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.id, v.key,
+/// Selects the first `$3` versions of the collection `$2` in the space `$1`, from the timestamp
+/// `$4` and the id `$5` on.
+pub(crate) const FIRST_VERSIONS: &str = "SELECT v.no, v.timestamp, v.id, v.key,
         v.body IS NOT NULL AS has_body, v.stub_bytes AS bytes_without_body
     FROM versions v /*sqlite INDEXED BY versions_by_item*/
-    WHERE v.space = $1 AND v.collection = $2 ORDER BY v.timestamp, v.id LIMIT $3";
+    WHERE v.space = $1 AND v.collection = $2 AND (v.timestamp, v.id) >= ($4, $5)
+    ORDER BY v.timestamp, v.id LIMIT $3";
+
+const NEXT_RUN: &str = "SELECT first FROM runs WHERE space = $1 AND collection = $2 AND first > $3
+    ORDER BY first LIMIT 1";
 
 /// Deletes versions and the rows that refer to them. A record is deleted with its current version.
 pub(crate) const REMOVE_VERSIONS: Sql = Sql::PerDatabase {
@@ -138,6 +145,7 @@ impl FromRow for FirstRun {
 
 struct StrippedVersion {
     no: i64,
+    timestamp: u64,
     id: ContentId,
     /// The record's key, in its packed form.
     key: Vec<u8>,
@@ -147,6 +155,7 @@ struct StrippedVersion {
 
 impl_from_row!(StrippedVersion {
     no,
+    timestamp,
     id,
     key,
     has_body,
@@ -172,8 +181,7 @@ pub(in crate::sql) async fn strip_one_run(
         return Ok(true);
     };
 
-    let params: Params = &[&number, &run.collection, &run.items];
-    let versions: Vec<StrippedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
+    let versions = read_run(&mut tx, number, &run).await?;
     // Drop the bodies through the regular commit code, because that code also releases the files
     // that the bodies reference.
     let with_body = versions.iter().filter(|version| version.has_body);
@@ -198,6 +206,41 @@ pub(in crate::sql) async fn strip_one_run(
 
     tx.commit().await?;
     Ok(is_finished)
+}
+
+/// Returns the versions of a collection's first run.
+async fn read_run(
+    tx: &mut Transaction<'_>,
+    space: i64,
+    run: &FirstRun,
+) -> StoreResult<Vec<StrippedVersion>> {
+    // Start at the run's key. From the collection's start, Postgres would pass the index entries of
+    // all versions that earlier transactions have removed.
+    let first = codec::decode_item_key(&run.first)?;
+    let params: Params = &[
+        &space,
+        &run.collection,
+        &run.items,
+        &first.timestamp,
+        &first.id,
+    ];
+    let versions: Vec<StrippedVersion> = tx.fetch_all(FIRST_VERSIONS, params).await?;
+
+    let params: Params = &[&space, &run.collection, &run.first];
+    let next: Option<Vec<u8>> = tx.fetch_optional(NEXT_RUN, params).await?;
+    let next = next.as_deref().map(codec::decode_item_key).transpose()?;
+    let is_in_run = |version: &&StrippedVersion| {
+        next.is_none_or(|next| {
+            (version.timestamp, version.id.digest()) < (next.timestamp, &next.id)
+        })
+    };
+    if i64::try_from(versions.iter().filter(is_in_run).count()) == Ok(run.items) {
+        return Ok(versions);
+    }
+
+    // A first run also has the items that precede its key.
+    let params: Params = &[&space, &run.collection, &run.items, &0_i64, &[0_u8; 32]];
+    tx.fetch_all(FIRST_VERSIONS, params).await
 }
 
 async fn remove_versions(
