@@ -1109,6 +1109,71 @@ tests:
           - {labels: '{alertname="HoldfastWalletScanFault", severity="warning", job="holdfast", cause="rate_limit"}', value: 1}
       - {expr: *firing, eval_time: 37m, exp_samples: []}
 
+  - name: an erasure stalls, and then continues
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_deletion_stall_seconds{job="holdfast", instance="a"}', values: 6600+60x30 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+      - expr: *firing
+        eval_time: 26m
+        exp_samples:
+          - {labels: '{alertname="HoldfastDeletionStalled", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 31m, exp_samples: []}
+
+  - name: a standby holds a snapshot on a busy host
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_snapshot_age_transactions{job="holdfast", instance="a"}', values: 0+50000x20 3x10}
+      - {series: 'minca_host_database_snapshot_age_seconds{job="holdfast", instance="a"}', values: 0x30}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - {labels: '{alertname="HoldfastLongSnapshot", severity="warning", job="holdfast"}', value: 1}
+      - {expr: *firing, eval_time: 21m, exp_samples: []}
+
+  - name: a dump runs for over an hour on a quiet host
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_snapshot_age_transactions{job="holdfast", instance="a"}', values: 0+60x80}
+      - {series: 'minca_host_database_snapshot_age_seconds{job="holdfast", instance="a"}', values: 0+60x80}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 70m, exp_samples: []}
+      - expr: *firing
+        eval_time: 71m
+        exp_samples:
+          - {labels: '{alertname="HoldfastLongSnapshot", severity="warning", job="holdfast"}', value: 1}
+
+  - name: vacuum does not freeze transaction ids
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_database_transaction_id_age{job="holdfast", instance="a"}', values: 200000000x19 1100000000x19 1600000000x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="HoldfastTransactionIdsOld", severity="warning", job="holdfast"}', value: 1}
+      - expr: *firing
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="HoldfastTransactionIdsOld", severity="warning", job="holdfast"}', value: 1}
+          - {labels: '{alertname="HoldfastTransactionIdsOld", severity="critical", job="holdfast"}', value: 1}
+
   - name: the leader cannot keep up
     interval: 1m
     input_series:

@@ -855,6 +855,51 @@ groups:
           description: The retention clock of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the system clock.
           runbook_url: docs/operations/runbooks.md#holdfastretentionclocklag
 
+      - alert: HoldfastDeletionStalled
+        expr: |
+          max by (job) (minca_host_deletion_stall_seconds{job=~"holdfast.*"}) > 7200
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: An erasure makes no progress
+          description: The erasure or deletion of a space of {{ $labels.job }} has made no progress for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#holdfastdeletionstalled
+
+      - alert: HoldfastLongSnapshot
+        expr: |
+          max by (job) (minca_host_database_snapshot_age_transactions{job=~"holdfast.*"}) > 100000
+            or max by (job) (minca_host_database_snapshot_age_seconds{job=~"holdfast.*"}) > 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A long snapshot slows every write
+          description: Postgres cannot remove the old row versions of {{ $labels.job }}. `holdfast doctor` names the cause.
+          runbook_url: docs/operations/runbooks.md#holdfastlongsnapshot
+
+      - alert: HoldfastTransactionIdsOld
+        expr: |
+          max by (job) (minca_host_database_transaction_id_age{job=~"holdfast.*"}) > 1e9
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Postgres is not freezing its transaction ids
+          description: The oldest transaction id of {{ $labels.job }} is {{ $value | humanize }} transactions old.
+          runbook_url: docs/operations/runbooks.md#holdfasttransactionidsold
+
+      - alert: HoldfastTransactionIdsOld
+        expr: |
+          max by (job) (minca_host_database_transaction_id_age{job=~"holdfast.*"}) > 1.5e9
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: Postgres will soon refuse writes
+          description: The oldest transaction id of {{ $labels.job }} is {{ $value | humanize }} transactions old, of at most 2.1 billion.
+          runbook_url: docs/operations/runbooks.md#holdfasttransactionidsold
+
   - name: holdfast-saturation
     rules:
       - alert: HoldfastSocketsSaturated

@@ -3,9 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
+use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
 
-use crate::support::{Kit, expect_success, holdfast, migrate_with_shards, run_command};
+use crate::support::{
+    Kit, expect_success, holdfast, migrate_with_shards, output_text, run_command,
+};
 
 /// Asserts that every check printed one line and that exactly `failing` failed.
 #[track_caller]
@@ -15,7 +18,16 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
         .lines()
         .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
     assert_eq!(failed.collect::<Vec<_>>(), failing, "{text}");
-    assert_eq!(text.lines().count(), 14, "{text}");
+    let is_optional = |line: &str| {
+        ["vacuum", "deletions"]
+            .iter()
+            .any(|name| line[6..].starts_with(name))
+    };
+    assert_eq!(
+        text.lines().filter(|line| !is_optional(line)).count(),
+        14,
+        "{text}"
+    );
     text
 }
 
@@ -67,6 +79,55 @@ async fn doctor_reports_every_fault_and_does_not_migrate_postgres() {
     let text = doctor(data.path(), &[&store], &[]);
     assert!(text.contains("ok    database"), "{text}");
     assert!(text.contains("its largest partition"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_names_a_long_snapshot_and_a_deletion_without_progress() {
+    let server = Server::start();
+    migrate_with_shards(&server, 4).await;
+    let data = tempfile::tempdir().unwrap();
+    let store = format!("--store-url={}", server.url());
+    let line = |name: &str| {
+        let text = doctor(data.path(), &[&store], &[]);
+        let line = text.lines().find(|line| line[6..].starts_with(name));
+        line.unwrap_or_default().to_owned()
+    };
+    assert!(line("vacuum").starts_with("ok"));
+    assert_eq!(line("deletions"), "");
+
+    // Another role's session, whose start the host's role cannot see.
+    server.run_sql("CREATE ROLE dumper LOGIN");
+    let url = server.url().replace("holdfast@", "dumper@") + "&application_name=pg_dump";
+    let mut dump = PgConnection::connect(&url).await.unwrap();
+    let begin = sqlx::raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1");
+    begin.execute(&mut dump).await.unwrap();
+    server.run_sql(
+        "DO $$ BEGIN FOR n IN 0..100000 LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$",
+    );
+    let vacuum = line("vacuum");
+    assert!(
+        vacuum.starts_with("warn") && vacuum.contains("(pg_dump)"),
+        "{vacuum}"
+    );
+    sqlx::raw_sql("COMMIT").execute(&mut dump).await.unwrap();
+    assert!(line("vacuum").starts_with("ok"));
+
+    let mut database = PgConnection::connect(&server.url()).await.unwrap();
+    let deletion =
+        "INSERT INTO spaces (id, shard, revision, is_hosted, by_operator, deleting_since)
+        VALUES (sha256(''), 3, 1, false, false, now() - interval '3 hours')";
+    sqlx::raw_sql(deletion)
+        .execute(&mut database)
+        .await
+        .unwrap();
+    // The row makes this look like a used host without its key, so other checks may fail.
+    let text = output_text(
+        &holdfast(data.path(), "doctor")
+            .arg(&store)
+            .output()
+            .unwrap(),
+    );
+    assert!(text.contains("warn  deletions      the erasure"), "{text}");
 }
 
 #[test]

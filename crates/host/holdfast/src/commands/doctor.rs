@@ -29,7 +29,9 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use server::storage::ownership::{self, OpenMode, Ownership};
 use server::storage::{StorageError, data_folder, host_key};
-use store::{BucketHealth, ChainRead, DatabaseSize, IntegrityCheck, Milestone, Store};
+use store::{
+    BucketHealth, ChainRead, DatabaseSize, IntegrityCheck, Milestone, Store, TransactionAges,
+};
 
 /// Longest time that one check may take.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -45,6 +47,17 @@ const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A larger partition is a warning. Postgres limits a partition to 32 TB.
 const PARTITION_WARNING_BYTES: u64 = 24_000_000_000_000;
+
+/// An older snapshot is a warning, by either measure. `HoldfastLongSnapshot` has the same limits.
+const SNAPSHOT_WARNING: Duration = Duration::from_secs(60 * 60);
+const SNAPSHOT_WARNING_TRANSACTIONS: u64 = 100_000;
+
+/// An older transaction id is a warning, as in `HoldfastTransactionIdsOld`.
+const TRANSACTION_ID_WARNING: u64 = 1_000_000_000;
+
+/// A deletion without progress for longer is a warning, as in `HoldfastDeletionStalled`. A worker
+/// can take an hour to notice a new deletion.
+const DELETION_WARNING: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// A certificate that expires sooner is a warning, unless its lifetime is short.
 const EXPIRY_WARNING_SECONDS: u64 = 14 * units::DAY;
@@ -233,6 +246,15 @@ async fn check_storage(report: &mut Report<'_>, config: Arc<Config>) -> io::Resu
         for name in ["backups", "clock", "cluster"] {
             report.skip(name)?;
         }
+    }
+
+    let vacuum = with_timeout(Arc::clone(&storage).vacuum()).await;
+    if let Some(finding) = vacuum.transpose() {
+        report.line("vacuum", finding)?;
+    }
+    let deletions = with_timeout(Arc::clone(&storage).deletions()).await;
+    if let Some(finding) = deletions.transpose() {
+        report.line("deletions", finding)?;
     }
 
     if let Ok(Some(provider)) = storage.config.payments() {
@@ -501,6 +523,41 @@ fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
     }
 }
 
+/// Describes the oldest snapshot and transaction id. Warns if one of them is too old.
+fn check_ages(ages: &TransactionAges) -> Finding {
+    let mut text = "no other session holds a snapshot".to_owned();
+    let mut is_snapshot_old = false;
+    if let Some(snapshot) = &ages.oldest_snapshot {
+        let transactions = units::format_grouped(snapshot.transactions);
+        let time = snapshot.duration.map(units::describe_duration_roughly);
+        let time = time.map(|time| format!(" and {time}")).unwrap_or_default();
+        text = format!(
+            "the oldest snapshot is {transactions} transactions{time} old, and belongs to {}",
+            snapshot.holder
+        );
+        is_snapshot_old = snapshot.transactions > SNAPSHOT_WARNING_TRANSACTIONS
+            || snapshot.duration > Some(SNAPSHOT_WARNING);
+    }
+    let text = format!(
+        "{text}; the oldest transaction id is {} transactions old",
+        units::format_grouped(ages.oldest_id)
+    );
+
+    if ages.oldest_id > TRANSACTION_ID_WARNING {
+        Finding::Warn(format!(
+            "{text}. Postgres refuses writes at 2.1 billion: see HoldfastTransactionIdsOld in \
+             docs/operations/runbooks.md"
+        ))
+    } else if is_snapshot_old {
+        Finding::Warn(format!(
+            "{text}. Every write gets slower until that snapshot ends: see HoldfastLongSnapshot in \
+             docs/operations/runbooks.md"
+        ))
+    } else {
+        Finding::Ok(text)
+    }
+}
+
 async fn check_bucket(config: Arc<Config>) -> Result<(Finding, Option<CommandBucket>)> {
     if config.remote_bucket()?.is_none() {
         let folder = config.bucket_folder();
@@ -703,6 +760,37 @@ impl Storage {
         }
     }
 
+    /// Returns `None` unless the database is Postgres.
+    async fn vacuum(self: Arc<Self>) -> Result<Option<Finding>> {
+        let Some(database) = &self.database else {
+            return Ok(None);
+        };
+        let ages = database.store().transaction_ages().await?;
+        Ok(ages.as_ref().map(check_ages))
+    }
+
+    /// Returns `None` unless a space is being erased or deleted.
+    async fn deletions(self: Arc<Self>) -> Result<Option<Finding>> {
+        let Some(database) = &self.database else {
+            return Ok(None);
+        };
+        let Some(stall) = database.store().longest_deletion_stall().await? else {
+            return Ok(None);
+        };
+
+        let time = units::describe_duration_roughly(stall);
+        Ok(Some(if stall > DELETION_WARNING {
+            Finding::Warn(format!(
+                "the erasure or deletion of a space has made no progress for {time}: see \
+                 HoldfastDeletionStalled in docs/operations/runbooks.md"
+            ))
+        } else {
+            Finding::Ok(format!(
+                "spaces are being erased or deleted; the longest wait for progress is {time}"
+            ))
+        }))
+    }
+
     /// Tests the key, and that the leader reconciles every hour.
     async fn payments(self: Arc<Self>, provider: Arc<dyn PaymentProvider>) -> Result<Finding> {
         let mode = if provider.check().await? {
@@ -897,5 +985,27 @@ mod tests {
         assert!(matches!(by_default, Finding::Ok(text) if text.contains(sizes)));
         let with_low_threshold = check_size("", &size, 1_000);
         assert!(matches!(with_low_threshold, Finding::Warn(text) if text.contains(sizes)));
+    }
+
+    #[test]
+    fn an_old_snapshot_or_transaction_id_is_a_warning() {
+        let check = |transactions, seconds: Option<u64>, oldest_id| {
+            let snapshot = store::OldestSnapshot {
+                holder: "process 7 (pg_dump)".to_owned(),
+                transactions,
+                duration: seconds.map(Duration::from_secs),
+            };
+            match check_ages(&TransactionAges {
+                oldest_snapshot: Some(snapshot),
+                oldest_id,
+            }) {
+                Finding::Warn(text) => text,
+                _ => String::new(),
+            }
+        };
+        assert_eq!(check(100_000, Some(3_600), 1_000_000_000), "");
+        assert!(check(100_001, None, 0).contains("pg_dump"));
+        assert!(check(0, Some(3_601), 0).contains("HoldfastLongSnapshot"));
+        assert!(check(0, None, 1_000_000_001).contains("HoldfastTransactionIdsOld"));
     }
 }

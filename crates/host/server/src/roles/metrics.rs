@@ -145,7 +145,8 @@ tenant. See [Monitoring](../operations/monitoring.md) for dashboards and alerts.
 - A process with the role `all` exports the metrics of both roles.
 - Listed label values are exported from the start. Other series appear on first use.
 - Sum across processes, unless a description says otherwise. Compare usage and limits per process.
-- The leader refreshes its totals about once a minute, and removes them when its term ends.
+- The leader refreshes its gauges about once a minute, and removes them when its term ends. A large
+  host refreshes the totals of spaces, bytes and subscriptions less often. No alert uses those.
   Aggregate them with `max`, because two scrapes may straddle a change of leader.
 - Latency histograms have buckets from 1 ms to 30 s; those of jobs from 10 ms to 10 minutes.
 - `minca_host_ready` is 1 while `/ready` answers 200, and 0 otherwise.

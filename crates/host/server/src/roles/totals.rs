@@ -1,4 +1,7 @@
-//! The leader's job that exports host-wide totals, so that a scrape never queries the database.
+//! The leader's jobs that export host-wide gauges, so that a scrape never queries the database.
+//!
+//! The totals read every space and subscription, so a large host refreshes them seldom. The gauges
+//! that alerts use have jobs of their own, whose cost does not grow with the host.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -31,6 +34,10 @@ pub(super) struct TotalsMetrics {
     stalled_spaces: IntGaugeVec,
     bytes: IntGaugeVec,
     shared_spaces: IntGaugeVec,
+    deletion_stall: IntGaugeVec,
+    snapshot_seconds: IntGaugeVec,
+    snapshot_transactions: IntGaugeVec,
+    transaction_id_age: IntGaugeVec,
 }
 
 impl TotalsMetrics {
@@ -53,12 +60,14 @@ impl TotalsMetrics {
             )?,
             due_reviews: registry.gauges(
                 "minca_host_reviews_overdue",
-                "Subscriptions whose usage review is due but not done. Leader only, if hosting is on.",
+                "Subscriptions whose usage review is due but not done, up to a million. Leader \
+                 only, if hosting is on.",
                 &[],
             )?,
             ledger_backlog: registry.gauges(
                 "minca_host_ledger_entries_awaiting_backup",
-                "Ledger entries that are not in the bucket yet. Leader only, if hosting is on.",
+                "Ledger entries that are not in the bucket yet, up to a million. Leader only, if \
+                 hosting is on.",
                 &[],
             )?,
             spaces: registry.gauges(
@@ -95,6 +104,28 @@ impl TotalsMetrics {
                  free tier.",
                 &[("state", &[])],
             )?,
+            deletion_stall: registry.gauges(
+                "minca_host_deletion_stall_seconds",
+                "Longest time for which the deletion of a space has made no progress. Leader only.",
+                &[],
+            )?,
+            snapshot_seconds: registry.gauges(
+                "minca_host_database_snapshot_age_seconds",
+                "Age of the oldest Postgres transaction with a snapshot, among those whose start \
+                 the host's role may see. Leader only.",
+                &[],
+            )?,
+            snapshot_transactions: registry.gauges(
+                "minca_host_database_snapshot_age_transactions",
+                "Transactions since the oldest snapshot of a Postgres session, standby or \
+                 replication slot. Leader only.",
+                &[],
+            )?,
+            transaction_id_age: registry.gauges(
+                "minca_host_database_transaction_id_age",
+                "Transactions since the oldest id that Postgres has not frozen. Leader only.",
+                &[],
+            )?,
         };
 
         metrics.clear();
@@ -114,6 +145,10 @@ impl TotalsMetrics {
             &self.stalled_spaces,
             &self.bytes,
             &self.shared_spaces,
+            &self.deletion_stall,
+            &self.snapshot_seconds,
+            &self.snapshot_transactions,
+            &self.transaction_id_age,
         ] {
             gauges.reset();
         }
@@ -129,7 +164,7 @@ pub(super) struct TotalsJob {
 }
 
 impl TotalsJob {
-    /// Exports the totals while `leadership` holds a lease, and removes them when it ends.
+    /// Exports the gauges while `leadership` holds a lease, and removes them when it ends.
     pub(super) async fn run(
         self,
         mut leadership: watch::Receiver<Option<LeaderLease>>,
@@ -141,6 +176,20 @@ impl TotalsJob {
             queue.trigger(());
             let job = Job::new("totals").backoff(MIN_INTERVAL / 4, MIN_INTERVAL * 10);
             runner.spawn(job, &queue, self.clone(), |job, ()| job.refresh());
+            let job = |name| Job::new(name).backoff(MIN_INTERVAL / 4, MIN_INTERVAL);
+            runner.spawn_periodic(
+                job("backlog"),
+                MIN_INTERVAL,
+                self.clone(),
+                Self::refresh_backlog,
+            );
+            runner.spawn_periodic(
+                job("transaction_ages"),
+                MIN_INTERVAL,
+                self.clone(),
+                Self::refresh_ages,
+            );
+
             let is_running = leadership.wait_for(Option::is_none).await.is_ok();
             runner.stop().await;
             self.metrics.clear();
@@ -155,20 +204,12 @@ impl TotalsJob {
         let policy =
             (self.policy.as_ref()).map_or_else(|| Policy::paid().into(), SharedPolicy::get);
         let totals = self.store.totals(&policy, unix_seconds()).await?;
-        let is_restoring = self.store.is_restoring().await?;
-
-        let set = |gauges: &IntGaugeVec, labels: &[&str], value: u64| {
-            gauges.with_label_values(labels).set(gauge_value(value));
-        };
 
         let metrics = &self.metrics;
         if self.policy.is_some() {
             set(&metrics.subscriptions, &["active"], totals.active);
             set(&metrics.subscriptions, &["grace"], totals.grace);
             set(&metrics.subscriptions, &["lapsed"], totals.lapsed);
-            set(&metrics.due_reviews, NO_LABELS, totals.due_reviews);
-            set(&metrics.ledger_backlog, NO_LABELS, totals.ledger_backlog);
-            set(&metrics.restoring, NO_LABELS, is_restoring.into());
         }
 
         if policy.free_tier.is_some() {
@@ -189,21 +230,61 @@ impl TotalsJob {
 
         set(&metrics.bytes, &["records"], totals.record_bytes);
         set(&metrics.bytes, &["files"], totals.file_bytes);
-        let refused = totals.spaces_behind_refusal;
-        set(
-            &metrics.stalled_spaces,
-            &["missing"],
-            totals.stalled_spaces - refused,
-        );
-        set(&metrics.stalled_spaces, &["refused"], refused);
         set(&metrics.spaces, NO_LABELS, totals.spaces);
-        set(
-            &metrics.spaces_to_restore,
-            NO_LABELS,
-            totals.spaces_to_restore,
-        );
 
         let interval = started.elapsed() * INTERVAL_PER_QUERY_TIME;
         Ok(Next::After(interval.max(MIN_INTERVAL)))
     }
+
+    async fn refresh_backlog(self) -> Result<(), Error> {
+        let backlog = self.store.backlog(unix_seconds()).await?;
+        let is_restoring = self.store.is_restoring().await?;
+        let stall = self.store.longest_deletion_stall().await?;
+
+        let metrics = &self.metrics;
+        if self.policy.is_some() {
+            set(&metrics.due_reviews, NO_LABELS, backlog.due_reviews);
+            set(&metrics.ledger_backlog, NO_LABELS, backlog.ledger_entries);
+            set(&metrics.restoring, NO_LABELS, is_restoring.into());
+        }
+
+        let refused = backlog.spaces_behind_refusal;
+        let missing = backlog.stalled_spaces - refused;
+        set(&metrics.stalled_spaces, &["missing"], missing);
+        set(&metrics.stalled_spaces, &["refused"], refused);
+        set(
+            &metrics.spaces_to_restore,
+            NO_LABELS,
+            backlog.spaces_to_restore,
+        );
+        set(
+            &metrics.deletion_stall,
+            NO_LABELS,
+            stall.unwrap_or_default().as_secs(),
+        );
+        Ok(())
+    }
+
+    async fn refresh_ages(self) -> Result<(), Error> {
+        let Some(ages) = self.store.transaction_ages().await? else {
+            return Ok(());
+        };
+        let snapshot = ages.oldest_snapshot.as_ref();
+        let duration = snapshot.and_then(|snapshot| snapshot.duration);
+        let transactions = snapshot.map_or(0, |snapshot| snapshot.transactions);
+
+        let metrics = &self.metrics;
+        set(
+            &metrics.snapshot_seconds,
+            NO_LABELS,
+            duration.unwrap_or_default().as_secs(),
+        );
+        set(&metrics.snapshot_transactions, NO_LABELS, transactions);
+        set(&metrics.transaction_id_age, NO_LABELS, ages.oldest_id);
+        Ok(())
+    }
+}
+
+fn set(gauges: &IntGaugeVec, labels: &[&str], value: u64) {
+    gauges.with_label_values(labels).set(gauge_value(value));
 }

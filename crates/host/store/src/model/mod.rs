@@ -24,6 +24,7 @@ mod size;
 mod space;
 mod subscription;
 mod support;
+mod vacuum;
 mod wallet;
 
 pub use audit::{AUDIT_RETENTION_SECONDS, AuditEntry, AuditedCall, CallOutcome};
@@ -68,13 +69,15 @@ pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use size::{DatabaseSize, PartitionSize};
 pub use space::{
-    Bounded, CarrySpaceState, HostedSpace, NewSpace, PendingDeletion, PolicyLookup, ReadPolicy,
-    SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, SpaceSummary, Totals,
+    Backlog, Bounded, CarrySpaceState, HostedSpace, NewSpace, PendingDeletion, PolicyLookup,
+    ReadPolicy, SMALL_CONSTITUTION_BYTES, SpaceBatch, SpaceCounters, SpaceStatus, SpaceSummary,
+    Totals,
 };
 pub use subscription::{AcceptedRequest, DueReview, Milestone, SubscriptionChange, WriteOutcome};
 pub use support::{
     ErasurePlan, KeepReason, PlannedSpace, SpaceCondition, SpaceFacts, StalledSpace,
 };
+pub use vacuum::{OldestSnapshot, TransactionAges};
 pub use wallet::{
     ChainRead, CloseInvoice, Rescan, ScanCursor, ScanFailure, SkippedBlocks, WalletCategory,
     WalletContent, WalletKey, WalletRecord,

@@ -172,8 +172,6 @@ pub struct SpaceCounters {
 pub struct Totals {
     /// Spaces in the database, including those that await deletion.
     pub spaces: u64,
-    /// Spaces that await a restore from the bucket.
-    pub spaces_to_restore: u64,
     /// The size of all spaces' versions, in bytes.
     pub record_bytes: u64,
     /// The size of all spaces' files, in bytes.
@@ -190,16 +188,30 @@ pub struct Totals {
     pub paid_plan: u64,
     /// Accounts with a quota notice.
     pub quota_notices: u64,
-    /// Subscriptions whose review is due.
-    pub due_reviews: u64,
-    /// Ledger entries that are not backed up.
-    pub ledger_backlog: u64,
     /// Spaces that are over the shared-space limit and not stopped yet.
     pub over_shared_space_limit: u64,
     /// Spaces that accounts' passes no longer host because of the shared-space limit.
     pub stopped_shared_spaces: u64,
     /// Hosted spaces in which members' versions have waited for a dependency for over a minute.
     pub stalled_spaces: u64,
+}
+
+/// The host's waiting work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// Subscriptions whose review is due, up to [`Backlog::MAX_QUEUE_LENGTH`].
+    pub due_reviews: u64,
+    /// Ledger entries that are not backed up, up to [`Backlog::MAX_QUEUE_LENGTH`].
+    pub ledger_entries: u64,
+    /// Spaces that await a restore from the bucket.
+    pub spaces_to_restore: u64,
+    /// Hosted spaces in which members' versions have waited for a dependency for over a minute.
+    pub stalled_spaces: u64,
     /// The stalled spaces in which the host has refused the dependency that the versions wait for.
     pub spaces_behind_refusal: u64,
+}
+
+impl Backlog {
+    /// The count of a queue stops here, which bounds the time of its statement.
+    pub const MAX_QUEUE_LENGTH: u64 = 1_000_000;
 }

@@ -11,6 +11,7 @@ pub(crate) mod commit;
 pub(crate) mod dialect;
 pub(crate) mod list;
 pub(crate) mod operations;
+mod pages;
 pub(crate) mod param;
 pub(crate) mod row;
 pub(crate) mod schema;

@@ -30,6 +30,7 @@ pub use sweep::{Sweep, SweepReport};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const USAGE_PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
 
 /// The number of billing rounds between two reviews of the shared-space limit. The limit is not
@@ -181,6 +182,12 @@ fn spawn_hosting_jobs(runner: &Runner, service: &Arc<SubscriptionService>) -> Qu
                 .await?;
             Ok(())
         },
+    );
+    runner.spawn_periodic(
+        job("prune_payer_usage"),
+        USAGE_PRUNE_INTERVAL,
+        Arc::clone(&service.store),
+        |store| async move { Ok(store.prune_payer_usage().await?) },
     );
     runner.spawn_periodic(
         job("billing_heartbeat"),

@@ -125,7 +125,6 @@ impl Sweep<'_> {
             && !self.are_names_valid(scope).await
         {
             report.held_back = true;
-            self.prune_usage().await?;
             return Ok(report);
         }
 
@@ -153,17 +152,7 @@ impl Sweep<'_> {
             );
         }
 
-        self.prune_usage().await?;
         result.map(|()| report)
-    }
-
-    /// Deletes the expired usage statistics on the readers of spaces and the traffic of payers.
-    /// This needs no access to the bucket, so it runs even if a problem with the bucket blocks the
-    /// rest of the sweep.
-    async fn prune_usage(&self) -> Result<(), StoreError> {
-        self.store.prune_readers().await?;
-        self.store.prune_payer_usage().await?;
-        Ok(())
     }
 
     /// Returns `true` if the part of the bucket that `scope` selects can be listed and has no

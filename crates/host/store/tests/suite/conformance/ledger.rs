@@ -153,13 +153,7 @@ pub(crate) async fn entries_are_pending_until_they_are_backed_up(store: &Store) 
     for number in 0..3 {
         pay(store, number, "a", 100, NOW).await.unwrap();
     }
-    let backlog = async || {
-        store
-            .totals(&Policy::paid(), NOW)
-            .await
-            .unwrap()
-            .ledger_backlog
-    };
+    let backlog = async || store.backlog(NOW).await.unwrap().ledger_entries;
     assert!(
         pending_entries(store, &id(0))
             .await

@@ -77,7 +77,7 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
             leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),
-            leader.prune_readers().await,
+            leader.prune_payer_usage().await,
             leader.set_host_property("name", Some("value")).await,
             leader.claim_recipient(&mailed.id, 1, 60).await.map(drop),
             leader.remove_recipients(&mailed.id).await.map(drop),

@@ -209,6 +209,7 @@ macro_rules! conformance_tests {
             retention::a_deleted_pass_retains_its_space_unless_another_hosts_it,
             retention::a_restore_defers_pauses_and_admits_every_pass_of_a_stored_space,
             retention::removed_accounts_are_reported_and_forgotten_once_the_space_is_offline,
+            retention::readers_are_deleted_with_the_last_row_or_pass,
             retention::recorded_readers_are_not_validated_again,
             retention::a_sync_postpones_the_idle_deadlines_of_the_accounts_that_host_the_space,
             retention::the_sweep_finds_subscriptions_by_their_deadline,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use minca_hosting::policy::Policy;
 use minca_record::content_id::ContentId;
 use rows::{Batch, VersionRow};
 use store::{BackedUpSpace, Lease, NewSpace, SegmentRow, SpacesToRestore, Store, StoreError};
@@ -251,9 +250,9 @@ pub(crate) async fn the_spaces_that_await_a_restore_are_counted(store: &Store) {
     let numbers = numbers_in_one_shard(store);
     let (_, lease) = host_space(store, numbers[0]).await;
     let counts = async |limit| {
-        let totals = store.totals(&Policy::paid(), 0).await.unwrap();
+        let backlog = store.backlog(0).await.unwrap();
         let count = store.count_spaces_to_restore(limit).await.unwrap();
-        (totals.spaces_to_restore, count)
+        (backlog.spaces_to_restore, count)
     };
     assert_eq!(counts(10).await, (0, 0));
 

@@ -166,7 +166,6 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
             .unwrap();
         assert_eq!(recorded, [BTreeSet::new(), accounts.clone()]);
         add_pass(store, &lease, 1, &pass_target(7)).await;
-        store.prune_readers().await.unwrap();
         assert_eq!(is_removed().await, !accounts.is_empty());
     }
     store
@@ -177,10 +176,40 @@ pub(crate) async fn removed_accounts_are_reported_and_forgotten_once_the_space_i
     assert!(!is_removed().await);
 }
 
+pub(crate) async fn readers_are_deleted_with_the_last_row_or_pass(store: &Store) {
+    let carry_lease = attach_and_lease(store, 1, 1).await;
+    let readers = BTreeSet::from([(account_of(&space(1)), true)]);
+    let has_readers = async |number| {
+        let recorded = store.recorded_readers(&[space(number)]).await.unwrap();
+        !recorded[0].is_empty()
+    };
+
+    // Space 7 has a withheld pass, and space 8 has none.
+    add_pass(store, &carry_lease, 1, &pass_target(7)).await;
+    let withheld = [(space(7), withhold(1))];
+    store.change_passes(&space(1), &withheld, 0).await.unwrap();
+    for number in [7, 8] {
+        let (space_id, lease) = super::host_space(store, number).await;
+        store.set_readers(&space_id, &readers).await.unwrap();
+        assert!(has_readers(number).await);
+        assert!(store.delete_space(&space_id).await.unwrap());
+        store.delete_rows(&lease, &space_id).await.unwrap();
+        store.finish_deleting(&lease, &space_id).await.unwrap();
+    }
+    store.set_readers(&space(8), &readers).await.unwrap();
+    assert_eq!((has_readers(7).await, has_readers(8).await), (true, false));
+
+    let id = super::subscriptions::id(1);
+    let revision = store.subscription_revision(&id).await.unwrap().unwrap();
+    assert!(store.delete_subscription(&id, revision, 0).await.unwrap());
+    assert!(!has_readers(7).await);
+}
+
 /// A validation of the curve point would report the row as corrupt.
 pub(crate) async fn recorded_readers_are_not_validated_again(store: &Store) {
     let damaged = BTreeSet::from([(testkit::signer::invalid_did(), false)]);
     let valid = BTreeSet::from([(account_of(&space(1)), false)]);
+    super::host_space(store, 7).await;
     for readers in [damaged, valid] {
         store.set_readers(&space(7), &readers).await.unwrap();
         let recorded = store.recorded_readers(&[space(7)]).await.unwrap();

@@ -57,7 +57,7 @@ pub(crate) async fn changes_request_reviews_of_the_affected_subscriptions(store:
     attach_and_lease(store, 2, 1).await;
     attach_and_lease(store, 3, 3).await;
     space_subscriptions::subscribe(store, 7).await;
-    assert_eq!(store.totals(&free_tier(), 9).await.unwrap().due_reviews, 4);
+    assert_eq!(store.backlog(9).await.unwrap().due_reviews, 4);
     let all = [id(1), id(2), id(3), SubscriptionId::Space(space(7))];
     expect_due(store, 0, &all).await;
     add_pass(store, &lease, 1, &pass_target(7)).await;

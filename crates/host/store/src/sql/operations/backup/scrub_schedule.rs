@@ -14,6 +14,7 @@ use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Read, Space};
 use crate::model::{Lease, Milestone, RECORD_SCRUB_PROGRESS, ScrubEnd, ScrubStatus, Shard};
 use crate::sql::Store;
+use crate::sql::pages::{Pages, page_end};
 use crate::sql::param::Params;
 use crate::sql::row::Row;
 
@@ -48,38 +49,36 @@ const RECORD_LISTING: &str = "INSERT INTO bucket_listings (shard, started_at, un
     VALUES ($1, $2, $3) ON CONFLICT (shard) DO UPDATE
     SET started_at = excluded.started_at, unknown_spaces = excluded.unknown_spaces";
 
-/// Selects `$columns` from the kept spaces whose ids are in `$2`, or from all kept spaces if `$3`
-/// is true. `$rest` is appended to the statement. Both arguments may use `$1`, the time at which a
-/// scrub was requested.
-macro_rules! select_requested {
-    ($columns:literal, $rest:literal) => {
+/// Selects from the kept spaces that `$filter` selects. `$3` is the time at which a scrub was
+/// requested. The first column is the kind of the row:
+///
+/// 0. the number of spaces, and of those whose scrub is pending;
+/// 1. the progress of a space whose scrub or restore is running;
+/// 2. the findings of a finished scrub, and 1 if the space is intact now.
+macro_rules! select_scrubs {
+    ($filter:literal) => {
         concat!(
-            "SELECT ",
-            $columns,
-            " FROM spaces WHERE is_kept AND ($3 OR id = ANY ($2)) ",
-            $rest
+            "WITH selected AS MATERIALIZED (
+                SELECT id, versions, restore_priority, scrubbed_at <= $3 AS is_pending,
+                    scrub_started_at, scrub_cursor, scrub_result, skipped_scrubs
+                FROM spaces WHERE is_kept AND ",
+            $filter,
+            ")
+            SELECT 0, count(*), count(*) FILTER (WHERE is_pending),
+                /*postgres*/ NULL::text, NULL::bytea /*sqlite NULL, NULL*/ FROM selected
+            UNION ALL
+            SELECT 1, CASE WHEN restore_priority IS NOT NULL THEN versions END, NULL, scrub_cursor, id
+            FROM selected WHERE is_pending
+                AND (scrub_started_at IS NOT NULL OR restore_priority IS NOT NULL AND versions > 0)
+            UNION ALL
+            SELECT 2, CASE WHEN skipped_scrubs IS NULL THEN 0 ELSE 1 END, NULL, scrub_result, id
+            FROM selected WHERE NOT is_pending AND scrub_result IS NOT NULL"
         )
     };
 }
 
-const COUNT_PENDING: &str = select_requested!(
-    "count(*), count(CASE WHEN scrubbed_at <= $1 THEN 1 END)",
-    ""
-);
-
-const ACTIVITY: &str = select_requested!(
-    "scrub_cursor, CASE WHEN restore_priority IS NOT NULL THEN versions END",
-    "AND scrubbed_at <= $1 AND (scrub_started_at IS NOT NULL OR restore_priority IS NOT NULL AND versions > 0)
-    LIMIT 1000"
-);
-
-/// Selects the findings of the scrubs that began after the time `$1` and have finished. At most
-/// 1,000 rows are selected, to bound the size of the response. Spaces that are still damaged come
-/// first, so that the limit drops them last.
-const RESULTS: &str = select_requested!(
-    "id, scrub_result",
-    "AND scrubbed_at > $1 AND scrub_result IS NOT NULL ORDER BY skipped_scrubs IS NOT NULL, space LIMIT 1000"
-);
+/// The most findings that [`Store::scrub_status`] returns, which bounds the size of the response.
+const MAX_RESULTS: usize = 1_000;
 
 /// The schedule of scrubs. Times are in seconds since 1970, by the database's clock.
 impl Store {
@@ -247,7 +246,7 @@ impl Store {
         spaces: &'a [ContentId],
     ) -> StoreFuture<'a, ScrubStatus> {
         let op = Operation::new("scrub_status", "maintenance").with_kind(Read);
-        self.run(op, async move {
+        Box::pin(async move {
             let mut status = ScrubStatus::default();
 
             // Read the results of the bucket listings before counting the spaces, because a listing
@@ -269,24 +268,55 @@ impl Store {
                 status.activity = hash(self.host_property(RECORD_SCRUB_PROGRESS).await?);
             }
 
-            let params: Params = &[&requested_at, &spaces, &spaces.is_empty()];
-            (status.spaces, status.pending_spaces) = self.read_one(COUNT_PENDING, params).await?;
-            if status.pending_spaces == 0 {
-                for (space, result) in self
-                    .read_all::<(ContentId, String)>(RESULTS, params)
-                    .await?
-                {
-                    status.results.push((space.to_string(), result));
+            let mut results = Vec::new();
+            if spaces.is_empty() {
+                let mut pages = Pages::<i64>::new(self, op, page_end!("spaces", "space"));
+                let sql = select_scrubs!("space > $1 AND space <= $2");
+                while let Some(rows) = pages.read_next(sql, &[&requested_at]).await? {
+                    add_scrubs(&rows, &mut status, &mut results)?;
                 }
-                return Ok(status);
+            } else {
+                let params: Params = &[&spaces, &0_i64, &requested_at];
+                let rows = self.read_all(select_scrubs!("id = ANY ($1)"), params);
+                add_scrubs(&self.run(op, rows).await?, &mut status, &mut results)?;
             }
 
-            for row in self.read_all::<Row>(ACTIVITY, params).await? {
-                status.activity += hash((row.get::<Option<&str>>(0)?, row.get::<Option<i64>>(1)?));
+            if status.pending_spaces == 0 {
+                status.results = results.into_iter().map(|(_, result)| result).collect();
             }
             Ok(status)
         })
     }
+}
+
+/// Adds the rows of [`select_scrubs!`] to `status`, and their findings to `results`. Each finding
+/// is paired with whether its space is intact now.
+fn add_scrubs(
+    rows: &[Row],
+    status: &mut ScrubStatus,
+    results: &mut Vec<(bool, (String, String))>,
+) -> StoreResult<()> {
+    for row in rows {
+        match row.get::<i64>(0)? {
+            0 => {
+                status.spaces += row.get::<u64>(1)?;
+                status.pending_spaces += row.get::<u64>(2)?;
+            }
+            1 => {
+                let progress = (row.get::<Option<&str>>(3)?, row.get::<Option<i64>>(1)?);
+                status.activity += hash(progress);
+            }
+            _ => {
+                let space: ContentId = row.get(4)?;
+                results.push((row.get::<i64>(1)? == 1, (space.to_string(), row.get(3)?)));
+            }
+        }
+    }
+
+    // Spaces that are still damaged come first, so that the limit drops them last.
+    results.sort_by_key(|(is_intact, _)| *is_intact);
+    results.truncate(MAX_RESULTS);
+    Ok(())
 }
 
 /// Hashes `value` to 32 bits. The hash is that short so that the caller can add up many hashes

@@ -1,19 +1,15 @@
-//! Host-wide properties, the totals over all spaces and subscriptions, and handles on the store
-//! that add middleware or a fence.
+//! Host-wide properties, and handles on the store that add middleware or a fence.
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use minca_hosting::policy::Policy;
 
 use crate::error::{StoreError, StoreFuture, StoreResult};
 use crate::middleware::OperationKind::{Commit, Read, Space};
 use crate::middleware::{Middleware, Operation};
-use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity, Totals};
+use crate::model::{IntegrityCheck, LeaderLease, ServerIdentity};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
-use crate::sql::operations::operators::support::COUNT_STALLED;
-use crate::sql::param::Params;
 use crate::sql::row::{self, Row};
 
 const PROBE_BYTES: u64 = 128 << 10;
@@ -39,24 +35,6 @@ const RECORD_BACKLOG: &str = "INSERT INTO host_properties (name, value)
 
 const CLEAR_BACKLOG: &str = "DELETE FROM host_properties WHERE name = 'pass_backlog_since'";
 
-/// The most rows that one statement of [`Store::totals`] reads, so that no statement approaches the
-/// statement timeout.
-const TOTALS_PAGE: usize = 100_000;
-
-/// A space counts as stalled once one of its versions has waited this many seconds for a
-/// dependency. A shorter wait is normal during an upload.
-const STALL_SECONDS: u64 = 60;
-
-/// Sums up one page of spaces: the first `$2` whose row numbers are above `$1`. Selects the page's
-/// last row number, its count of spaces, their total bytes of versions and of files, and the count
-/// of those that await a restore.
-const SPACE_TOTALS: &str = "SELECT max(space) AS last_space, count(*) AS spaces,
-        CAST(coalesce(sum(bytes), 0) AS bigint) AS record_bytes,
-        CAST(coalesce(sum(file_bytes), 0) AS bigint) AS file_bytes,
-        count(restore_priority) FILTER (WHERE is_kept) AS spaces_to_restore
-    FROM (SELECT space, bytes, file_bytes, restore_priority, is_kept FROM spaces
-        WHERE space > $1 ORDER BY space LIMIT $2) AS counted";
-
 /// Counts at most `$1` spaces that await a restore. Both databases use the index
 /// `spaces_to_restore`, for which SQLite needs `shard = 0`.
 const COUNT_TO_RESTORE: &str = "SELECT count(*) FROM (
@@ -71,39 +49,6 @@ const STUCK_STANDBY: Sql = Sql::PerDatabase {
         WHERE wait_event = 'SyncRep' AND query_start < now() - interval '5 seconds')",
     sqlite: "SELECT '' WHERE false",
 };
-
-/// Counts one page of subscriptions by state and by plan: the first `$8` whose ids follow `$7`.
-/// Also selects the page's last id. The filters must match `Subscription::state`. `$1` is when the
-/// host began to charge, and `$6` is when it began to charge accounts. A subscription is active if
-/// its paid period ends at `$2` or later, and otherwise in grace if the period ends at `$3` or
-/// later. `$4` is the current time, and `$5` is whether accounts have a free tier.
-const SUBSCRIPTION_TOTALS: &str = "SELECT max(id) AS last_id,
-        count(*) FILTER (WHERE is_active) AS active,
-        count(*) FILTER (WHERE NOT is_active AND is_in_service) AS grace,
-        count(*) FILTER (WHERE NOT is_active AND NOT is_in_service) AS lapsed,
-        count(*) FILTER (WHERE has_plan AND NOT is_paid) AS free_plan,
-        count(*) FILTER (WHERE has_plan AND is_paid) AS paid_plan
-    FROM (
-        SELECT id, ends >= $2 OR depleted_at > $4 OR has_plan AS is_active, has_plan,
-            paid_until >= $4 OR depleted_at > $4 AS is_paid,
-            ends >= $3 OR lapses_at > $4 AS is_in_service
-        FROM (
-            SELECT id, $5 AND id LIKE 'did:%' AS has_plan, paid_until, depleted_at, lapses_at,
-                greatest(paid_until, CASE WHEN id LIKE 'did:%' AND created_at < $6 THEN $6
-                    WHEN created_at < $1 THEN $1 ELSE 0 END) AS ends
-            FROM subscriptions WHERE id > $7 ORDER BY id LIMIT $8
-        ) terms
-    ) states";
-
-/// Counts the quota notices, the reviews that are due at the time `$1`, the ledger entries without
-/// a backup, and the spaces that are over the shared-space limit or stopped by it.
-const QUEUE_TOTALS: &str = "SELECT (SELECT count(*) FROM quota_notices) AS quota_notices,
-        (SELECT count(*) FROM reviews WHERE due_at <= $1) AS due_reviews,
-        (SELECT count(*) FROM pending_backups WHERE key > 'ledger_entry/' AND key < 'ledger_entry0')
-            AS ledger_backlog,
-        count(*) FILTER (WHERE NOT is_stopped AND under_since IS NULL) AS over_shared_space_limit,
-        count(*) FILTER (WHERE is_stopped) AS stopped_shared_spaces
-    FROM shared_space_limits";
 
 /// Selects a [`ServerIdentity`]. The timeline is left empty on Amazon Aurora, which exposes no WAL
 /// position and loses no commits in a failover.
@@ -329,70 +274,5 @@ impl Store {
             tx.commit().await?;
             Ok(since)
         })
-    }
-
-    /// Returns the totals over all spaces and subscriptions. The rows are read a page at a time, so
-    /// the totals do not describe a single instant. `now` is in seconds since 1970.
-    pub fn totals<'a>(&'a self, policy: &'a Policy, now: u64) -> StoreFuture<'a, Totals> {
-        Box::pin(async move {
-            let row = self.read_totals(QUEUE_TOTALS, &[&now]).await?;
-            let mut totals = Totals {
-                quota_notices: row.get("quota_notices")?,
-                due_reviews: row.get("due_reviews")?,
-                ledger_backlog: row.get("ledger_backlog")?,
-                over_shared_space_limit: row.get("over_shared_space_limit")?,
-                stopped_shared_spaces: row.get("stopped_shared_spaces")?,
-                ..Totals::default()
-            };
-
-            let stalled_by = now.saturating_sub(STALL_SECONDS);
-            let row = self.read_totals(COUNT_STALLED, &[&stalled_by]).await?;
-            totals.stalled_spaces = row.get("stalled_spaces")?;
-            totals.spaces_behind_refusal = row.get("spaces_behind_refusal")?;
-
-            let mut next = Some(0_i64);
-            while let Some(after) = next {
-                let row = self
-                    .read_totals(SPACE_TOTALS, &[&after, &TOTALS_PAGE])
-                    .await?;
-                next = row.get("last_space")?;
-                totals.spaces += row.get::<u64>("spaces")?;
-                totals.record_bytes += row.get::<u64>("record_bytes")?;
-                totals.file_bytes += row.get::<u64>("file_bytes")?;
-                totals.spaces_to_restore += row.get::<u64>("spaces_to_restore")?;
-            }
-
-            let active_from = if policy.is_free { 0 } else { now };
-            // A subscription that was never paid has a `paid_until` of 0, and gets no grace period.
-            // `max(1)` keeps that 0 below the earliest `paid_until` that is still in grace.
-            let grace_from = now.saturating_sub(policy.grace_seconds).max(1);
-            let mut next = Some(String::new());
-            while let Some(after) = next {
-                let params: Params = &[
-                    &policy.charges_since,
-                    &active_from,
-                    &grace_from,
-                    &now,
-                    &policy.free_tier.is_some(),
-                    &policy.charges_accounts_since(),
-                    &after,
-                    &TOTALS_PAGE,
-                ];
-                let row = self.read_totals(SUBSCRIPTION_TOTALS, params).await?;
-                next = row.get("last_id")?;
-                totals.active += row.get::<u64>("active")?;
-                totals.grace += row.get::<u64>("grace")?;
-                totals.lapsed += row.get::<u64>("lapsed")?;
-                totals.free_plan += row.get::<u64>("free_plan")?;
-                totals.paid_plan += row.get::<u64>("paid_plan")?;
-            }
-
-            Ok(totals)
-        })
-    }
-
-    async fn read_totals(&self, sql: &'static str, params: Params<'_>) -> StoreResult<Row> {
-        let op = Operation::new("totals", "maintenance");
-        self.run(op, self.read_one(sql, params)).await
     }
 }

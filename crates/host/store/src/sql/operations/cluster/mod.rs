@@ -7,3 +7,4 @@ pub(crate) mod coordination;
 pub(crate) mod host;
 pub(crate) mod outbox;
 pub(crate) mod rate_limits;
+mod totals;

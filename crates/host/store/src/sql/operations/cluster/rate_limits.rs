@@ -7,6 +7,7 @@ use crate::error::StoreFuture;
 use crate::middleware::Operation;
 use crate::model::RateLimit;
 use crate::sql::Store;
+use crate::sql::pages::{Pages, page_end};
 
 const SELECT: &str = "SELECT refilled_at FROM rate_limits WHERE key = $1";
 
@@ -18,11 +19,11 @@ const CHARGE: &str = "INSERT INTO rate_limits (key, refilled_at) VALUES ($1, $2 
         WHEN rate_limits.refilled_at BETWEEN $2 AND $5 THEN rate_limits.refilled_at ELSE $2 END
     WHERE rate_limits.refilled_at <= $4 OR rate_limits.refilled_at > $5";
 
-/// Deletes the keys whose rate limit has fully refilled at the time `$1`, in seconds since 1970.
-/// Also deletes the keys whose refill time is over two days after `$1`, because only a wrong clock
-/// can have written such a time.
-const PRUNE: &str =
-    "DELETE FROM rate_limits WHERE refilled_at / 1000000 NOT BETWEEN $1 AND $1 + 2 * 86400";
+/// Deletes the keys of a page whose rate limit has fully refilled at the time `$3`, in seconds
+/// since 1970. Also deletes the keys whose refill time is over two days after `$3`, because only a
+/// wrong clock can have written such a time.
+const PRUNE: &str = "DELETE FROM rate_limits
+    WHERE key > $1 AND key <= $2 AND refilled_at / 1000000 NOT BETWEEN $3 AND $3 + 2 * 86400";
 
 /// Storage for shared rate limits. `now` is in seconds since 1970.
 impl Store {
@@ -57,9 +58,7 @@ impl Store {
     /// Deletes the keys whose rate limit has fully refilled, and returns how many there were.
     pub fn prune_rate_limits(&self, now: u64) -> StoreFuture<'_, u64> {
         let op = Operation::new("prune_rate_limits", "rate_limit");
-        self.run(op, async move {
-            let tx = self.begin_hosting().await?;
-            tx.execute_and_commit(PRUNE, &[&now]).await
-        })
+        let pages = Pages::<Vec<u8>>::new(self, op, page_end!("rate_limits", "key"));
+        Box::pin(async move { pages.write_all(PRUNE, &[&now]).await })
     }
 }

@@ -289,7 +289,9 @@ pub(in crate::sql) async fn recompute_locked(
     let mut changed = Vec::new();
     let mut to_notify = Vec::new();
     let now = tx.now().await?;
+    let mut without_row: HashSet<ContentId> = spaces.iter().copied().collect();
     for references in tx.fetch_all::<References>(REFERENCES, &[&spaces]).await? {
+        without_row.remove(&references.id);
         let state = references.derive(now);
         let is_visible = state.visible() != references.previous.visible();
         if is_visible {
@@ -299,6 +301,8 @@ pub(in crate::sql) async fn recompute_locked(
             changed.push((references.number, state, is_visible));
         }
     }
+    forget_readers(tx, without_row.into_iter().collect()).await?;
+
     if changed.is_empty() {
         return Ok(());
     }
@@ -314,6 +318,24 @@ pub(in crate::sql) async fn recompute_locked(
         &column(&changed, |(_, state, _)| state.offline_since),
     ];
     tx.execute_batch(WRITE_STATES, columns).await?;
+    Ok(())
+}
+
+/// Deletes the recorded members and read keys of those `spaces` that have neither a row nor a pass.
+async fn forget_readers(tx: &mut Transaction<'_>, spaces: Vec<ContentId>) -> StoreResult<()> {
+    if spaces.is_empty() {
+        return Ok(());
+    }
+
+    // Two transactions may delete a space's last two passes. The lock makes the second one wait,
+    // so that its next statement sees that the other pass is gone.
+    let lock = "SELECT 1 FROM readers WHERE space = ANY ($1) ORDER BY space, did FOR UPDATE";
+    if !tx.fetch_all::<Row>(lock, &[&spaces]).await?.is_empty() {
+        let delete = "DELETE FROM readers WHERE space = ANY ($1)
+            AND (SELECT true FROM spaces WHERE id = readers.space) IS NULL
+            AND (SELECT true FROM passes WHERE space = readers.space LIMIT 1) IS NULL";
+        tx.execute(delete, &[&spaces]).await?;
+    }
     Ok(())
 }
 

@@ -612,6 +612,7 @@ impl Store {
     /// with a flag. The flag is `true` for a removed account or a replaced read key, and `false`
     /// for a member. A pass hosts nothing if its account was removed, or if its read key was
     /// replaced and its account is not a member. Writes nothing if the list is unchanged.
+    /// Adds nothing for a space without a row, because no deletion would remove those entries.
     pub fn set_readers<'a>(
         &'a self,
         space: &'a ContentId,
@@ -632,25 +633,14 @@ impl Store {
                 tx.execute(sql, &[space, did]).await?;
             }
             for (did, is_removed) in readers.difference(&stored) {
-                let sql = "INSERT INTO readers (space, did, is_removed) VALUES ($1, $2, $3)
+                let sql = "INSERT INTO readers (space, did, is_removed) SELECT $1, $2, $3
+                    WHERE EXISTS (SELECT 1 FROM spaces WHERE id = $1)
                     ON CONFLICT (space, did) DO NOTHING";
                 tx.execute(sql, &[space, did, is_removed]).await?;
             }
             tx.execute_and_commit(reviews::REQUEST_FOR_SPACE, &[space])
                 .await
                 .map(drop)
-        })
-    }
-
-    /// Deletes the recorded members and read keys (the table `readers`) of every space that has
-    /// neither a row in `spaces` nor a pass.
-    pub fn prune_readers(&self) -> StoreFuture<'_, ()> {
-        let op = Operation::new("prune_readers", "maintenance");
-        self.run(op, async move {
-            let sql = "DELETE FROM readers
-                WHERE NOT EXISTS (SELECT 1 FROM spaces WHERE id = readers.space)
-                    AND NOT EXISTS (SELECT 1 FROM passes WHERE space = readers.space)";
-            self.write(sql, &[]).await.map(drop)
         })
     }
 

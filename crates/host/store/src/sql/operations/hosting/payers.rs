@@ -1,5 +1,6 @@
 //! The payers of a space and their recent usage (08 §17.2).
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use minca_hosting::allowances::{LimitHits, RecentUsage};
@@ -7,14 +8,15 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::{select_subscriptions, subscription_columns};
-use crate::error::{StoreFuture, StoreResult};
+use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::Read;
 use crate::model::{Bounded, Holder, PayerLoad, Resource, SpacePayer, SubscriptionMatch};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
+use crate::sql::pages::{Pages, page_end};
 use crate::sql::param::Params;
-use crate::sql::row::{FromRow, Row, in_request_order};
+use crate::sql::row::{self, FromRow, Row, in_request_order};
 
 /// Selects up to 16 subscriptions in service that host the space `$1`. The subscription with the
 /// oldest pass for the space comes first, because it most likely belongs to the space's owner, and
@@ -101,9 +103,11 @@ const LIMITED_PAYERS: &str = "SELECT id, slowed_at, refused_at FROM payer_usage
     WHERE (slowed_at > 0 OR refused_at > 0) AND id > $1 AND greatest(slowed_at, refused_at) >= $2
     ORDER BY id LIMIT $3";
 
-/// Selects the `$1` payers with the largest `$amount` in `payer_usage`. Each amount is first
-/// reduced for its age at the hour `$2` (hours since 1970): it falls linearly to zero over 720
-/// hours.
+const USAGE_PAGE_END: &str = page_end!("payer_usage", "id");
+
+/// Selects the `$3` payers with the largest `$amount` in a page of `payer_usage`. Each amount is
+/// first reduced for its age at the hour `$4` (hours since 1970): it falls linearly to zero over
+/// 720 hours.
 macro_rules! top_recent {
     ($amount:literal) => {
         concat!(
@@ -111,11 +115,10 @@ macro_rules! top_recent {
             $amount,
             ") - (",
             $amount,
-            ") * greatest($2 - hour, 0) / 720 AS amount
-            FROM payer_usage WHERE hour > $2 - 720 AND ",
+            ") * greatest($4 - hour, 0) / 720 AS amount
+            FROM payer_usage WHERE id > $1 AND id <= $2 AND hour > $4 - 720 AND ",
             $amount,
-            " > 0
-            ORDER BY amount DESC, id LIMIT $1"
+            " > 0 ORDER BY amount DESC, id LIMIT $3"
         )
     };
 }
@@ -137,17 +140,17 @@ macro_rules! top_current {
     };
 }
 
-/// Selects the `$1` payers with the most storage. A payer has two recorded sizes: the one that it
-/// is billed for, and the one that was last checked against its ceiling. Its storage is the greater
-/// of the two. A payer in the top `$1` by storage must also be in the top `$1` by one of the two
-/// sizes, so the query reads only those two lists.
-const TOP_STORAGE: &str = "SELECT id, max(bytes) AS amount FROM (
-        SELECT * FROM (SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1) billed
-        UNION ALL
-        SELECT * FROM (SELECT id, kept_bytes FROM payer_usage WHERE kept_bytes > 0 ORDER BY kept_bytes DESC LIMIT $1) kept
+/// Selects the `$1` payers that are billed for the most storage.
+const TOP_BILLED: &str =
+    "SELECT id, bytes FROM subscriptions WHERE bytes > 0 ORDER BY bytes DESC LIMIT $1";
+
+/// Selects the `$3` subscriptions in a page of `payer_usage` that kept the most bytes when their
+/// ceiling was last checked.
+const TOP_KEPT: &str = "SELECT id, kept_bytes FROM (
+        SELECT id, kept_bytes FROM payer_usage WHERE id > $1 AND id <= $2 AND kept_bytes > 0
+        ORDER BY kept_bytes DESC, id LIMIT $3
     ) largest
-    WHERE (SELECT true FROM subscriptions WHERE id = largest.id)
-    GROUP BY id ORDER BY amount DESC, id LIMIT $1";
+    WHERE (SELECT true FROM subscriptions WHERE id = largest.id)";
 
 /// The payers of spaces, and what they use.
 impl Store {
@@ -318,36 +321,72 @@ impl Store {
         limit: usize,
     ) -> StoreFuture<'_, Vec<(SubscriptionId, u64)>> {
         let op = Operation::new("heaviest_payers", "subscriptions").with_kind(Read);
-        self.run(op, async move {
-            let hour = self.now().await? / 3_600;
-            let (sql, params): (&str, Params) = match resource {
-                Resource::Storage => (TOP_STORAGE, &[&limit]),
-                Resource::Memory => (top_current!("memory"), &[&limit]),
-                Resource::Sockets => (top_current!("sockets"), &[&limit]),
-                Resource::Cpu => (top_recent!("cpu"), &[&limit, &hour]),
+        Box::pin(async move {
+            // A payer's storage is the greater of its billed size and its kept size. A payer that
+            // leads by storage therefore leads by one of the two sizes.
+            let (whole, paged) = match resource {
+                Resource::Storage => (Some(TOP_BILLED), Some(TOP_KEPT)),
+                Resource::Memory => (Some(top_current!("memory")), None),
+                Resource::Sockets => (Some(top_current!("sockets")), None),
+                Resource::Cpu => (None, Some(top_recent!("cpu"))),
                 Resource::BucketWrites => (
-                    top_recent!("personal_writes + shared_writes + joined_writes + public_writes"),
-                    &[&limit, &hour],
+                    None,
+                    Some(top_recent!(
+                        "personal_writes + shared_writes + joined_writes + public_writes"
+                    )),
                 ),
                 Resource::Egress => (
-                    top_recent!("personal_egress + shared_egress + joined_egress + public_egress"),
-                    &[&limit, &hour],
+                    None,
+                    Some(top_recent!(
+                        "personal_egress + shared_egress + joined_egress + public_egress"
+                    )),
                 ),
             };
-            self.read_all(sql, params).await
+
+            let mut top: Vec<(String, u64)> = Vec::new();
+            if let Some(sql) = whole {
+                top = self.run(op, self.read_all(sql, &[&limit])).await?;
+            }
+            if let Some(sql) = paged {
+                let hour = self.run(op, self.now()).await? / 3_600;
+                let mut pages = Pages::<String>::new(self, op, USAGE_PAGE_END);
+                while let Some(rows) = pages.read_next(sql, &[&limit, &hour]).await? {
+                    top.extend(row::all::<(String, u64)>(rows)?);
+                    keep_largest(&mut top, limit);
+                }
+            }
+
+            let parse = |(id, amount): (String, u64)| match SubscriptionId::parse(&id) {
+                Ok(id) => Ok((id, amount)),
+                Err(_) => Err(corrupt("a subscription id is malformed")),
+            };
+            top.into_iter().map(parse).collect()
         })
     }
 
     /// Deletes the usage rows of payers whose last recorded usage is so old that it no longer
-    /// counts.
+    /// counts. Reads every payer's row.
     pub fn prune_payer_usage(&self) -> StoreFuture<'_, ()> {
         let op = Operation::new("prune_payer_usage", "maintenance");
-        self.run(op, async move {
-            let hour = (self.now().await? / 3_600).saturating_sub(RecentUsage::HOURS);
-            let sql = "DELETE FROM payer_usage WHERE hour BETWEEN 1 AND $1";
-            self.write(sql, &[&hour]).await.map(drop)
+        Box::pin(async move {
+            let now = self.run(op, self.now()).await?;
+            let hour = (now / 3_600).saturating_sub(RecentUsage::HOURS);
+            let sql =
+                "DELETE FROM payer_usage WHERE id > $1 AND id <= $2 AND hour BETWEEN 1 AND $3";
+            let pages = Pages::<String>::new(self, op, USAGE_PAGE_END);
+            pages.write_all(sql, &[&hour]).await.map(drop)
         })
     }
+}
+
+/// Keeps the `limit` payers with the largest amounts, largest first and then by id. A payer that
+/// is listed twice keeps its larger amount.
+fn keep_largest(payers: &mut Vec<(String, u64)>, limit: usize) {
+    payers.sort_unstable_by(|left, right| right.cmp(left));
+    payers.dedup_by(|next, kept| next.0 == kept.0);
+    payers.reverse();
+    payers.sort_by_key(|(_, amount)| Reverse(*amount));
+    payers.truncate(limit);
 }
 
 /// Decodes the [`usage_columns`], and decays the usage to the time `now`, in seconds since 1970.

@@ -15,7 +15,8 @@ use crate::model::{DueReview, Shard};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::dialect::Sql;
-use crate::sql::param::{Params, Scalar};
+use crate::sql::pages::{Pages, page_end};
+use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
@@ -26,9 +27,6 @@ const HISTORY_ROWS_PER_PRUNE: usize = 5_000;
 /// The most resized spaces that one transaction marks as reviewed. The number is small because the
 /// transaction locks those spaces, and commits to them must wait until it ends.
 const RESIZED_PER_WRITE: usize = 100;
-
-/// The most rows that one statement of [`Store::reset_reviews`] deletes.
-const RESET_PER_WRITE: usize = 1_000;
 
 /// The value of `reviews.due_at` for a review that is requested because something has changed: the
 /// current time in seconds, minus 2^40. The value is negative, so such reviews are due at once, and
@@ -283,38 +281,12 @@ impl Store {
         };
         self.run(op, begin).await?;
 
-        let notices = [
-            "SELECT account FROM quota_notices WHERE account > $1 ORDER BY account LIMIT $2",
-            "DELETE FROM quota_notices WHERE account > $1 AND account <= $2",
-        ];
-        self.delete_in_pages::<String>(op, notices).await?;
-        let limits = [
-            "SELECT space FROM shared_space_limits WHERE space > $1 ORDER BY space LIMIT $2",
-            "DELETE FROM shared_space_limits WHERE space > $1 AND space <= $2",
-        ];
-        self.delete_in_pages::<Vec<u8>>(op, limits).await
-    }
-
-    /// Empties a table whose key has the type `K`. `select` reads at most `$2` keys after `$1`, and
-    /// `delete` deletes the keys after `$1` up to `$2`.
-    async fn delete_in_pages<K: Scalar + FromRow + Default + Send>(
-        &self,
-        op: Operation,
-        [select, delete]: [&'static str; 2],
-    ) -> StoreResult<()> {
-        let mut next = Some(K::default());
-        while let Some(after) = next {
-            let page = async move {
-                let mut keys: Vec<K> = self.read_all(select, &[&after, &RESET_PER_WRITE]).await?;
-                let last = keys.pop();
-                if let Some(last) = &last {
-                    self.write(delete, &[&after, last]).await?;
-                }
-                Ok(last)
-            };
-            next = self.run(op, page).await?;
-        }
-        Ok(())
+        let sql = "DELETE FROM quota_notices WHERE account > $1 AND account <= $2";
+        let notices = Pages::<String>::new(self, op, page_end!("quota_notices", "account"));
+        notices.write_all(sql, &[]).await?;
+        let sql = "DELETE FROM shared_space_limits WHERE space > $1 AND space <= $2";
+        let limits = Pages::<Vec<u8>>::new(self, op, page_end!("shared_space_limits", "space"));
+        limits.write_all(sql, &[]).await.map(drop)
     }
 
     /// Whether the table of passes may still be incomplete after a restore. While it may be, only a

@@ -13,8 +13,9 @@ use crate::middleware::Operation;
 use crate::model::{SharedSpaceStatus, UserAction, UserEvent};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
+use crate::sql::pages::{Pages, page_end};
 use crate::sql::param::{Params, id_cursor};
-use crate::sql::row::{FromRow, Row};
+use crate::sql::row::{self, FromRow, Row};
 use crate::sql::states::ingest_mode_is;
 
 /// The stages that a space over the shared-space limit goes through. The column
@@ -51,15 +52,14 @@ const EXPIRE_USERS: &str = "DELETE FROM space_users
         LIMIT $3
     )";
 
-const CANDIDATES: &str = "SELECT space FROM (
-        SELECT space FROM space_users WHERE is_writer = true AND space > $1
-        GROUP BY space HAVING count(*) > 1 ORDER BY space LIMIT $2
-    ) AS shared
-    UNION
-    SELECT space FROM (
-        SELECT space FROM shared_space_limits WHERE space > $1 ORDER BY space LIMIT $2
+/// Selects the first `$3` spaces of a page that have several writers or a recorded limit.
+const CANDIDATES: &str = "SELECT space FROM space_users
+    WHERE is_writer = true AND space > $1 AND space <= $2 GROUP BY space HAVING count(*) > 1
+    UNION SELECT space FROM (
+        SELECT space FROM shared_space_limits WHERE space > $1 AND space <= $2
+        ORDER BY space LIMIT $3
     ) AS noticed
-    ORDER BY space LIMIT $2";
+    ORDER BY space LIMIT $3";
 
 pub(crate) const STATUSES: &str = concat!(
     "SELECT requested.id, l.stage, l.since, l.until, l.over_writers,
@@ -139,9 +139,18 @@ impl Store {
         limit: usize,
     ) -> StoreFuture<'a, Vec<ContentId>> {
         let op = Operation::new("shared_space_candidates", "subscriptions");
-        self.run(op, async move {
-            let params: Params = &[&id_cursor(after), &limit];
-            self.read_all(CANDIDATES, params).await
+        Box::pin(async move {
+            let end = page_end!("space_users", "space", "is_writer = true");
+            let mut pages = Pages::<Vec<u8>>::new(self, op, end).after(id_cursor(after).to_vec());
+            let mut found = Vec::new();
+            while found.len() < limit {
+                let remaining = limit - found.len();
+                let Some(rows) = pages.read_next(CANDIDATES, &[&remaining]).await? else {
+                    break;
+                };
+                found.extend(row::all::<ContentId>(rows)?);
+            }
+            Ok(found)
         })
     }
 

@@ -8,3 +8,4 @@ pub(crate) mod search;
 pub(crate) mod sessions;
 mod size;
 pub(crate) mod support;
+mod vacuum;

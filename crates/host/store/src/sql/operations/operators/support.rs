@@ -9,7 +9,8 @@ use crate::middleware::OperationKind::Read;
 use crate::model::{SpaceCondition, SpaceFacts, SpaceStatus, StalledSpace};
 use crate::sql::Store;
 use crate::sql::operations::spaces::lifecycle;
-use crate::sql::row::{FromRow, Row, impl_from_row};
+use crate::sql::pages::{Pages, page_end};
+use crate::sql::row::{self, FromRow, Row, impl_from_row};
 use crate::sql::states::ingest_mode_is;
 
 /// Selects the columns that [`SpaceFacts::from_row`] decodes, from the table `spaces s`.
@@ -46,31 +47,17 @@ const CONDITIONS: &str = concat!(
     FROM unnest($1::bytea[]) AS requested (id) INNER JOIN spaces s ON s.id = requested.id"
 );
 
-/// The `FROM` and `WHERE` clauses for the stalled spaces whose oldest waiting version arrived by
-/// the time `$1`. A space must also have `waiting_bytes` above 0. That column counts only the
-/// waiting versions of members, so non-members cannot make a space look stalled.
-macro_rules! from_stalled {
-    () => {
-        "FROM (
-            SELECT space, count(*) AS versions, min(since) AS since,
-                count(*) FILTER (WHERE is_behind_refusal) > 0 AS is_behind_refusal
-            FROM waiting GROUP BY space
-        ) counted INNER JOIN spaces s ON s.space = counted.space
-        WHERE s.is_hosted AND s.waiting_bytes > 0 AND counted.since <= $1"
-    };
-}
-
-const STALLED: &str = concat!(
-    "SELECT s.id AS space, counted.versions, counted.since, counted.is_behind_refusal ",
-    from_stalled!(),
-    " ORDER BY counted.since, s.id LIMIT $2"
-);
-
-pub(in crate::sql) const COUNT_STALLED: &str = concat!(
-    "SELECT count(*) AS stalled_spaces,
-        count(*) FILTER (WHERE counted.is_behind_refusal) AS spaces_behind_refusal ",
-    from_stalled!()
-);
+/// Selects the stalled spaces in a page of `waiting` whose oldest waiting version arrived by the
+/// time `$3`. A space must also have `waiting_bytes` above 0. That column counts only the waiting
+/// versions of members, so non-members cannot make a space look stalled.
+const STALLED: &str =
+    "SELECT s.id AS space, counted.versions, counted.since, counted.is_behind_refusal
+    FROM (
+        SELECT space, count(*) AS versions, min(since) AS since,
+            count(*) FILTER (WHERE is_behind_refusal) > 0 AS is_behind_refusal
+        FROM waiting WHERE space > $1 AND space <= $2 GROUP BY space
+    ) counted INNER JOIN spaces s ON s.space = counted.space
+    WHERE s.is_hosted AND s.waiting_bytes > 0 AND counted.since <= $3";
 
 /// Records the current time as the last connection to each of the spaces `$1`. Skips a space whose
 /// time was recorded within the last minute.
@@ -113,8 +100,31 @@ impl Store {
 
     /// Returns at most `limit` stalled spaces, beginning with the one that has waited longest.
     pub fn stalled_spaces(&self, limit: usize) -> StoreFuture<'_, Vec<StalledSpace>> {
-        let find = async move { self.read_all(STALLED, &[&u64::MAX, &limit]).await };
-        self.run(read("stalled_spaces"), find)
+        Box::pin(async move {
+            let mut oldest = Vec::new();
+            let merge = |page: Vec<StalledSpace>| {
+                oldest.extend(page);
+                oldest.sort_by_key(|stalled| (stalled.since, *stalled.space.digest()));
+                oldest.truncate(limit);
+            };
+            self.visit_stalled_spaces(u64::MAX, merge).await?;
+            Ok(oldest)
+        })
+    }
+
+    /// Calls `visit` with each page of the spaces in which a member's version has waited since the
+    /// time `since` (seconds since 1970) or longer.
+    pub(in crate::sql) async fn visit_stalled_spaces(
+        &self,
+        since: u64,
+        mut visit: impl FnMut(Vec<StalledSpace>) + Send,
+    ) -> StoreResult<()> {
+        let op = read("stalled_spaces");
+        let mut pages = Pages::<i64>::new(self, op, page_end!("waiting", "space"));
+        while let Some(rows) = pages.read_next(STALLED, &[&since]).await? {
+            visit(row::all(rows)?);
+        }
+        Ok(())
     }
 
     /// Records that a device has just connected to each of `spaces`, which must be distinct.
