@@ -34,8 +34,6 @@ const SPACE_TABLES: [(&str, &str); 18] = [
     ("file_refs", "version, id"),
     ("withheld_versions", "version"),
     ("waiting", "id"),
-    ("file_parts", "id, size, part"),
-    ("files", "id, size"),
     ("records", "key"),
     (
         "versions",
@@ -50,6 +48,9 @@ const SPACE_TABLES: [(&str, &str); 18] = [
     ("segments", "writer, counter"),
     ("replaced_segments", "writer, counter, name"),
     ("store_writers", "term"),
+    // These come last, because an upload that was in flight can still add a row to them.
+    ("file_parts", "id, size, part"),
+    ("files", "id, size"),
 ];
 
 /// Delete the rows of which the space `$1` has at most one. Only Postgres has `constitutions`.
@@ -62,6 +63,12 @@ const DELETE_SINGLE_ROWS: [Sql; 2] = [
         "DELETE FROM last_connections WHERE space = $1",
     )),
 ];
+
+/// For an average space, Postgres would rather sort all remaining rows than read an index in order.
+const FORBID_SORTS: Sql = Sql::PerDatabase {
+    postgres: "SET LOCAL enable_sort = off",
+    sqlite: "",
+};
 
 const IS_MARKED: &str = "SELECT deleting_since IS NOT NULL FROM spaces WHERE space = $1";
 
@@ -91,7 +98,7 @@ const LONGEST_STALL: Sql = Sql::PerDatabase {
         )",
 };
 
-/// The position of one pass over [`SPACE_TABLES`].
+/// A position in [`SPACE_TABLES`].
 #[derive(Default)]
 struct Cursor {
     /// An index into [`SPACE_TABLES`].
@@ -164,19 +171,12 @@ impl Store {
     /// thousand rows, so an interrupted call keeps its progress and can be repeated.
     pub async fn delete_rows(&self, lease: &Lease, space: &ContentId) -> StoreResult<()> {
         let op = Operation::new("delete_rows", "maintenance").with_kind(Space);
-        // An upload that was in flight can add a row behind the cursor, so the last pass must find
-        // nothing.
-        loop {
-            let mut cursor = Cursor::default();
-            let mut deleted = 0;
-            while cursor.table < SPACE_TABLES.len() {
-                let batch = self.delete_batch(lease, space, &mut cursor);
-                deleted += self.run(op, batch).await?;
-            }
-            if deleted == 0 {
-                return Ok(());
-            }
+        let mut cursor = Cursor::default();
+        while cursor.table < SPACE_TABLES.len() {
+            self.run(op, self.delete_batch(lease, space, &mut cursor))
+                .await?;
         }
+        Ok(())
     }
 
     /// Returns the longest time for which the deletion of a space has made no progress, or `None`
@@ -190,21 +190,20 @@ impl Store {
         })
     }
 
-    /// Deletes the rows that follow `cursor` in one transaction, and advances `cursor`. Returns the
-    /// number of deleted rows.
+    /// Deletes the rows that follow `cursor` in one transaction, and advances `cursor`.
     async fn delete_batch(
         &self,
         lease: &Lease,
         space: &ContentId,
         cursor: &mut Cursor,
-    ) -> StoreResult<u64> {
+    ) -> StoreResult<()> {
         // Each deleted row can add several pages to the WAL, so delete fewer rows per transaction
         // if the disk is nearly full.
         let has_room = self.backend.has_room(ROWS_PER_DELETE * 4_096).await;
         let limit = ROWS_PER_DELETE / if has_room { 1 } else { 100 };
         let Some((mut tx, number)) = self.begin_deletion_step(lease, space).await? else {
             cursor.table = SPACE_TABLES.len();
-            return Ok(0);
+            return Ok(());
         };
 
         let mut deleted = 0;
@@ -220,8 +219,7 @@ impl Store {
         if deleted > 0 {
             tx.execute(RECORD_PROGRESS, &[&number]).await?;
         }
-        tx.commit().await?;
-        Ok(deleted)
+        tx.commit().await
     }
 
     /// Like [`Store::begin_for_space`], but returns `None` unless the space is marked for deletion.
@@ -233,6 +231,7 @@ impl Store {
         let kind = TransactionKind::DeleteVersions;
         let (mut tx, number) = self.begin_for_space_as(kind, lease, space).await?;
         if tx.fetch_one(IS_MARKED, &[&number]).await? {
+            tx.execute(FORBID_SORTS, &[]).await?;
             return Ok(Some((tx, number)));
         }
         tx.roll_back().await?;
@@ -292,7 +291,18 @@ impl Key {
             params.push(value);
             placeholders.push(format!("${}", params.len()));
         }
-        format!("AND ({columns}) {operator} ({})", placeholders.join(", "))
+        let values = placeholders.join(", ");
+        let comparison = format!("AND ({columns}) {operator} ({values})");
+        if self.0.len() > 1 {
+            return comparison;
+        }
+
+        // If an average space has one row, all indexes that begin with `space` cost Postgres the
+        // same, and it may filter the whole space through the wrong one. A comparison of rows costs
+        // less in an index than in a filter, so a redundant one decides for the right index.
+        format!(
+            "{comparison} /*postgres*/ AND ({columns}, {columns}) {operator} ({values}, {values}) /*end*/"
+        )
     }
 }
 
