@@ -11,11 +11,11 @@ mod file;
 mod tests;
 pub(crate) mod text;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 
 use anyhow::Result;
-use hub_core::{BlobId, Frontier, Tree, sibling_name};
+use hub_core::{BlobId, ConflictKind, Frontier, History, NodeId, Payload, Tree, sibling_name};
 use minca_record::version::Version;
 
 use crate::repository::Repository;
@@ -26,8 +26,27 @@ use file::{Content, ContentConflict, ContentStore, content_conflicts, merge_file
 /// The maximum size of a file that is merged or compared line by line.
 pub(crate) const MAX_TEXT_BYTES: u64 = 16 << 20;
 
-fn needs_merge(tree: &Tree) -> bool {
-    content_conflicts(tree).next().is_some() || !tree.redundant_siblings().is_empty()
+fn needs_merge(tree: &Tree, history: &History) -> bool {
+    content_conflicts(tree).next().is_some()
+        || !tree.redundant_siblings().is_empty()
+        || !overridden_untracks(tree, history).is_empty()
+}
+
+/// Returns the nodes whose untracking has lost to a concurrent move or delete. A merge untracks
+/// them again, so that the order of the two ops does not decide whether a file is shared.
+fn overridden_untracks(tree: &Tree, history: &History) -> BTreeSet<NodeId> {
+    let is_untrack = |op| {
+        let op = history.get(op);
+        op.is_some_and(|op| matches!(op.payload, Payload::Untrack { .. }))
+    };
+    let overridden = tree.conflicts().iter().filter(|conflict| {
+        let is_deleted = || tree.node(conflict.node).is_some_and(|node| !node.live);
+        matches!(
+            conflict.kind,
+            ConflictKind::SameNodeMove { winner, loser } if is_untrack(loser) && !is_untrack(winner)
+        ) && (!conflict.settled || is_deleted())
+    });
+    overridden.map(|conflict| conflict.node).collect()
 }
 
 /// Merges the concurrent edits in the folder's latest version.
@@ -71,7 +90,9 @@ impl<'a> Merger<'a> {
     /// the number of merged files and the new records. Does nothing if the account may not write.
     pub(crate) fn merge(&mut self) -> Result<(usize, Vec<Version>)> {
         let tree = self.repository.head_tree()?;
-        if needs_merge(&tree) && check_writable(&mut self.repository.replica).is_ok() {
+        if needs_merge(&tree, self.repository.store.history())
+            && check_writable(&mut self.repository.replica).is_ok()
+        {
             self.record_merge(&tree)
         } else {
             Ok((0, Vec::new()))
@@ -145,6 +166,10 @@ impl<'a> Merger<'a> {
             }
         }
 
+        for node in overridden_untracks(tree, self.repository.store.history()) {
+            draft.untrack(node)?;
+        }
+
         let committed = self.repository.commit(batch, draft.finish())?;
         let records = committed.map(|(_, records)| records).unwrap_or_default();
         Ok((count, records))
@@ -191,7 +216,7 @@ impl MergedHead {
             return Ok(false);
         }
         let tree = repository.tree(&head)?;
-        let is_due = needs_merge(&tree);
+        let is_due = needs_merge(&tree, repository.store.history());
         if !is_due {
             self.0 = Some(head);
         }

@@ -1,10 +1,11 @@
 //! Matches the files and directories of a folder's old space with those of its new space, by their
 //! origins.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use hub_core::{BlobId, Kind, Node, NodeId, Tree};
 
+use crate::repository::Untracked;
 use crate::space::{Ledger, LedgerEntry, ShortId};
 
 /// An index of the ledgers of both spaces.
@@ -16,6 +17,8 @@ pub(super) struct Correspondence {
     targets: HashMap<ShortId, Vec<NodeId>>,
     /// The base of each omitted content that no transfer has supplied yet.
     omissions: HashMap<(ShortId, BlobId), Option<BlobId>>,
+    /// The origins that an earlier space has untracked.
+    untracked: HashSet<ShortId>,
 }
 
 impl Correspondence {
@@ -36,6 +39,7 @@ impl Correspondence {
                 {
                     index.omissions.insert((origin, blob), base);
                 }
+                LedgerEntry::Untracked { origin } => _ = index.untracked.insert(origin),
                 _ => {}
             }
         }
@@ -68,6 +72,33 @@ impl Correspondence {
             // Another member may have written the entry.
             .filter(|node| node.kind == old.kind && node.parent.is_some())
             .min_by_key(|node| !node.live)
+    }
+
+    /// Returns the nodes of `ours` that `theirs` or an earlier space has untracked. A node with a
+    /// live [target](Self::target) is tracked wherever `ours` has it, so the caller must check that
+    /// first.
+    pub(super) fn untracked(&self, ours: &Tree, theirs: &Tree) -> Untracked {
+        let our_paths = ours.projection();
+        let their_paths = theirs.projection();
+        let mut untracked = Untracked::default();
+        for node in ours.nodes() {
+            let path = || {
+                let path = (node.kind == Kind::Directory).then(|| ours.last_path(node.id))??;
+                (node.live || our_paths.get(&path).is_none()).then_some(path)
+            };
+            let origins = self.origins(ours, node.id);
+            let target = self.target(theirs, &node, &origins);
+            if target.is_some_and(|target| target.live) {
+                if let Some(path) = path().filter(|_| node.live) {
+                    untracked.add_tracked(path);
+                }
+            } else if target.is_some_and(|target| their_paths.is_untracked(target.id))
+                || origins.iter().any(|origin| self.untracked.contains(origin))
+            {
+                untracked.add(node.id, path());
+            }
+        }
+        untracked
     }
 
     /// Returns the files of `ours` that `theirs` has deleted, each with its last content in

@@ -231,18 +231,17 @@ pub(super) fn index_for(repository: &mut Repository, new: &Destination) -> Resul
         pinned: false,
     };
 
+    let untracked = correspondence.untracked(&old, &theirs);
     let translate = |id: NodeId| {
         let origins = correspondence.origins(&old, id);
         let node = old.node(id);
-        if let Some(node) = node.and_then(|node| correspondence.target(&theirs, &node, &origins)) {
-            return Some(node.id);
-        }
-        // The new space does not know the node. If the node was deleted, the next checkout removes
-        // its file unless that has changed. If it was only untracked, the file must stay.
-        let is_untracked = origins
-            .into_iter()
-            .any(|origin| ledger.contains(&LedgerEntry::Untracked { origin }));
-        (!is_untracked).then_some(id)
+        let successor = node.and_then(|node| correspondence.target(&theirs, &node, &origins));
+        let path = || old.last_path(id).unwrap_or_default();
+        // The next checkout removes the file of a node that the new space has deleted or does not
+        // know, unless that file has changed. An untracked file must stay.
+        let is_tracked = successor.is_some_and(|successor| successor.live)
+            || !untracked.stays_untracked(Some(id), &path());
+        is_tracked.then(|| successor.map_or(id, |successor| successor.id))
     };
 
     Ok(repository

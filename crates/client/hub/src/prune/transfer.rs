@@ -8,7 +8,7 @@
 //!
 //! As in a sync, an edit prevails over a delete, and edits that do not merge become a conflict. The
 //! edit restores the deleted node, because another device's concurrent edit can revive that node,
-//! and the two must then merge.
+//! and the two must then merge. Nothing restores an untracked node, or adds anything below it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -21,6 +21,7 @@ use hub_core::{
 use super::contents::{Content, NewContents, OldContents};
 use super::correspondence::Correspondence;
 use crate::console::Progress;
+use crate::repository::Untracked;
 use crate::space::{LedgerEntry, ShortId};
 use crate::worktree::split;
 
@@ -55,6 +56,8 @@ pub(super) struct Transfer<'a, 'b> {
     draft: &'a mut Draft<'b>,
     old: OldContents<'a>,
     new: NewContents<'a>,
+    /// The nodes and paths of `ours` that the new space does not track.
+    untracked: Untracked,
     /// The live node of the new space for each node of `ours` that has one.
     targets: HashMap<NodeId, NodeId>,
     /// The parent of each node of the new space, after the draft.
@@ -113,6 +116,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             draft,
             old,
             new,
+            untracked: trees.correspondence.untracked(trees.ours, trees.theirs),
             targets: HashMap::new(),
             parents: parents.collect(),
             conflicted: losing_edits(trees.ours).map(|(node, _)| node).collect(),
@@ -161,6 +165,12 @@ impl<'a, 'b> Transfer<'a, 'b> {
             if let Some(base) = &base {
                 self.transfer_attributes(path, node, base, target)?;
             }
+        } else if self.untracked.stays_untracked(Some(node.id), path) {
+            // A device that has the node elsewhere must keep its file too.
+            let unknown = origins.iter().filter(|_| target.is_none());
+            let entries = unknown.map(|&origin| LedgerEntry::Untracked { origin });
+            self.drafted.entries.extend(entries);
+            return Ok(());
         }
         match node.kind {
             Kind::Directory if base.is_none() => self.directory(path).map(drop),
@@ -187,6 +197,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
         }
 
         let (parent, name) = split(path);
+        if self.untracked.stays_untracked(None, parent) {
+            return Ok(());
+        }
         let parent = self.directory(parent)?;
         if self.parents.get(&target.id) == Some(&parent) && target.name == name {
             return Ok(());

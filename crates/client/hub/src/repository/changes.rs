@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use client_cli::member::escape_control;
 use clock::UnixTime;
 use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, Tree};
+use minca_client::advanced::replica::Replica;
 use minca_record::version::Version;
 use serde::Serialize;
 
@@ -23,13 +24,14 @@ use super::open::Repository;
 use super::set_aside::{keep_displaced_files, keep_omitted_files};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
+use super::untracked::Untracked;
 use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
 use crate::text::path_word;
 use crate::worktree::{
-    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, Scan, SkipReason,
-    SkippedPath, Target, has_rules, split,
+    self, BlobSource, ChangeKind, LocalChanges, MassDeletion, Omissions, Reason, Relaxation, Scan,
+    SkipReason, SkippedPath, Target, has_rules, split,
 };
 
 /// A change to one path, as shown to the user.
@@ -59,6 +61,12 @@ impl Change {
 
     pub(crate) fn path(&self) -> &str {
         &self.path
+    }
+
+    /// Returns the old and the new path, if this is a directory's move between two versions.
+    pub(crate) fn moved_directory(&self) -> Option<(String, String)> {
+        let from = self.from.clone().filter(|_| self.blob.is_none())?;
+        Some((from, self.path.clone()))
     }
 }
 
@@ -166,6 +174,8 @@ pub(crate) struct Recording {
     pub(crate) withheld: Option<MassDeletion>,
     /// The paths that only a former ignore rule holds back.
     pub(crate) still_ignored: Vec<String>,
+    /// The former rules, if `still_ignored` has any path.
+    relaxations: Vec<Relaxation>,
     /// The tracked paths that are ignored and missing.
     ignored_deletions: Vec<String>,
     /// Which disk is full, if a file was skipped for that reason.
@@ -194,7 +204,7 @@ impl Recording {
             .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::Withheld));
         let failed = failed.map(|SkippedPath { path, reason }| match reason {
             SkipReason::Withheld => format!(
-                "{path:?} is not recorded: an ignore rule matched it when it arrived on this device. In the top \
+                "{path:?} is not recorded: this device was ignoring its path when it arrived. In the top \
                  directory, `hub rm --cached {}` stops syncing it, and `hub unignore {}` syncs your edits",
                 path_word(path),
                 path_word(format!("/{path}"))
@@ -202,22 +212,49 @@ impl Recording {
             _ => format!("{path:?} is not recorded: {reason}"),
         });
 
-        let still_ignored = (!self.still_ignored.is_empty()).then(|| {
-            format!(
-                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
-                 Put the rules back in .hubignore, or end them with `hub unignore`",
-                list_files(&self.still_ignored)
-            )
-        });
-
         self.withheld
             .iter()
             .map(ToString::to_string)
             .chain(failed)
             .chain(self.disk_advice.clone())
-            .chain(still_ignored)
+            .chain(self.describe_still_ignored())
             .chain(describe_ignored_deletions(&self.ignored_deletions))
             .collect()
+    }
+
+    /// Returns a sentence about the paths that are ignored without a rule, and one about those that
+    /// earlier rules match.
+    fn describe_still_ignored(&self) -> Vec<String> {
+        let root_of = |path: &str| self.relaxations.iter().find(|root| root.covers(path));
+        let (by_path, by_rule): (Vec<_>, Vec<_>) =
+            (self.still_ignored.iter()).partition(|path| root_of(path).is_some());
+
+        let mut sentences = Vec::new();
+        if let Some(root) = by_path.first().and_then(|path| root_of(path)) {
+            sentences.push(format!(
+                "not synced, because this device keeps ignoring these paths (see `hub status`): {}. \
+                 To keep a path private, add it to .hubignore or move it out of the folder. To sync \
+                 it, run a command such as `hub unignore {}`",
+                list_files(&by_path),
+                path_word(root.name())
+            ));
+        }
+        if !by_rule.is_empty() {
+            let has = |kind: fn(&Relaxation) -> bool| self.relaxations.iter().any(kind);
+            let has_rule = has(|relaxation| matches!(relaxation, Relaxation::Rule(_)));
+            let has_negation = has(|relaxation| matches!(relaxation, Relaxation::Negation(_)));
+            let remedy = match (has_rule, has_negation) {
+                (_, false) => "Put the rules back in .hubignore",
+                (false, true) => "Remove the new `!` lines from .hubignore to keep the rules",
+                (true, true) => "Put the rules back in .hubignore and remove its new `!` lines",
+            };
+            sentences.push(format!(
+                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
+                 {remedy}, or end them with `hub unignore`",
+                list_files(&by_rule)
+            ));
+        }
+        sentences
     }
 
     /// Returns a warning if files have appeared in excluded directories.
@@ -272,6 +309,8 @@ impl Repository {
         );
 
         self.leave_stopped_changes()?;
+        self.check_base()?;
+        let latest = self.head_if_untracking()?;
         let tree = self.base_tree()?;
         // A repeated clone or an interrupted `exclude` has yet to apply its exclusions.
         if self.excluded(&tree)?.is_ahead_of(&self.index) {
@@ -284,17 +323,33 @@ impl Repository {
             index.accept_mounts(worktree.root());
             index
         });
-        let mut scan = worktree.scan(accepted.as_ref().unwrap_or(&self.index))?;
-        scan.detect_moves_by_content(|blob| {
-            let mut content = Vec::new();
-            let read = self
-                .store
-                .reader(&mut self.replica)
-                .read(&blob, &mut content);
-            read.ok().map(|_| content)
-        })?;
+        let index = accepted.as_ref().unwrap_or(&self.index);
+        let scan_files = |replica: &mut Replica| -> Result<Scan<'_>> {
+            let mut scan = worktree.scan(index)?;
+            scan.detect_moves_by_content(|blob| {
+                let mut content = Vec::new();
+                let read = self.store.reader(replica).read(&blob, &mut content);
+                read.ok().map(|_| content)
+            })?;
+            Ok(scan)
+        };
+        let mut scan = scan_files(&mut self.replica)?;
+        let renamed = scan.renamed_directories();
+        if !renamed.is_empty()
+            && check_writable(&mut self.replica).is_ok()
+            && worktree.copy_rules(index, &renamed)?
+        {
+            scan = scan_files(&mut self.replica)?;
+        }
 
-        let still_ignored = scan.formerly_ignored().map(str::to_owned).collect();
+        // The next checkout stops tracking these paths, but every member could read their contents
+        // in the history.
+        if let Some(latest) = latest {
+            let untracked = Untracked::in_scan(&scan, &tree, &latest);
+            scan.postpone_contents(|path| untracked.stays_untracked(None, path));
+        }
+
+        let still_ignored: Vec<_> = scan.formerly_ignored().map(str::to_owned).collect();
         let withheld = scan.mass_deletion(options.recent_deletions);
         let withheld = withheld.filter(|_| !options.confirm_deletions);
         if withheld.is_some() {
@@ -381,11 +436,16 @@ impl Repository {
 
         let mut reasons = recorded.skipped.iter().map(|skipped| skipped.reason);
         let is_disk_full = reasons.any(|reason| reason == SkipReason::NoSpace);
+        let mut relaxations = Vec::new();
+        if !still_ignored.is_empty() {
+            relaxations = worktree.relaxations(&recorded.index)?;
+        }
         let mut recording = Recording {
             disk_advice: is_disk_full.then(|| self.login.disks().advice()),
             skipped: recorded.skipped,
             withheld,
             still_ignored,
+            relaxations,
             ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
             ..Recording::default()
         };
@@ -419,6 +479,23 @@ impl Repository {
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
+    }
+
+    /// Updates the paths that `recording` lists as excluded or still ignored. A checkout since the
+    /// recording may have changed the reason why they stay on this device.
+    pub(crate) fn update_held_back(&self, recording: &mut Recording) -> Result<()> {
+        let is_excluded = |skipped: &SkippedPath| skipped.reason == SkipReason::Excluded;
+        if recording.still_ignored.is_empty() && !recording.skipped.iter().any(is_excluded) {
+            return Ok(());
+        }
+
+        let scan = self.worktree().scan(&self.index)?;
+        recording.still_ignored = scan.formerly_ignored().map(str::to_owned).collect();
+        recording.relaxations = scan.relaxations();
+        recording.skipped.retain(|skipped| !is_excluded(skipped));
+        let skipped = scan.skipped().iter().cloned();
+        recording.skipped.extend(skipped.filter(is_excluded));
+        Ok(())
     }
 
     /// Checks out head if a recording would restore withdrawn changes that only the user may

@@ -9,7 +9,7 @@ use super::changes::{Change, RecordOptions};
 use super::conflicts::settle;
 use super::open::Repository;
 use super::removal::{remove, untrack};
-use crate::worktree::{join, split};
+use crate::worktree::{is_at_or_below, join, split};
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -46,21 +46,40 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
                 Ok(())
             })
         }
-        Edit::Move { from, to } => record_and_draft(repository, |repository, _, before, draft| {
-            let node = existing(before, from)?.node;
-            let to = match before.directory(to) {
-                Some(_) => join(to, split(from).1),
-                None => to.clone(),
-            };
-            let (parent, name) = free_place(repository, before, &to)?;
-            Ok(draft.move_to(node, parent, name)?)
-        }),
+        Edit::Move { from, to } => move_path(repository, from, to),
         Edit::Resolve(path) => record_and_draft(repository, |_, tree, _, draft| {
             Ok(settle(tree, path, draft)?)
         }),
         Edit::Remove(arguments) => remove(repository, arguments),
         Edit::Untrack(arguments) => untrack(repository, arguments),
     }
+}
+
+/// Records the changes, and then moves `from` to the path or into the directory `to`.
+fn move_path(repository: &mut Repository, from: &str, to: &str) -> Result<Vec<Change>> {
+    let mut changes = repository.record_with_warnings(RecordOptions::default())?;
+
+    let before = repository.base_tree()?.projection();
+    let entry = existing(&before, from)?;
+    let to = match before.directory(to) {
+        Some(_) => join(to, split(from).1),
+        None => to.to_owned(),
+    };
+    let (parent, name) = free_place(repository, &before, &to)?;
+
+    // The rules come first, so that no version has the directory without them.
+    let renamed = [(from.to_owned(), to.clone())];
+    if entry.kind == Kind::Directory
+        && !is_at_or_below(&to, from)
+        && (repository.worktree()).copy_rules(&repository.index, &renamed)?
+    {
+        changes.extend(repository.record(RecordOptions::default())?.changes);
+    }
+
+    changes.extend(
+        repository.commit_edit(|_, _, _, draft| Ok(draft.move_to(entry.node, parent, name)?))?,
+    );
+    Ok(changes)
 }
 
 /// Records the changes, and then commits what `write` drafts. `write` gets the recorded tree and

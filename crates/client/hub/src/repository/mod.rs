@@ -47,6 +47,7 @@ mod setup;
 mod standing;
 mod summary;
 mod switch;
+mod untracked;
 
 pub(crate) use adoption::Adoption;
 pub(crate) use arguments::{ArgumentError, added_paths, is_within, refuse_new};
@@ -74,3 +75,4 @@ pub(crate) use summary::Summary;
 pub(crate) use switch::{
     begin_switch, earlier_spaces, forget_earlier_spaces, has_unfinished_prune,
 };
+pub(crate) use untracked::Untracked;

@@ -14,7 +14,9 @@ use super::changes::{Change, RecordOptions};
 use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
-use crate::worktree::{ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, split};
+use crate::worktree::{
+    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, rule_for, split,
+};
 
 /// The paths that a command's arguments select.
 type Selection = BTreeMap<String, ScannedPath>;
@@ -186,7 +188,7 @@ fn add_rules(repository: &Repository, tree: &Tree, roots: &BTreeSet<String>) -> 
     let mut lines: String = roots
         .iter()
         .filter(|path| !is_within(split(path).0, roots) && !ignores(path, is_directory(path)))
-        .map(|path| rule_for(path))
+        .map(|path| rule_for(path) + "\n")
         .collect();
     if lines.is_empty() {
         return Ok(());
@@ -207,15 +209,4 @@ fn add_rules(repository: &Repository, tree: &Tree, roots: &BTreeSet<String>) -> 
     let opened = fs::File::options().append(true).create(true).open(&file);
     let written = opened.and_then(|mut file| file.write_all(lines.as_bytes()));
     written.with_context(|| format!("cannot add a rule to {file:?}"))
-}
-
-/// Returns the line of `.hubignore` that matches `path`.
-fn rule_for(path: &str) -> String {
-    let escape = |c: char| match c {
-        '\n' | '\r' => "?".to_owned(),
-        '\\' | '*' | '?' | '[' | ']' | '{' | '}' | ' ' => format!("\\{c}"),
-        _ => c.to_string(),
-    };
-    let rule: String = path.chars().map(escape).collect();
-    format!("/{rule}\n")
 }

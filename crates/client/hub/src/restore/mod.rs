@@ -43,6 +43,24 @@ pub(crate) struct Restoration {
     pub(crate) problems: ProblemReport,
 }
 
+impl Restoration {
+    /// Reports the untracked `paths` that were left out. That is an error if `scope` names one.
+    fn add_untracked(&mut self, paths: &[&str], scope: &Scope) {
+        const REMEDY: &str = "To sync a path again, remove its rule from .hubignore, or run `hub \
+            unignore` if `hub status` lists it. `hub cat PATH --at VERSION` prints an earlier content";
+
+        let named: Vec<&str> = scope.named().filter(|path| paths.contains(path)).collect();
+        if let Some(named) = describe_paths(&named) {
+            let problem =
+                format!("cannot restore {named}: untracked with `hub rm --cached`. {REMEDY}");
+            self.problems.add_errors([problem]);
+        } else if let Some(paths) = describe_paths(paths) {
+            let note = format!("Left out {paths}: untracked with `hub rm --cached`. {REMEDY}.");
+            self.notes.push(note);
+        }
+    }
+}
+
 /// Restores what `source` has at or below `paths`, which may have wildcards. The empty path means
 /// the whole folder. Unrecorded deletions there are undone first.
 pub(crate) async fn restore(
@@ -94,19 +112,23 @@ async fn restore_deleted(
 
     let tree = repository.base_tree()?;
     let before = tree.projection();
+    let untracked = repository.untracked(&tree, &before)?;
     let (batch, mut draft) = repository.begin(&tree)?;
-    let mut outcome = undelete(&mut draft, &before, &repository.store, &scope, selection)?;
+    let store = &repository.store;
+    let mut outcome = undelete(&mut draft, &before, store, &untracked, &scope, selection)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
 
     let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
     problems.add_errors(describe_taken(repository, &outcome));
     problems.add_errors(describe_unaffected(repository, paths, &scope, &outcome));
-    let restoration = Restoration {
+    let mut restoration = Restoration {
         changes,
         notes: describe_left(repository, paths, &outcome),
         problems,
     };
+    let left: Vec<&str> = outcome.untracked.iter().map(String::as_str).collect();
+    restoration.add_untracked(&left, &scope);
     Ok((scope, restoration))
 }
 
@@ -134,6 +156,15 @@ async fn restore_version(
     let mut entries: Vec<_> = source
         .iter()
         .filter(|(path, _)| scope.contains(path))
+        .collect();
+
+    let mut untracked = repository.untracked(&tree, &before)?;
+    untracked.add_earlier_paths(&source, &before);
+    let stay_untracked: Vec<_> = entries
+        .extract_if(.., |(path, entry)| {
+            untracked.stays_untracked(Some(entry.node), path)
+        })
+        .map(|(path, _)| path)
         .collect();
 
     let present: HashSet<_> = before.iter().map(|(_, entry)| entry.blob).collect();
@@ -169,11 +200,12 @@ async fn restore_version(
     });
     let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
     problems.add_errors(problem);
-    let restoration = Restoration {
+    let mut restoration = Restoration {
         changes,
         notes: Vec::new(),
         problems,
     };
+    restoration.add_untracked(&stay_untracked, &scope);
     Ok((scope, restoration))
 }
 
@@ -193,6 +225,11 @@ async fn commit(
         Ok(changes.len())
     };
     download_and_write(repository, &version, LocalChanges::Keep, write).await?;
+
+    let moved: Vec<_> = changes.iter().filter_map(Change::moved_directory).collect();
+    if (repository.worktree()).copy_rules(repository.index(), &moved)? {
+        changes.extend(repository.record(RecordOptions::default())?.changes);
+    }
     Ok(changes)
 }
 
@@ -285,6 +322,7 @@ fn describe_unaffected(
     outcome: &Outcome,
 ) -> Option<String> {
     let handled = outcome.restored.iter().chain(outcome.taken.keys());
+    let handled = handled.chain(&outcome.untracked);
     let affected: HashSet<_> = handled.flat_map(|path| ancestors(path)).collect();
     let unaffected: Vec<_> = if affected.is_empty() {
         paths.iter().map(String::as_str).collect()

@@ -12,6 +12,7 @@ use hub_core::{
 
 use super::placement::Placement;
 use super::scope::{Scope, ancestors};
+use crate::repository::Untracked;
 use crate::space::{Batch, Store};
 use crate::worktree::{join, split};
 
@@ -33,6 +34,8 @@ pub(super) enum Selection {
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) restored: Vec<String>,
+    /// The paths that stay out of the folder because they are untracked.
+    pub(super) untracked: Vec<String>,
     /// The number of files that stay deleted because they belong to an earlier series.
     pub(super) earlier: usize,
     /// The files that stay deleted because something else has their path or that of their
@@ -95,6 +98,7 @@ pub(super) fn undelete(
     draft: &mut Draft<'_>,
     current: &Projection,
     store: &Store,
+    untracked: &Untracked,
     scope: &Scope,
     selection: Selection,
 ) -> Result<Outcome> {
@@ -109,6 +113,10 @@ pub(super) fn undelete(
         let Some(node) = deleted_node(tree, store.history(), current, path) else {
             continue;
         };
+        if untracked.stays_untracked(Some(node.id), path) {
+            outcome.untracked.push(path.to_owned());
+            continue;
+        }
         let (parent, name) = split(path);
         let parent = placement.make_directories(draft, parent)?;
         draft.move_to(node.id, parent, name)?;
@@ -170,6 +178,9 @@ pub(super) fn undelete(
             if is_in_series && last.kind == Kind::File && !is_equal {
                 outcome.taken.insert(path.clone(), batch.base().clone());
             }
+        } else if untracked.stays_untracked(Some(last.id), path) {
+            outcome.untracked.extend(is_selected.then(|| path.clone()));
+            continue;
         } else if is_selected {
             let parent = placement.make_directories(draft, parent)?;
             draft.move_to(last.id, parent, name)?;

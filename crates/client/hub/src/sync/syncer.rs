@@ -274,7 +274,11 @@ impl Attempt {
             write,
         )
         .await;
-        self.failures.checkout = updated.map(|files| self.synced.updated += files).err();
+        let described = updated.and_then(|files| {
+            self.synced.updated += files;
+            repository.update_held_back(&mut self.synced.recording)
+        });
+        self.failures.checkout = described.err();
         Ok(())
     }
 

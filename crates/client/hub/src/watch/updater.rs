@@ -283,6 +283,7 @@ impl Updater {
 
         let (_, records) = Merger::new(repository).merge()?;
         self.merged_head.note_merge(repository);
+        let excluded: Vec<String> = repository.index().excluded().map(str::to_owned).collect();
         let updated = repository.checkout(None, LocalChanges::Keep)?;
         self.backoff.reset();
         downloader.has_new_contents = false;
@@ -305,6 +306,11 @@ impl Updater {
             // The checkout found an unrecorded edit, whose file system event has probably not
             // arrived yet. Request a scan, so that the edit is recorded without waiting for that
             // event.
+            recorder.request_scan();
+        }
+
+        // The end of an exclusion changes the advice for the files that it held back.
+        if !repository.index().excluded().eq(&excluded) {
             recorder.request_scan();
         }
 

@@ -51,7 +51,9 @@ use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
 pub(crate) use self::files::{open_if_equal, read_regular};
 use self::ignore_rules::IgnoreRules;
-pub use self::ignore_rules::{FILE_NAME as IGNORE_FILE, MAX_RULES, Relaxation, has_rules};
+pub use self::ignore_rules::{
+    FILE_NAME as IGNORE_FILE, MAX_RULES, Relaxation, has_rules, rule_for,
+};
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
@@ -298,6 +300,19 @@ impl Worktree {
         Ok(move |path: &str, is_directory| rules.ignores_currently(path, is_directory))
     }
 
+    /// Like [`ignore_matcher`](Self::ignore_matcher), but the function also accepts the paths that
+    /// stay ignored until the user accepts a [`Relaxation`].
+    pub fn local_path_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
+        let rules = IgnoreRules::load(self, index)?;
+        Ok(move |path: &str, is_directory| rules.ignores(path, is_directory))
+    }
+
+    /// Makes the rules in `.hubignore` follow directories, given by their old and new paths.
+    /// Returns whether that file has changed.
+    pub fn copy_rules(&self, index: &Index, renamed: &[(String, String)]) -> Result<bool, Error> {
+        Ok(!renamed.is_empty() && IgnoreRules::load(self, index)?.copy_rules(renamed))
+    }
+
     /// Returns the changes of the ignore rules that the user has not accepted, sorted.
     pub fn relaxations(&self, index: &Index) -> Result<Vec<Relaxation>, Error> {
         Ok(IgnoreRules::load(self, index)?.relaxations())
@@ -307,7 +322,7 @@ impl Worktree {
     pub fn accept(&self, index: &Index, relaxations: &[Relaxation]) -> Result<(), Error> {
         let mut rules = IgnoreRules::load(self, index)?;
         for relaxation in relaxations {
-            rules.accept(relaxation);
+            rules.accept(relaxation, index);
         }
         rules.save()
     }

@@ -14,7 +14,7 @@ use super::index::Entry;
 use super::names::split;
 use super::scan::Content;
 use super::stat::Stat;
-use super::{BoxError, ChangeKind, Error, Index, Reason, Scan, SkipReason, SkippedPath, Target};
+use super::{BoxError, Error, Index, Reason, Scan, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
 /// The result of [`Scan::record`].
@@ -188,15 +188,7 @@ impl Scan<'_> {
             modes: Vec::new(),
         };
         index.remember_modes(self.index);
-        let renamed: Vec<(&str, &str)> = changes
-            .iter()
-            .filter_map(|change| match &change.kind {
-                ChangeKind::Renamed { from, .. } if change.is_directory => {
-                    Some((from.as_str(), change.path.as_str()))
-                }
-                _ => None,
-            })
-            .collect();
+        let renamed = self.renamed_directories();
         let rules = self.rules.clone();
         rules.finish_recording(&renamed, &self.listing.withheld, &index)?;
         Ok(RecordOutcome {

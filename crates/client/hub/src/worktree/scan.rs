@@ -266,6 +266,18 @@ impl<'a> Scan<'a> {
         changes
     }
 
+    /// Returns the old and the new path of each renamed directory.
+    pub fn renamed_directories(&self) -> Vec<(String, String)> {
+        let items = &self.listing.items;
+        let renamed = items.iter().enumerate().filter_map(|(position, item)| {
+            let entry = self.matching.entry_of[position].filter(|_| item.is_directory)?;
+            self.matching
+                .is_moved(self.index, items, position, entry)
+                .then(|| (self.index.entries[entry].path.clone(), item.path.clone()))
+        });
+        renamed.collect()
+    }
+
     /// Returns the paths on disk that are tracked or new, and the other paths of `base`, such as
     /// deleted and excluded ones. All paths reflect the unrecorded renames. `base` is the version
     /// that is checked out.

@@ -81,7 +81,7 @@ impl fmt::Display for SkipReason {
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
             Self::Withheld => formatter.write_str(
-                "an ignore rule matched it when it arrived on this device; see `hub status` to sync it, or run `hub rm --cached` on it",
+                "this device was ignoring its path when it arrived; see `hub status` to sync it, or run `hub rm --cached` on it",
             ),
             Self::InUse => formatter.write_str(
                 "its database is open, so the latest changes to that are not synced; close the program",

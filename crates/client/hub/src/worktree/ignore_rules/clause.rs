@@ -30,12 +30,7 @@ impl Clause {
         let mut clauses = Vec::new();
         let mut exceptions = BTreeSet::new();
         for line in text.lines().rev() {
-            // The matcher drops trailing spaces unless they are escaped, and no other whitespace.
-            let line = if line.contains('\\') {
-                line
-            } else {
-                line.trim_end_matches(' ')
-            };
+            let line = trim_line(line);
             if let Some(negated) = line.strip_prefix('!') {
                 exceptions.insert(negated.to_owned());
             } else if !line.is_empty() && !line.starts_with('#') {
@@ -153,8 +148,21 @@ impl Clause {
     }
 }
 
+/// Drops trailing spaces unless they are escaped, and no other whitespace, as the matcher does.
+pub(super) fn trim_line(line: &str) -> &str {
+    if line.contains('\\') {
+        line
+    } else {
+        line.trim_end_matches(' ')
+    }
+}
+
 /// Returns the patterns, relative to `directory`, that match below it what `pattern` matches there.
-fn remainders(pattern: &str, directory: &str, folds_case: bool) -> impl Iterator<Item = String> {
+pub(super) fn remainders(
+    pattern: &str,
+    directory: &str,
+    folds_case: bool,
+) -> impl Iterator<Item = String> {
     let suffix = if pattern.ends_with('/') { "/" } else { "" };
     let pattern = pattern.strip_suffix('/').unwrap_or(pattern);
     let components: Vec<&str> = if pattern.contains('/') {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::clause::Clause;
 use super::patterns::normalize;
 use crate::text::shell_word;
-use crate::worktree::Index;
+use crate::worktree::{Index, is_at_or_below};
 
 /// What changed `.hubignore` since hub last read it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,6 +40,11 @@ impl Relaxation {
     /// is edited.
     pub(crate) fn is_tracked_file(&self, index: &Index) -> bool {
         matches!(self, Self::Path(path) if index.blob_at(&path[1..]).is_some())
+    }
+
+    /// Returns whether this is `path` or one of its directories.
+    pub(crate) fn covers(&self, path: &str) -> bool {
+        matches!(self, Self::Path(root) if is_at_or_below(path, &root[1..]))
     }
 
     /// Returns the argument with which `hub unignore` accepts the change.

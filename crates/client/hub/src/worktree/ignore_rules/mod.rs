@@ -4,6 +4,7 @@
 mod clause;
 mod former;
 mod patterns;
+mod renames;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -19,6 +20,7 @@ use self::clause::Clause;
 pub use self::former::Relaxation;
 use self::former::{Cause, FormerRules};
 use self::patterns::{Patterns, strip_directory};
+pub use self::renames::rule_for;
 use super::files::read_regular;
 use super::names::{ancestors, join, split};
 use super::{Error, Index, Worktree, probes};
@@ -28,6 +30,8 @@ pub(super) const STATE: &str = "ignore-rules";
 const STATE_FORMAT: &str = "hub/ignore-rules/1";
 /// The name of the file, in the root, that has the ignore rules.
 pub const FILE_NAME: &str = ".hubignore";
+/// The state file in which a new `.hubignore` is written before it replaces the old one.
+const NEXT_RULES: &str = "hubignore.next";
 const DEFAULTS: [&str; 15] = [
     "*.swp",
     "*.swo",
@@ -247,10 +251,12 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that
-    /// were withheld because of the accepted rule.
-    pub(super) fn accept(&mut self, relaxation: &Relaxation) {
+    /// were withheld because of the accepted rule, or because they arrived in the accepted
+    /// directory.
+    pub(super) fn accept(&mut self, relaxation: &Relaxation, index: &Index) {
+        let has_arrived = |path: &str| relaxation.covers(path) && index.node_at(path).is_some();
         let paths = self.former.paths();
-        let matched = paths.filter(|path| self.matches_a_pattern(path));
+        let matched = paths.filter(|path| self.matches_a_pattern(path) || has_arrived(path));
         let matched: Vec<String> = matched.map(str::to_owned).collect();
         self.former.accept(relaxation);
         self.compile_former();
@@ -266,7 +272,7 @@ impl<'a> IgnoreRules<'a> {
     /// the paths that must stay ignored.
     pub(super) fn finish_recording(
         mut self,
-        renamed: &[(&str, &str)],
+        renamed: &[(String, String)],
         withheld: &[String],
         index: &Index,
     ) -> Result<(), Error> {
@@ -280,6 +286,37 @@ impl<'a> IgnoreRules<'a> {
         }
         self.forget_vanished_paths(index);
         self.save()
+    }
+
+    /// Adds lines to `.hubignore`, so that its rules also apply below the new paths of the
+    /// `renamed` directories. Returns whether the file has changed. A rule that cannot be added, for
+    /// example because the file would be too large, stays in force as a former rule.
+    pub(super) fn copy_rules(&self, renamed: &[(String, String)]) -> bool {
+        let file = self.worktree.root().join(FILE_NAME);
+        let Ok(Ok(mut text)) = read_regular(&file, MAX_RULES).map(String::from_utf8) else {
+            return false;
+        };
+
+        let old_length = text.len();
+        for (from, to) in renamed {
+            let copied = renames::copy_rules(&text, from, to, self.folds_case);
+            if let Some(copied) = copied.filter(|copied| copied.len() as u64 <= MAX_RULES) {
+                text = copied;
+            }
+        }
+        if text.len() == old_length
+            || Patterns::compile(true, text.lines(), self.folds_case).is_none()
+        {
+            return false;
+        }
+
+        // A partly written file would count as the user's removal of rules.
+        let next = self.worktree.state_path(NEXT_RULES);
+        let replace = || {
+            durable_fs::write_atomic(&next, text.as_bytes(), file.metadata()?.mode() & 0o777)?;
+            durable_fs::rename_durably(&next, &file)
+        };
+        replace().is_ok()
     }
 
     fn forget_vanished_paths(&mut self, index: &Index) {
@@ -437,8 +474,8 @@ impl<'a> IgnoreRules<'a> {
                 self.withhold_ignored_arrivals();
                 self.forget_matched_paths(index);
             }
-            self.withhold_untracked(index);
         }
+        self.withhold_untracked(index);
         self.forget_vanished_paths(index);
         self.save()
     }

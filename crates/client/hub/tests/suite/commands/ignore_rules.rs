@@ -1,6 +1,6 @@
 //! Another device cannot make this one upload an ignored file.
 
-use super::fixture::{Directory, assert_contains, quoted_command};
+use super::fixture::{Directory, assert_contains, quoted_command, text};
 
 fn pair_with_a_secret() -> (Directory, Directory) {
     let (alice, bob) = Directory::pair(&["readme"]);
@@ -155,4 +155,64 @@ fn a_new_rule_that_matches_tracked_paths_says_so_once() {
             .contains("still synced")
     );
     assert_eq!(directory.run(&["ls"]), ".hubignore\nnote\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_rule_follows_its_renamed_directory() {
+    for rename in ["mv app shop", "hub mv app shop"] {
+        let (alice, bob) = Directory::pair(&["app/main.c", "app/.env"]);
+        alice.shell("hub rm --cached app/.env && hub sync");
+        bob.sync();
+        alice.shell(&format!("{rename} && hub sync"));
+        bob.shell("hub sync && echo secret > shop/.env && hub sync");
+        assert_eq!(bob.read(".hubignore").unwrap(), "/app/.env\n/shop/.env\n");
+        assert_eq!(bob.status()["warnings"], serde_json::json!([]));
+
+        let carol = alice.sibling("third");
+        carol.run(&["clone", &text(&alice.status()["space"])]);
+        carol.shell("echo own > shop/.env && hub sync");
+        assert_eq!(carol.run(&["ls"]), ".hubignore\nshop/\nshop/main.c\n");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_rename_adds_no_former_rule_and_no_rule_that_does_not_fit() {
+    let (alice, bob) = Directory::pair(&["app/main.c"]);
+    alice.shell("echo /app/private > .hubignore && touch app/private && hub sync");
+    bob.shell("hub sync && echo other > .hubignore && hub sync");
+    alice.shell("! hub sync && mv app shop && ! hub sync");
+    assert_eq!(alice.read(".hubignore").unwrap(), "other\n");
+
+    let full = format!("/shop/.env\n#{}\n", "x".repeat(65_520));
+    bob.sync();
+    bob.write(".hubignore", &full);
+    bob.shell("touch shop/.env && hub sync && mv shop store && ! hub sync");
+    assert_eq!(bob.read(".hubignore").unwrap(), full);
+    assert_eq!(bob.run(&["ls"]), ".hubignore\nstore/\nstore/main.c\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_directory_that_loses_its_exclusion_stays_ignored_and_every_sync_says_the_same() {
+    let (alice, bob) = Directory::pair(&["photos/1", "readme"]);
+    bob.shell("hub exclude photos && mkdir photos && touch photos/private");
+    alice.shell("rm -r photos && hub sync");
+    for _ in 0..2 {
+        let error = bob.error(&["sync"]);
+        assert_contains(&error, "`hub unignore /photos`");
+        assert!(
+            !error.contains("hub include") && !error.contains("rules back"),
+            "{error}"
+        );
+    }
+
+    alice.shell("mkdir photos && echo 1 > photos/list && hub sync");
+    bob.shell("! hub sync && echo 2 >> photos/list && touch photos/new");
+    assert_contains(&bob.error(&["sync"]), "photos/new, photos/private. ");
+    assert_eq!(bob.run(&["ls"]), "photos/\nphotos/list\nreadme\n");
+    bob.shell("rm photos/private && hub unignore /photos && hub sync");
+    alice.sync();
+    assert_eq!(alice.read("photos/list").unwrap(), "1\n2\n");
 }

@@ -21,4 +21,5 @@ mod skipped_paths;
 mod status;
 mod times;
 mod undo;
+mod untracking;
 mod watch;

@@ -66,11 +66,8 @@ fn a_private_file_that_returns_is_still_private() {
 #[ignore = "slow: ./test core"]
 fn an_untracked_file_stays_private_when_its_directory_is_renamed() {
     let (a, b) = Directory::pair(&["d/local", "d/shared"]);
-    a.shell("hub rm --cached d/local && echo secret > d/local && hub sync && mv d e && ! hub sync");
-    a.error(&["sync"]);
+    a.shell("hub rm --cached d/local && echo secret > d/local && hub sync && mv d e && hub sync");
     assert!(!b.shell("hub sync > /dev/null; hub ls").contains("local"));
-    assert_contains(&a.run(&["status"]), "`hub unignore /e/local`");
-    a.shell("echo /e/local >> .hubignore && hub sync");
     assert_eq!(a.status()["warnings"], serde_json::json!([]));
 }
 

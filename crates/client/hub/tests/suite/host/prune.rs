@@ -166,6 +166,38 @@ fn a_move_never_records_a_path_that_was_untracked() {
     }
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_move_with_changes_of_untracked_paths_tracks_none_of_them_again() {
+    // The untracking is in the old space, in the new one, or in a space that Bob has missed.
+    for script in [
+        "hub rm --cached env keys; hub prune --yes",
+        "hub prune --yes; hub rm --cached env keys",
+        "hub prune --yes; hub rm --cached env keys; hub prune --yes",
+    ] {
+        let host = Host::start(&[]);
+        let alice = host.init("alice");
+        alice.shell("mkdir keys; for path in env keys/old gone notes; do echo $path > $path; done");
+        let bob = host.join("bob", &alice);
+        bob.shell(
+            "mkdir keys/more; echo bob | tee -a env keys/old keys/more/new gone; mv notes keys
+            hub record",
+        );
+        alice.shell(&format!("hub rm gone; {script}; hub sync"));
+
+        prune(&bob);
+        let kept = bob.shell("cat env keys/old keys/more/new");
+        assert_eq!(kept, "env\nbob\nkeys/old\nbob\nbob\n", "{script}");
+        bob.shell("echo secret | tee env keys/old keys/more/new keys/later; hub sync");
+        let carol = host.join("carol", &alice);
+        assert_eq!(
+            carol.shell("ls; cat gone"),
+            "gone\nnotes\ngone\nbob\n",
+            "{script}"
+        );
+    }
+}
+
 /// Bob moves with an edit of a file that Carol has deleted in the new space. Alice has not seen
 /// that delete when she changes the file. Returns Alice's device after all have synced.
 fn move_with_an_edit_of_a_deleted_file(host: &Host, by_carol: &str, by_alice: &str) -> Device {

@@ -321,7 +321,7 @@ impl Session {
             }
 
             let error = String::from_utf8_lossy(&attempt.stderr);
-            if !(self.has_exclusions && error.contains("`hub unignore`")) {
+            if !(self.has_exclusions && error.contains("`hub unignore")) {
                 assert!(error.contains("has pruned this folder"), "{error}");
                 self.prune(device);
             }

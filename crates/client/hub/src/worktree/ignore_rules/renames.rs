@@ -1,0 +1,86 @@
+//! Makes the lines of `.hubignore` follow a renamed directory.
+
+use std::collections::HashSet;
+
+use super::clause::{remainders, trim_line};
+
+const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// Returns the line of `.hubignore` that matches `path`, without its line break.
+pub fn rule_for(path: &str) -> String {
+    let escape = |c: char| match c {
+        '\n' | '\r' => "?".to_owned(),
+        '\\' | '*' | '?' | '[' | ']' | '{' | '}' | ' ' => format!("\\{c}"),
+        _ => c.to_string(),
+    };
+    let rule: String = path.chars().map(escape).collect();
+    format!("/{rule}")
+}
+
+/// Returns `text` with further lines that ignore below `to` what it ignores below `from`. Returns
+/// `None` if it needs none. The old lines stay, because a device may still have the old path.
+pub(super) fn copy_rules(text: &str, from: &str, to: &str, folds_case: bool) -> Option<String> {
+    let body = text.trim_start_matches(BYTE_ORDER_MARK);
+    let mut offset = text.len() - body.len();
+    let mut rules = Vec::new();
+    for line in body.split_inclusive('\n') {
+        let rule = trim_line(line.trim_end_matches(['\n', '\r']));
+        match rule.strip_prefix('!') {
+            Some(pattern) => rules.push((offset, "!", pattern)),
+            None if rule.is_empty() || rule.starts_with('#') => {}
+            None => rules.push((offset, "", rule)),
+        }
+        offset += line.len();
+    }
+
+    let below = |directory| {
+        rules.iter().flat_map(move |&(offset, sign, pattern)| {
+            remainders(pattern, directory, folds_case).map(move |rest| (offset, sign, rest))
+        })
+    };
+    let mut present: HashSet<_> = below(to).map(|(_, sign, rest)| (sign, rest)).collect();
+    // A negation is needed only to limit a copied pattern.
+    let copies: Vec<_> = below(from)
+        .filter(|(_, sign, rest)| present.insert((*sign, rest.clone())))
+        .skip_while(|(_, sign, _)| !sign.is_empty())
+        .collect();
+    let &(first, ..) = copies.first()?;
+
+    // The last matching line decides. The existing negations must apply to the copies too, and a
+    // copied negation must not relax the patterns from which it was copied.
+    let has_negation = rules.iter().any(|(_, sign, _)| !sign.is_empty());
+    let (before, after) = text.split_at(if has_negation { first } else { text.len() });
+    let mut result = before.to_owned();
+    if !has_negation && !before.ends_with('\n') {
+        result.push('\n');
+    }
+    for (_, sign, rest) in copies {
+        result.extend([sign, &rule_for(to), &rest, "\n"]);
+    }
+    Some(result + after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_lines_that_depend_on_the_old_name_are_copied() {
+        for (text, expected) in [
+            ("*.o\n/*/.env\n# /app/x\n/apple/x\n!/app/a.o\n", None),
+            ("/app/.env\n/my\\ shop/.env\n", None),
+            ("/app/.env", Some("/app/.env\n/my\\ shop/.env\n")),
+            (
+                "app/out/\r\n*.o\r\n",
+                Some("app/out/\r\n*.o\r\n/my\\ shop/out/\n"),
+            ),
+            (
+                "\u{feff}/app/*.env\n!/app/a.env\n",
+                Some("\u{feff}/my\\ shop/*.env\n!/my\\ shop/a.env\n/app/*.env\n!/app/a.env\n"),
+            ),
+        ] {
+            let copied = copy_rules(text, "app", "my shop", false);
+            assert_eq!(copied.as_deref(), expected, "{text}");
+        }
+    }
+}
