@@ -1,6 +1,6 @@
 //! `exclude` and `include`, and the `--exclude` of `clone`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
@@ -15,7 +15,7 @@ use crate::repository::{
     ArgumentError, DiskSpace, Exclusions, ProblemReport, Repository, added_paths, is_within,
     list_files, refuse_new,
 };
-use crate::sync::{Hosts, complete_checkout, exchange_records};
+use crate::sync::{Hosts, KeepReason, complete_checkout, evict_excluded, exchange_records};
 use crate::text::path_word;
 use crate::worktree::{ChangeKind, Omissions, Scan, ancestors, is_at_or_below, open_if_equal};
 
@@ -28,7 +28,10 @@ pub(super) struct ExcludeReport {
     /// The number of changes that were recorded first.
     recorded: usize,
     removed: usize,
+    /// The size of the removed files and of the deleted packs.
     freed_bytes: u64,
+    /// The bytes of the packs that have excluded contents and stay on this device.
+    kept_bytes: BTreeMap<KeepReason, u64>,
     /// The room that the stored contents and records of the whole folder take on this device.
     encrypted_copy_bytes: u64,
     /// The files that remain in the excluded directories.
@@ -55,12 +58,25 @@ impl fmt::Display for ExcludeReport {
                 list_files(&self.kept)
             )?;
         }
-        writeln!(
+        for (reason, bytes) in &self.kept_bytes {
+            let size = describe_size(*bytes);
+            writeln!(
+                f,
+                "Kept {size} with the encrypted copies of excluded files, because {reason}."
+            )?;
+        }
+        let size = describe_size(self.encrypted_copy_bytes);
+        write!(
             f,
-            "This device's encrypted copy of the folder still takes {}. To free that room, see \
-             \"Free the room of excluded directories\" in hub's guide.",
-            describe_size(self.encrypted_copy_bytes)
-        )
+            "This device's encrypted copy of the folder takes {size}."
+        )?;
+        if !self.kept_bytes.is_empty() {
+            write!(
+                f,
+                " See \"Free the room of excluded directories\" in hub's guide."
+            )?;
+        }
+        writeln!(f)
     }
 }
 
@@ -161,6 +177,9 @@ pub(super) async fn exclude(
     kept.sort();
     kept.dedup();
     repository.flush_mirrors();
+
+    let eviction = Box::pin(evict_excluded(repository)).await?;
+    let [size_before, size_after] = [&before, &after].map(|sizes| sizes.iter().sum::<u64>());
     let packs: u64 = repository
         .replica
         .files()
@@ -171,10 +190,8 @@ pub(super) async fn exclude(
     Ok(ExcludeReport {
         recorded,
         removed: before.len().saturating_sub(after.len()),
-        freed_bytes: before
-            .iter()
-            .sum::<u64>()
-            .saturating_sub(after.iter().sum()),
+        freed_bytes: size_before.saturating_sub(size_after) + eviction.freed,
+        kept_bytes: eviction.kept,
         encrypted_copy_bytes: packs + allocated_bytes(&repository.location().state_path("state")),
         kept,
         problems: report_problems(repository, &paths),

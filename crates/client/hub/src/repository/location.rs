@@ -224,20 +224,24 @@ impl Location {
         Location::check_outside(&path, Some(self.root()))
     }
 
-    /// Names the account's mirrors, so that `Synced` does not seem to cover them. They belong to
-    /// another device.
-    pub(crate) fn note_account_mirrors(&self, console: &Console) {
+    /// Returns the directories of the account's mirrors, which belong to another device key.
+    pub(crate) fn account_mirrors(&self) -> Vec<PathBuf> {
         let list = || {
             let config = self.read_config().ok()??;
             let state = config.state.or_else(DataFolder::default_state)?;
             let data = DataFolder::new(&config.folder, &state).ok()?;
             data.mirrors(&data.select(Some(&config.account)).ok()?).ok()
         };
-        for mirror in list().unwrap_or_default() {
+        let mirrors = list().unwrap_or_default().into_iter();
+        mirrors.map(|mirror| mirror.path).collect()
+    }
+
+    /// Names the account's mirrors, so that `Synced` does not seem to cover them.
+    pub(crate) fn note_account_mirrors(&self, console: &Console) {
+        for mirror in self.account_mirrors() {
             // The console would rewrite the command to `hub sync` if it were in backticks.
             console.notify(&format!(
-                "This command does not cover the account's mirror {:?}. To update it, run: hub member sync",
-                mirror.path
+                "This command does not cover the account's mirror {mirror:?}. To update it, run: hub member sync"
             ));
         }
     }

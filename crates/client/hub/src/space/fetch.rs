@@ -94,6 +94,27 @@ impl BorrowedPack {
     }
 }
 
+/// Returns how many bytes of `pack` this device has.
+///
+/// # Errors
+/// An error of the disk.
+pub fn stored_bytes(replica: &mut Replica, pack: FileRef) -> io::Result<u64> {
+    let files = replica.sync_mut().files_mut();
+    // Another member may have stated a false size.
+    let Some(size) = files.chunk_list(&pack.id)?.map(|list| list.size()) else {
+        return Ok(0);
+    };
+    if files.is_complete(&pack.id) {
+        return Ok(size);
+    }
+
+    let mut bytes = 0;
+    for chunk in all_chunks(FileRef { size, ..pack }) {
+        bytes += u64::from(files.has_chunk(&pack.id, chunk)?) * CHUNK_SIZE;
+    }
+    Ok(bytes.min(size))
+}
+
 impl Store {
     /// Returns the subset of `blobs` that must be downloaded, smallest first.
     ///

@@ -39,7 +39,7 @@ use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
 pub use error::{Defect, MissingInput, SpaceError, WaitingBatch, Warning};
-pub use fetch::{BorrowedPack, Download, MissingBlob};
+pub use fetch::{BorrowedPack, Download, MissingBlob, stored_bytes};
 pub use forecast::PackForecast;
 pub use format::{RecordId, checkpoint_author};
 pub use ledger::{Ledger, LedgerEntry, ShortId};

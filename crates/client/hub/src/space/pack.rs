@@ -202,6 +202,11 @@ impl BlobIndex {
         self.blobs.values().chain(alternatives).flatten()
     }
 
+    /// Returns the ids of the file contents that have a stored copy.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &BlobId> {
+        self.blobs.keys()
+    }
+
     /// Adds blobs whose blocks refer to `packs`.
     pub(super) fn extend(&mut self, packs: Vec<Pack>, blobs: Vec<(BlobId, Vec<Block>)>) {
         let first = self.packs.len() as u32;

@@ -29,6 +29,20 @@ impl Store {
             .collect()
     }
 
+    /// Returns the packs that this device's batches attach. Those include every pack that it wrote.
+    pub fn packs_from_device(&self, replica: &Replica) -> HashSet<FileId> {
+        let batches = self.state.batches.values();
+        let own = batches.filter(|batch| batch.is_from_device(replica));
+        let packs = own.flat_map(|batch| &batch.packs);
+        packs.map(|pack| pack.reference().id).collect()
+    }
+
+    /// Returns the packs that hold a part of any file content other than `blobs`.
+    pub fn packs_beyond(&self, blobs: &HashSet<BlobId>) -> HashSet<FileId> {
+        let others = self.state.index.ids().filter(|id| !blobs.contains(id));
+        self.packs_of(others).iter().map(|pack| pack.id).collect()
+    }
+
     /// Returns those of `packs` that are needed to read the file content `blob`. If the content is
     /// stored more than once, the result is for the copy with the fewest blocks in `packs`.
     pub fn packs_needed(&self, blob: &BlobId, packs: &HashSet<FileId>) -> Vec<FileId> {

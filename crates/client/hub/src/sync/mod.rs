@@ -2,6 +2,7 @@
 //! sync. Other commands use its steps.
 
 mod download;
+mod eviction;
 mod exchange;
 mod handover;
 mod hosts;
@@ -14,6 +15,7 @@ pub(crate) use download::{
     complete_checkout, download_and_write, download_available, download_in_rounds,
     missing_contents, require_contents,
 };
+pub(crate) use eviction::{KeepReason, evict_excluded};
 pub(crate) use exchange::{admission, exchange_records};
 pub(crate) use handover::{Departure, hand_over_directory, hand_over_space};
 pub(crate) use hosts::Hosts;

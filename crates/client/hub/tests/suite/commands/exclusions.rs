@@ -374,3 +374,13 @@ fn an_edit_of_a_file_that_arrived_ignored_names_commands_that_end_the_failure() 
         small.sync();
     }
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn excluding_without_a_host_deletes_no_pack_and_says_so() {
+    let directory = Directory::with_files(&[]);
+    directory.shell("mkdir videos && head -c 100000 /dev/urandom > videos/1 && hub record");
+    let report = directory.run(&["exclude", "videos"]);
+    assert_contains(&report, "because the folder has no host");
+    directory.shell("hub include videos && test -s videos/1");
+}

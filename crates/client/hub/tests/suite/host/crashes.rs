@@ -249,6 +249,30 @@ fn a_killed_exclusion_or_inclusion_records_nothing_and_can_be_repeated() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_killed_exclusion_that_deletes_packs_loses_nothing_and_can_be_repeated() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    for path in ["videos/1", "videos/2", "stays"] {
+        alice.write(path, noise(path, 100_000));
+        alice.sync();
+    }
+    let version = alice.sync();
+    let bob = host.join("bob", &alice);
+    kill_repeatedly(50, |round, kill_at| {
+        let trace = trace(&bob, &["exclude", "videos"], kill_at);
+        if round % 2 == 0 {
+            bob.run(&["exclude", "videos"]);
+            assert_eq!(packs(&bob.home).len(), 1);
+        }
+        assert_eq!(bob.sync(), version);
+        bob.run(&["include", "videos"]);
+        bob.assert_tree(&alice.tree());
+        trace
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_sync_that_ends_an_exclusion_shares_no_file_under_its_name() {
     let host = Host::start(&[]);
     let alice = host.init("alice");

@@ -183,8 +183,8 @@ async fn the_selection_changes_beside_watch() {
     let alice = founder(&host);
     let bob = host.join("bob", &alice);
     let _watcher = bob.watch();
-    let known = packs(&bob.home).len();
     bob.run(&["exclude", "videos"]);
+    let known = packs(&bob.home).len();
     alice.write("videos/sequel", noise("sequel", FILM_BYTES));
     alice.shell("hub sync; printf second > notes; hub sync");
     eventually!(bob.read("notes").as_deref() == Some("second"));
@@ -246,8 +246,110 @@ fn the_reported_encrypted_copy_omits_the_parts_of_a_pack_that_were_never_downloa
         hub sync",
     );
     let bob = join_without_videos(&host, &alice);
-    let size = bob.run(&["exclude", "work"])["encryptedCopyBytes"].as_u64();
+    let size = bob.run(&["exclude", "videos"])["encryptedCopyBytes"].as_u64();
     assert!((200_000..4_000_000).contains(&size.unwrap()), "{size:?}");
+}
+
+/// Excludes `videos`, and returns the reasons why packs stay.
+fn exclude_videos(device: &Device) -> Vec<String> {
+    let report = device.run(&["exclude", "videos"]);
+    let kept = report["keptBytes"].as_object().unwrap();
+    kept.keys().cloned().collect()
+}
+
+#[test]
+#[ignore = "slow"]
+fn excluding_deletes_only_the_downloaded_packs_of_current_excluded_files() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    alice.write("videos/shared", noise("shared", 100_000));
+    alice.write("stays", noise("stays", 100_000));
+    alice.sync();
+    alice.write("videos/edited", noise("edited", FILM_BYTES));
+    alice.sync();
+    let bob = host.join("bob", &alice);
+    alice.shell("head -c 100000 /dev/urandom >> videos/edited; hub sync");
+    bob.write("videos/own", noise("own", FILM_BYTES));
+    bob.sync();
+    alice.sync();
+
+    let before = packs(&bob.home).len();
+    assert_eq!(exclude_videos(&bob), ["otherContents", "writtenHere"]);
+    let report = bob.shell("hub exclude videos");
+    assert!(
+        report.contains("because this working directory recorded"),
+        "{report}"
+    );
+    assert_eq!(bob.run(&["sync"])["synced"], true);
+    // The packs of `videos/film` and of the appended bytes are gone.
+    assert_eq!(packs(&bob.home).len(), before - 2);
+
+    bob.run(&["include", "videos"]);
+    bob.assert_tree(&alice.tree());
+    assert_eq!(packs(&bob.home).len(), before);
+}
+
+#[test]
+#[ignore = "slow"]
+fn excluding_deletes_a_pack_only_without_a_mirror_and_if_every_host_confirms_it_now() {
+    let host = Host::start(&[]);
+    let mut second = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("videos/long/1", noise("long", 900_000));
+    alice.write("videos/short", noise("short", 100_000));
+    let bob = Device::new(host.path("bob"));
+    bob.run(&["clone", &alice.invite(), "--exclude", "videos/long"]);
+
+    // Bob has only a part of the pack, so this host answers but lacks it.
+    bob.member(&["host", "use", &second.url()]);
+    assert_eq!(exclude_videos(&bob), ["unconfirmed"]);
+
+    let drive = host.path("drive").display().to_string();
+    bob.run(&["sync", "--repair", "--mirror", &drive]);
+    assert_eq!(exclude_videos(&bob), ["mirror"]);
+
+    bob.shell(&format!("hub member mirror remove {drive}"));
+    second.stop();
+    assert_eq!(exclude_videos(&bob), ["unconfirmed"]);
+
+    second.start_again();
+    let freed = bob.run(&["exclude", "videos"])["freedBytes"].as_u64();
+    assert!(freed.unwrap() > 100_000);
+    assert!(packs(&bob.home).is_empty());
+}
+
+#[test]
+#[ignore = "slow"]
+fn excluding_keeps_the_packs_of_another_working_directory() {
+    let host = Host::start(&[]);
+    let alice = founder(&host);
+    let report = alice.shell(&format!(
+        "hub clone {} ../other; hub -C ../other exclude videos",
+        alice.space()
+    ));
+    assert!(report.contains("another working directory"), "{report}");
+    assert_eq!(packs(&alice.home).len(), 1);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn excluding_makes_room_for_the_rest_of_a_clone_as_root() {
+    let host = Host::start(&[]);
+    let disk = SmallDisk::mount(host.path("disk"), 16);
+    let alice = host.init("alice");
+    alice.shell(
+        "mkdir videos; for path in videos/{1..6}; do head -c 1200000 /dev/urandom > $path; done
+        hub record; head -c 3000000 /dev/urandom > book",
+    );
+    let inside = Device::new(disk.folder().to_owned());
+    let bob = Device::new(disk.outside_path());
+    let command = |arguments: &[&str]| disk.in_namespace(&inside.command(arguments));
+    let error = failure(&mut command(&["clone", &alice.invite()]));
+    assert!(error.contains("not enough disk space"), "{error}");
+
+    output(&mut command(&["exclude", "videos"]));
+    output(&mut command(&["sync"]));
+    assert_eq!(bob.shell("ls"), "book\n");
 }
 
 /// Runs the guide's steps under "Free the room of excluded directories".

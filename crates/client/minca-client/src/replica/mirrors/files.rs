@@ -207,13 +207,23 @@ impl FileIndex {
         if ids.is_empty() {
             return Ok(ids);
         }
-        for id in &ids {
+        self.remove(writer, store, &ids)?;
+        self.unreferenced.clear();
+        Ok(ids)
+    }
+
+    /// Deletes this writer's copies of `ids`, which then do not count as lost.
+    pub(super) fn remove(
+        &mut self,
+        writer: &str,
+        store: &LocalStore,
+        ids: &[FileId],
+    ) -> Result<(), StorageError> {
+        for id in ids {
             self.verified.remove(id);
             self.listed.remove(id);
         }
-        self.mirror.remove(writer, store.checked(&ids[..])?)?;
-        self.unreferenced.clear();
-        Ok(ids)
+        self.mirror.remove(writer, store.checked(ids)?)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod cards;
 mod earlier_copy;
+mod eviction;
 mod files;
 mod import;
 mod losses;
