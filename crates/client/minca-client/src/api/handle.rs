@@ -464,7 +464,8 @@ impl SpaceHandle {
     ///
     /// This takes the path that [`ReduceOptions`](crate::ReduceOptions) describes. `force`
     /// overrides the obstacles, and drops the space even if no host confirms the removal. The
-    /// space's lost edits are deleted with it.
+    /// space's lost edits are deleted with it. A repeated call succeeds, also after the future of
+    /// an earlier one was dropped.
     ///
     /// # Errors
     /// [`ClientError::Obstructed`] or [`ClientError::DepartureUnconfirmed`]. The space is kept.

@@ -114,6 +114,7 @@ async fn a_handle_of_a_space_that_was_left_refuses_writes() {
     ));
     other.create("app.note", "kept".into()).unwrap();
     notes.leave(true).await.unwrap();
+    assert!(notes.leave(false).await.unwrap().written.is_empty());
     let written = other.create("app.note", "late".into());
     assert!(matches!(
         written,

@@ -86,7 +86,10 @@ impl Reductions {
 
     /// See [`SpaceHandle::leave`](crate::SpaceHandle::leave).
     pub(crate) async fn leave(&self, space: ContentId, force: bool) -> Result<Reduced> {
-        self.spaces.user_space(space)?;
+        // An earlier call may have dropped the space, and may have yet to tell the hosts.
+        if self.spaces.entry(space)?.is_some() {
+            self.spaces.user_space(space)?;
+        }
         let options = ReduceOptions {
             force,
             ..ReduceOptions::default()
