@@ -39,12 +39,7 @@ impl fmt::Display for RecordReport {
             0 => writeln!(f, "No files changed. At version {version}.")?,
             changes => writeln!(f, "Recorded {} as {version}:", plural(changes, "change"))?,
         }
-        for change in self.changes.iter().take(MAX_LISTED) {
-            writeln!(f, "  {change}")?;
-        }
-        if let more @ 1.. = self.changes.len().saturating_sub(MAX_LISTED) {
-            writeln!(f, "  and {more} more")?;
-        }
+        list_changes(f, &self.changes)?;
         write!(f, "{}", self.problems)?;
         for note in &self.notes {
             writeln!(f, "{note}")?;
@@ -54,6 +49,16 @@ impl fmt::Display for RecordReport {
             None => Ok(()),
         }
     }
+}
+
+fn list_changes(f: &mut fmt::Formatter<'_>, changes: &[Change]) -> fmt::Result {
+    for change in changes.iter().take(MAX_LISTED) {
+        writeln!(f, "  {change}")?;
+    }
+    if let more @ 1.. = changes.len().saturating_sub(MAX_LISTED) {
+        writeln!(f, "  and {more} more")?;
+    }
+    Ok(())
 }
 
 pub(super) fn record(
@@ -139,6 +144,8 @@ pub(super) struct CheckoutReport {
     version: String,
     pinned: bool,
     updated: usize,
+    /// The unrecorded changes by which the files still differ from the version.
+    unrecorded: Vec<Change>,
     #[serde(flatten)]
     pub(super) problems: ProblemReport,
 }
@@ -154,6 +161,30 @@ impl fmt::Display for CheckoutReport {
         };
         writeln!(f, "{outcome} {version}: updated {files}.")?;
         write!(f, "{}", self.problems)?;
+
+        if !self.unrecorded.is_empty() {
+            let changes = plural(self.unrecorded.len(), "unrecorded change");
+            let sync = if self.pinned {
+                ""
+            } else {
+                ", which the next sync shares"
+            };
+            writeln!(f, "Kept {changes}{sync}:")?;
+            list_changes(f, &self.unrecorded)?;
+        }
+        let has =
+            |kinds: &[&str]| (self.unrecorded.iter()).any(|change| kinds.contains(&change.kind()));
+        // A restore records, which is not possible while the files are pinned.
+        if has(&["deleted"]) && !self.pinned {
+            writeln!(f, "`hub restore PATH` brings back a deleted path.")?;
+        }
+        if has(&["deleted", "modified", "moved"]) {
+            writeln!(
+                f,
+                "Repeat the command with `--force` to discard all changes of tracked files."
+            )?;
+        }
+
         if self.pinned {
             writeln!(
                 f,
@@ -184,8 +215,10 @@ pub(super) async fn checkout(
     repository.finish_adoption()?;
     let write = |repository: &mut Repository| repository.checkout(version.clone(), local_changes);
     let updated = download_and_write(repository, &wanted, local_changes, write).await?;
+    let unrecorded = repository.worktree().scan(repository.index())?.changes();
     Ok(CheckoutReport {
         updated,
+        unrecorded: unrecorded.into_iter().map(Change::from).collect(),
         problems: ProblemReport::for_folder(repository),
         version: repository.index().base().id().to_string(),
         pinned: repository.index().is_pinned(),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -20,6 +20,9 @@ use crate::worktree::read_regular;
 #[derive(Serialize)]
 pub(super) struct Diff {
     files: Vec<FileDiff>,
+    /// Whether the text goes to a terminal, which would not show a line's final CR.
+    #[serde(skip)]
+    is_for_terminal: bool,
 }
 
 #[derive(Serialize)]
@@ -50,17 +53,15 @@ impl fmt::Display for Diff {
                 .hunks
                 .as_deref()
                 .unwrap_or("The contents differ, and are binary or too large to compare.");
-            for line in hunks.lines() {
+            for line in hunks.split_terminator('\n') {
+                let (text, end) = match line.strip_suffix('\r') {
+                    Some(text) if !self.is_for_terminal => (text, "\r"),
+                    _ => (line, ""),
+                };
                 // Escape control characters, because another member may have written this text to
                 // manipulate the terminal.
-                writeln!(
-                    f,
-                    "{}",
-                    line.split('\t')
-                        .map(escape_control)
-                        .collect::<Vec<_>>()
-                        .join("\t")
-                )?;
+                let columns: Vec<String> = text.split('\t').map(escape_control).collect();
+                writeln!(f, "{}{end}", columns.join("\t"))?;
             }
         }
         Ok(())
@@ -185,7 +186,10 @@ pub(super) async fn diff(
         }
     }
 
-    Ok(Diff { files })
+    Ok(Diff {
+        files,
+        is_for_terminal: io::stdout().is_terminal(),
+    })
 }
 
 fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>> {
@@ -239,5 +243,27 @@ fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u
         read => read
             .map(Some)
             .with_context(|| format!("cannot read {path:?}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_final_carriage_return_is_escaped_only_on_a_terminal() {
+        for (is_for_terminal, expected) in [(true, "-a\\rb\\r\n"), (false, "-a\\rb\r\n")] {
+            let files = vec![FileDiff {
+                from: Some("f".to_owned()),
+                to: None,
+                hunks: unified_hunks(b"a\rb\r\n", b""),
+            }];
+            let text = Diff {
+                files,
+                is_for_terminal,
+            }
+            .to_string();
+            assert!(text.ends_with(expected), "{text:?}");
+        }
     }
 }

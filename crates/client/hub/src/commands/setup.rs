@@ -21,7 +21,7 @@ use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{
     Adoption, ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport,
-    ProblemReport, Repository,
+    ProblemReport, Repository, describe_unread_rules, list_files, unread_ignore_files,
 };
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
@@ -125,6 +125,8 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
         args.name.as_deref().unwrap_or(&default_name),
     )?;
     repository.save_caches()?;
+    // The first recording reports a directory that cannot be scanned.
+    warn_of_existing_files(&repository).ok();
 
     repository = use_mirror(repository, mirror)
         .await
@@ -309,6 +311,38 @@ async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<Conten
     Ok(first
         .map(|folder| ContentId::parse(&folder.space))
         .transpose()?)
+}
+
+/// Names the ignore rules that the first recording will not obey, and the paths that it will skip.
+fn warn_of_existing_files(repository: &Repository) -> Result<()> {
+    let scan = repository.worktree().scan(repository.index())?;
+    let changes = scan.changes();
+    let mut unread = unread_ignore_files(&changes);
+
+    // git also applies the rules above this directory, up to the top of its repository.
+    let root = repository.location().root();
+    if let Some(top) = root.ancestors().position(|at| at.join(".git").exists()) {
+        let above = root.ancestors().take(top + 1).skip(1);
+        let files = above.map(|at| at.join(".gitignore"));
+        unread.extend(
+            files
+                .filter(|file| file.is_file())
+                .map(|file| file.display().to_string()),
+        );
+    }
+
+    let console = repository.console();
+    if let Some(warning) = describe_unread_rules(&unread) {
+        console.warn(format!("{warning}. Do that before the first `hub sync`"));
+    }
+    let skipped = scan.skipped().iter();
+    let skipped: Vec<String> = skipped
+        .map(|skipped| format!("{} ({})", skipped.path, skipped.reason))
+        .collect();
+    if !skipped.is_empty() {
+        console.warn(format!("hub will skip {}", list_files(&skipped)));
+    }
+    Ok(())
 }
 
 fn warn_if_nested(location: &Location, console: &Console) {

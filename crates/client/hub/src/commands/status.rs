@@ -33,6 +33,8 @@ pub(super) struct Status {
     behind: bool,
     pinned: bool,
     has_host: bool,
+    /// Whether `hub watch` runs in this working directory.
+    watching: bool,
     mirrors: Vec<MirrorReport>,
     changes: Vec<Change>,
     unsynced: usize,
@@ -134,6 +136,15 @@ impl Display for Status {
                 f,
                 "{} not on the host yet: run `hub sync`.",
                 plural(self.unsynced, "record")
+            )?;
+        }
+
+        if self.watching {
+            writeln!(f, "`hub watch` is running.")?;
+        } else {
+            writeln!(
+                f,
+                "`hub watch` is not running, so changes wait for `hub sync`."
             )?;
         }
 
@@ -292,6 +303,7 @@ pub(super) async fn status(
         behind: summary.head != *index.base(),
         pinned: index.is_pinned(),
         has_host: summary.has_host,
+        watching: Lock::is_watching(&location),
         mirrors,
         changes: scan.changes().into_iter().map(Change::from).collect(),
         unsynced: summary.unsynced,

@@ -18,7 +18,9 @@ use serde::Serialize;
 use super::arguments::{ArgumentError, is_within};
 use super::disk::DiskSpace;
 use super::exclusions::Exclusions;
-use super::files::{describe_ignored_deletions, list_files, outermost};
+use super::files::{
+    describe_ignored_deletions, describe_unread_rules, list_files, outermost, unread_ignore_files,
+};
 use super::labels::add_checkpoint;
 use super::open::Repository;
 use super::set_aside::{keep_displaced_files, keep_omitted_files};
@@ -390,6 +392,12 @@ impl Repository {
                     path_word(first)
                 ));
             }
+        }
+
+        if let Some(warning) = describe_unread_rules(&unread_ignore_files(&changes)) {
+            self.login.console.warn(format!(
+                "{warning}. `hub rm --cached PATH` stops syncing a path that is already recorded"
+            ));
         }
 
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;

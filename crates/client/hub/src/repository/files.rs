@@ -9,7 +9,7 @@ use units::describe_size;
 
 use crate::space::Store;
 use crate::text::{list_some, path_word};
-use crate::worktree::split;
+use crate::worktree::{Change, ChangeKind, IGNORE_FILE, split};
 
 /// The maximum number of files that a message names. `hub status --all` lists all files.
 const MAX_NAMED_FILES: usize = 20;
@@ -92,6 +92,29 @@ pub(crate) fn describe_ignored_deletions(paths: &[String]) -> Option<String> {
          on every device, and `hub restore {word}` brings it back{several}. A rule in .hubignore affects every device",
         list_files(&roots)
     ))
+}
+
+/// Returns the new files among `changes` whose ignore rules hub does not read.
+pub(crate) fn unread_ignore_files(changes: &[Change]) -> Vec<String> {
+    let unread = changes.iter().filter(|change| {
+        let (directory, name) = split(&change.path);
+        change.kind == ChangeKind::Added
+            && !change.is_directory
+            && (name == ".gitignore" || (name == IGNORE_FILE && !directory.is_empty()))
+    });
+    unread.map(|change| change.path.clone()).collect()
+}
+
+/// Warns that the rules in `files` have no effect, if there are any such files.
+pub(crate) fn describe_unread_rules(files: &[String]) -> Option<String> {
+    (!files.is_empty()).then(|| {
+        format!(
+            "hub does not read the ignore rules in {}, so every member gets the files that they match. \
+             To keep files on this device and without a backup, list them in {IGNORE_FILE} in the top \
+             directory. `cat .gitignore >> {IGNORE_FILE}` copies git's rules",
+            list_files(files)
+        )
+    })
 }
 
 /// Returns the content hashes of the files in `tree`, except deleted files.

@@ -6,6 +6,7 @@
 //! would first need `queue`. The waiting process also truncates `queue`, so that a file system
 //! event wakes the holder.
 
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
@@ -55,6 +56,25 @@ impl Lock {
     /// Returns whether a hub command holds the lock of the working directory at `location`.
     pub(crate) fn is_held(location: &Location) -> bool {
         matches!(Lock::try_acquire(&location.state_path("lock")), Ok(None))
+    }
+
+    /// Takes the lock that only one `hub watch` can hold. Returns `None` if another one runs.
+    pub(crate) async fn for_watch(location: &Location) -> Result<Option<Lock>> {
+        loop {
+            let lock = Lock::try_acquire(&location.state_path("watch"))?;
+            if lock.is_some() || Lock::is_watching(location) {
+                return Ok(lock);
+            }
+            // Another command is testing the lock.
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether `hub watch` runs in the working directory. The test takes a shared lock, so
+    /// that another test does not mistake it for `hub watch`.
+    pub(crate) fn is_watching(location: &Location) -> bool {
+        let file = File::open(location.state_path("watch"));
+        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
     }
 
     /// Returns once another process is waiting in [`acquire`](Lock::acquire).

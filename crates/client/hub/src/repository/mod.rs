@@ -59,7 +59,8 @@ pub(crate) use disk::DiskSpace;
 pub(crate) use edits::{Edit, apply_edit};
 pub(crate) use exclusions::Exclusions;
 pub(crate) use files::{
-    UnsentFile, contents_of, describe_ignored_deletions, files_where, list_files,
+    UnsentFile, contents_of, describe_ignored_deletions, describe_unread_rules, files_where,
+    list_files, unread_ignore_files,
 };
 pub(crate) use labels::{
     add_checkpoint, label_names, list_refs, publish_label, resolve_version, set_ref,

@@ -58,7 +58,8 @@ const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Syncs until SIGINT or SIGTERM. Unrecorded edits are then synced, unless a second signal arrives.
 pub(crate) async fn watch(login: &Login) -> Result<()> {
-    let _only_watcher = Lock::try_acquire(&login.location().state_path("watch"))?
+    let _only_watcher = Lock::for_watch(login.location())
+        .await?
         .context("`hub watch` is already running in this directory")?;
     crate::fs::remove(&login.location().state_path(PROBLEMS_FILE))?;
     let mut interrupt = signal(SignalKind::interrupt())?;

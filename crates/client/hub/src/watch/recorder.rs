@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use minca_record::version::Version;
+use units::plural;
 
 use super::backoff::Backoff;
 use super::deletion_guard::{DeletionGuard, Deletions};
@@ -12,7 +13,7 @@ use super::pacer::{Decisions, Pacer};
 use super::reporter::{Reporter, Task};
 use crate::repository::{Login, RecordOptions, Repository, UnstablePathError};
 use crate::space::SpaceError;
-use crate::worktree::SkipReason;
+use crate::worktree::{SkipReason, SkippedPath};
 
 /// The longest time for which a checkout waits for local changes to be recorded.
 const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
@@ -217,6 +218,7 @@ impl Recorder {
         problems.extend(self.deletion_guard.problem());
         problems.extend(recording.describe_excluded_files());
         problems.extend(lasting);
+        problems.extend(describe_unsyncable(&recording.skipped));
         reporter.set_problems(Task::Record, problems);
 
         if !recording.records.is_empty() {
@@ -238,4 +240,20 @@ impl Recorder {
         }
         Ok(())
     }
+}
+
+/// Counts the `skipped` paths that have no warning of their own, such as symlinks.
+fn describe_unsyncable(skipped: &[SkippedPath]) -> Option<String> {
+    use SkipReason::{InUse, NotUtf8, SpecialFile, Symlink, Unusable};
+    let mut unsyncable = skipped.iter().filter(|skipped| {
+        matches!(
+            skipped.reason,
+            Symlink | SpecialFile | NotUtf8 | Unusable(_) | InUse
+        )
+    });
+    let SkippedPath { path, reason } = unsyncable.next()?;
+    let paths = plural(1 + unsyncable.count(), "path");
+    Some(format!(
+        "skipped {paths}, such as {path:?} ({reason}): see `hub status`"
+    ))
 }

@@ -34,8 +34,7 @@ pub(super) enum Task {
 /// such a process.
 pub(crate) fn watch_problems(location: &Location) -> Vec<String> {
     let text = std::fs::read_to_string(location.state_path(PROBLEMS_FILE)).unwrap_or_default();
-    let is_running = || matches!(Lock::try_acquire(&location.state_path("watch")), Ok(None));
-    if text.is_empty() || !is_running() {
+    if text.is_empty() || !Lock::is_watching(location) {
         return Vec::new();
     }
     text.lines().map(str::to_owned).collect()

@@ -13,6 +13,7 @@ mod ignore_rules;
 mod labels;
 mod merges;
 mod moves;
+mod omissions;
 mod ownership;
 mod removals;
 mod siblings;

@@ -257,3 +257,18 @@ async fn watch_warns_of_many_siblings_that_are_plain_files_as_after_a_prune() {
     let log = directory.root.with_extension("log");
     eventually!(fs::read_to_string(&log).unwrap().contains("notes.db (11)"));
 }
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn watch_counts_skipped_paths_and_status_says_whether_it_runs() {
+    let directory = Directory::with_files(&["note"]);
+    directory.shell("ln -s note one; ln -s note two");
+    let watcher = Watcher::start(&directory).await;
+    eventually_eq!(watcher.count("problem"), 1);
+    assert_contains(&directory.shell("cat ../first.log"), "skipped 2 paths");
+    assert_eq!(directory.status()["watching"], true);
+    assert_contains(&directory.error(&["watch"]), "already running");
+
+    drop(watcher);
+    assert_contains(&directory.run(&["status"]), "`hub watch` is not running");
+}

@@ -1,0 +1,40 @@
+//! A command that leaves something out says so.
+
+use super::fixture::{Directory, assert_contains, quoted_command};
+
+#[test]
+fn init_names_the_ignore_rules_that_it_does_not_read_and_the_paths_that_it_skips() {
+    let directory = Directory::new();
+    directory.shell("echo .env > .gitignore; touch .env; ln -s .env link; mkdir -p .git a/b");
+    let warning = directory.shell("hub init 2>&1");
+    assert_contains(&warning, "does not read the ignore rules in .gitignore,");
+    assert_contains(&warning, "will skip link (symlinks");
+    directory.shell(quoted_command(&warning, "cat .gitignore"));
+    directory.record();
+    assert_eq!(directory.run(&["ls"]), ".gitignore\n.hubignore\na/\na/b/\n");
+
+    let warning = directory.shell("touch a/.hubignore; hub record 2>&1");
+    assert_contains(&warning, "ignore rules in a/.hubignore,");
+    assert!(!directory.shell("hub record 2>&1").contains("ignore rules"));
+    assert_contains(&directory.shell("hub init a/b 2>&1"), "first/.gitignore,");
+}
+
+#[test]
+fn a_checkout_names_the_unrecorded_changes_that_remain() {
+    let directory = Directory::with_files(&["src/main.c", "readme"]);
+    let report = directory.shell("hub commit -m good; rm -r src; hub checkout good");
+    for part in ["deleted  src\n", "`hub restore PATH`", "`--force`"] {
+        assert_contains(&report, part);
+    }
+    let report = directory.run(&["checkout", "good", "--force"]);
+    assert!(!report.contains("unrecorded"), "{report}");
+}
+
+#[test]
+fn a_diff_keeps_line_ends() {
+    let directory = Directory::with_files(&[]);
+    directory.write("text", "a\r\nb\r\n");
+    directory.record();
+    directory.write("text", "a\r\nb\n");
+    assert_contains(&directory.run(&["diff"]), " a\r\n-b\r\n+b\n");
+}
