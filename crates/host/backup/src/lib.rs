@@ -22,10 +22,12 @@ mod archive;
 mod delete;
 mod error;
 mod files;
+mod fingerprints;
 mod history;
 mod host_bucket;
 mod keys;
 mod metadata;
+mod name_check;
 mod progress;
 mod records;
 mod restore;
@@ -40,6 +42,7 @@ pub use archive::{
 pub use delete::delete_space;
 pub use error::BackupError;
 pub use files::{FILE_PART_BYTES, ListedFile, delete_dropped_files};
+pub use fingerprints::{SCRUBS_PER_FULL_SCRUB, is_full_scrub};
 pub use history::{
     HISTORY_PAGE_BYTES, HistoryError, HistoryStep, load_history, load_stored_history,
 };
@@ -52,6 +55,7 @@ pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{
     ListedMetadata, MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer,
 };
+pub use name_check::{are_names_checked, check_names};
 pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
     Backup, FailedRecord, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records,

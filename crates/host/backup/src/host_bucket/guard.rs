@@ -21,6 +21,7 @@ use super::owner::OwnerRecord;
 use super::small_objects::CONFIRMATION_TIME;
 use super::{HostBucket, ReadOutcome};
 use crate::error::{BackupError, BucketError};
+use crate::name_check::doubt_names;
 
 /// The name of the host property in which the database keeps its copy of the owner record, as JSON.
 const OWNER_PROPERTY: &str = "bucket-owner";
@@ -208,6 +209,7 @@ impl BucketGuard {
     /// # Errors
     /// The store or the bucket failed. Repeating the call is safe.
     pub async fn take_over(&self) -> Result<bool, BackupError> {
+        doubt_names(&self.store).await?;
         let snapshot = self.read().await?;
         let Some(previous) = snapshot.record() else {
             return Ok(false);
@@ -328,6 +330,7 @@ impl BucketGuard {
     /// Requests a scrub of all spaces and logs a warning, because the bucket has lost something
     /// that the host wrote.
     async fn report_outdated(&self) -> Result<(), BackupError> {
+        doubt_names(&self.store).await?;
         self.store.request_scrub().await?;
         self.checkpoint.store(0, Ordering::Relaxed);
         self.store
@@ -483,6 +486,11 @@ impl BucketGuard {
             .map_or(0, |record| record.installation.revision);
         record.installation.revision = revision.max(snapshot.database_revision())
             + u64::from(snapshot.record() != Some(&record));
+        if (snapshot.in_database.as_ref())
+            .is_some_and(|saved| saved.installation.bucket != record.installation.bucket)
+        {
+            doubt_names(&self.store).await?;
+        }
         if snapshot.in_database.as_ref() != Some(&record) {
             self.write_database(&record).await?;
         }

@@ -150,16 +150,16 @@ impl Kind for LedgerEntries {
             return Ok(Outcome::WrongInDatabase);
         }
         let listed = list_ledger(records.bucket, id).await?;
-        if mode == RecordMode::Restore {
-            // A restore has not read the entries that look intact. One of them may be what is
-            // wrong, and the balance must not be recomputed from it.
-            let mut pass = RecordPass::default();
-            Box::pin(pass.compare::<Self>(records, &listed, Selection::All, mode)).await?;
-            pass.ensure_none_failed()?;
-            if pass.total(|counts| counts.damaged) > 0 {
-                return Ok(Outcome::Damaged);
-            }
+
+        // The pass may have skipped the entries that look intact. One of them may be what is wrong,
+        // and the balance must not be recomputed from it.
+        let mut pass = RecordPass::default();
+        Box::pin(pass.compare::<Self>(records, &listed, Selection::All, mode)).await?;
+        pass.ensure_none_failed()?;
+        if pass.total(|counts| counts.damaged) > 0 {
+            return Ok(Outcome::Damaged);
         }
+
         // Do not recompute the balance if the bucket has more entries than the database. The stored
         // balance may correctly include an entry that could not be restored.
         if listed.len() > store.ledger_entries(id).await?.len() {
@@ -192,12 +192,17 @@ async fn is_balance_right(store: &Store, id: &SubscriptionId) -> Result<bool, St
     Ok(state == LedgerState::fold(entries) || store.ledger_entries(id).await?.len() != count)
 }
 
+/// Returns the bucket folder of one ledger's entries.
+pub(super) fn ledger_folder(id: &SubscriptionId) -> String {
+    format!("{LEDGER}/{}", escape(&id.to_string()))
+}
+
 /// Lists the record ids of one ledger's entries in the bucket.
 pub(super) async fn list_ledger(
     bucket: &HostBucket,
     id: &SubscriptionId,
 ) -> Result<Vec<String>, BucketError> {
-    let folder = format!("{LEDGER}/{}", escape(&id.to_string()));
+    let folder = ledger_folder(id);
     let list = || {
         let names = bucket
             .objects()

@@ -51,6 +51,7 @@ mod deferred;
 mod history;
 mod kind;
 mod ledger;
+mod ledger_scrub;
 mod pass;
 mod recipient_document;
 mod recipients;

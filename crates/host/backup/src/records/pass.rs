@@ -10,6 +10,7 @@ use super::comparison::{Comparison, RecordError, read_rows};
 use super::deferred::FailedRecord;
 use super::history::{self, Backup, History, IdStream};
 use super::kind::{Kind, Outcome, Row};
+use super::ledger_scrub::LedgerListing;
 use super::subscriptions::Subscriptions;
 use super::{RecordMode, Records};
 use crate::error::{BackupError, BucketError};
@@ -72,6 +73,12 @@ pub struct RecordPass {
     rows: u64,
     #[serde(skip)]
     listing: Option<IdStream>,
+    /// The number of the scheduled scrub that this pass makes. Any other pass reads every backup.
+    #[serde(default)]
+    schedule: Option<u64>,
+    /// The listing of the ledger with which the previous page ended.
+    #[serde(skip)]
+    pub(super) open_ledger: Option<LedgerListing>,
     counts: [RecordCounts; RecordKind::ALL.len()],
     /// A possibly transient error that occurred while a record was being checked.
     #[serde(skip)]
@@ -99,6 +106,20 @@ impl RecordPass {
             pass.failed_records.clear();
         }
         Ok(pass)
+    }
+
+    /// Creates the pass of the scheduled scrub with the given number, for [`RecordMode::Repair`].
+    /// It reads a ledger's unchanged backups only if [`is_full_scrub`](crate::is_full_scrub) holds.
+    pub fn scheduled(number: u64) -> RecordPass {
+        RecordPass {
+            schedule: Some(number),
+            ..RecordPass::default()
+        }
+    }
+
+    /// Returns the number that was given to [`RecordPass::scheduled`], if any.
+    pub fn schedule(&self) -> Option<u64> {
+        self.schedule
     }
 
     /// Creates a pass for a host that is not serving, and that may therefore use all of the
@@ -199,7 +220,11 @@ impl RecordPass {
             Box::pin(self.merge_ledgers(records, &ledgers)).await?;
         }
         with_kind!(kind, K => {
-            Box::pin(self.compare::<K>(records, &ids, selection, mode)).await?;
+            if mode == RecordMode::Repair && kind == RecordKind::LedgerEntry && !is_listing {
+                Box::pin(self.scrub_ledger_entries(records, &ids)).await?;
+            } else {
+                Box::pin(self.compare::<K>(records, &ids, selection, mode)).await?;
+            }
             if !is_listing {
                 Box::pin(self.check_derived::<K>(records, &ids, mode)).await?;
                 self.rows += ids.len() as u64;

@@ -6,6 +6,7 @@ use store::{BACKSTOP_PROGRESS, Milestone, RecordKind, Store};
 
 use crate::error::BackupError;
 use crate::host_bucket::{FailedObjects, HostBucket};
+use crate::name_check::doubt_names;
 use crate::progress::RestoreProgress;
 use crate::records::{LedgerScope, RecordRecovery, Records};
 
@@ -79,6 +80,7 @@ pub(super) async fn merge_records(
         policy,
         now,
     } = *records;
+    doubt_names(store).await?;
     // The empty cursor restarts a backstop that was in progress, or that the rollback has revived.
     store.set_host_property(BACKSTOP_PROGRESS, Some("")).await?;
     if policy.free_tier.is_some() {

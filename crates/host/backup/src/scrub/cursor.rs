@@ -64,6 +64,11 @@ impl ScrubCursor {
         self.checked
     }
 
+    /// Whether this pass reads only the objects that have changed since the last scrub.
+    pub fn is_incremental(&self) -> bool {
+        self.checked.unchanged_data
+    }
+
     /// Whether this pass has found nothing so far.
     pub fn is_clean(&self) -> bool {
         self.current.is_empty()
@@ -91,7 +96,12 @@ impl ScrubCursor {
         // End the pass early before a rebuild or a restore, because the rows are about to change.
         let is_interrupted = repair.needs_rebuild || repair.needs_restore;
         self.is_attempted |= repair.is_attempted || is_interrupted;
+        // Only a full pass shows the extent of any damage, or that no version references a file.
+        let needs_full_pass = !self.is_clean() || !report.orphaned_files.is_empty();
         match report.next {
+            _ if self.is_incremental() && needs_full_pass => {
+                self.restart(CompletedChecks::default());
+            }
             Some(next) if !is_interrupted => self.position = next,
             _ if self.is_attempted && !self.is_last_pass() => {
                 let passes = self.passes + 1;
@@ -126,7 +136,7 @@ impl ScrubCursor {
                 .ok()
                 .filter(|_| !result.found.is_empty()),
             is_damaged: !result.remaining.is_empty(),
-            needs_copies: self.needs_copies,
+            needs_copies: self.needs_copies || self.checked.unchanged_data,
         }
     }
 }

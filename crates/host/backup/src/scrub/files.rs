@@ -54,19 +54,25 @@ impl Scrubber<'_> {
         let after = after
             .map(FileId::from_bytes)
             .map_or(Bound::Unbounded, Bound::Excluded);
-        let page = self
-            .store
-            .kept_files(self.space, after, BATCH_FILES)
-            .await?;
+        // An incremental pass skips most files, so it looks further ahead.
+        let limit = self.changes.as_ref().map_or(BATCH_FILES, |_| PAGE_SIZE);
+        let mut page = self.store.kept_files(self.space, after, limit).await?;
+        let position = |file: &StoredFile| ScrubPosition::Files(Some(*file.file_ref.id.as_bytes()));
+        let mut next = page.last().map(|kept| position(&kept.file));
+        if let Some(changes) = &self.changes {
+            page.retain(|kept| {
+                kept.is_lost || changes.has_file(self.bucket, self.space, &kept.file)
+            });
+            self.pace(0).await;
+        }
+
         let files: Vec<_> = page.iter().map(|kept| kept.file).collect();
         let faults = self.verify_batch(&mut &files[..]).await?;
-
-        let mut next = None;
         for (kept, (file, fault)) in page.into_iter().zip(faults) {
             if let Some(fault) = self.report_failure(fault)? {
                 self.report_file(kept, fault).await?;
             }
-            next = Some(ScrubPosition::Files(Some(*file.file_ref.id.as_bytes())));
+            next = Some(position(&file));
         }
         Ok(next)
     }

@@ -5,8 +5,12 @@
 //! in order. Concurrent writes are allowed: a step that finds something is repeated, and only what
 //! both attempts found is reported.
 //!
+//! A *full* pass reads everything. An *incremental* pass reads only the objects that `survey` has
+//! found to be new, replaced or missing. If it finds anything, a full pass follows.
+//!
 //! Only `repair` writes anything. `cursor` decides when a scrub needs another pass.
 
+mod changes;
 mod checker;
 mod cursor;
 mod files;
@@ -32,6 +36,7 @@ use tokio::time::{Duration, Instant};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{HostBucket, ReadAttempts, failed_object};
 use crate::keys::WriterId;
+use changes::Changes;
 use checker::VersionChecker;
 
 pub use cursor::{ScrubCursor, ScrubResult};
@@ -133,6 +138,8 @@ pub struct Scrubber<'a> {
     /// Validates versions. It is loaded on first use, because loading replays the access history.
     checker: Option<Arc<VersionChecker>>,
     checked: CompletedChecks,
+    /// What the pass reads, if it is incremental.
+    changes: Option<Changes>,
     /// The findings of the current step.
     report: ScrubReport,
 }
@@ -156,12 +163,12 @@ impl<'a> Scrubber<'a> {
             cost: AtomicU64::new(0),
             checker: None,
             checked: CompletedChecks::default(),
+            changes: None,
             report: ScrubReport::default(),
         }
     }
 
-    /// Makes the scrubber skip the checks in `checked`, which [`survey_space`] has already made.
-    /// This avoids listing the same objects again.
+    /// Makes the scrubber skip the checks in `checked`, which come from [`survey_space`].
     pub fn after_survey(self, checked: CompletedChecks) -> Scrubber<'a> {
         Scrubber { checked, ..self }
     }
@@ -188,6 +195,10 @@ impl<'a> Scrubber<'a> {
                 next: Some(position),
                 ..ScrubReport::default()
             };
+            if self.checked.unchanged_data {
+                self.changes = Some(Changes::load(self.store, self.bucket, self.space).await?);
+            }
+
             // A large space keeps its turn for the whole slice, because the slice caches the
             // space's access history.
             let resources = Arc::clone(&self.resources);
@@ -205,6 +216,8 @@ impl<'a> Scrubber<'a> {
                     if turn.is_none() {
                         turn = resources.admit_space(&row).await;
                     }
+                    let position = (self.changes.as_ref())
+                        .map_or(position, |changes| changes.next_position(position));
                     total.append(self.confirmed_step(position, &row).await?);
                 }
             }

@@ -7,6 +7,7 @@ mod free_tier;
 mod job_isolation;
 mod life_cycles;
 mod mail;
+mod name_check;
 mod payments;
 mod records;
 mod restore;

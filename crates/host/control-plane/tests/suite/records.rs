@@ -470,6 +470,93 @@ async fn a_crash_at_any_request_of_a_backup_a_repair_or_a_deletion_is_completed_
     }
 }
 
+impl Fixture {
+    /// Adds payments to the ledger of subscription 0, and backs them up.
+    async fn pay(&self, sequences: std::ops::Range<u64>) {
+        let entry = |sequence| Entry {
+            at: NOW,
+            sequence,
+            key: format!("payment {sequence}"),
+            event: Event::Payment(Money::from_cents(1)),
+        };
+        let entries: Vec<_> = sequences.map(entry).collect();
+        let (id, state) = (id(0), store::BackupState::BackedUp);
+        let merge = self.store.merge_into_ledger(&id, &entries, state);
+        merge.await.unwrap();
+        for entry in &entries {
+            let put = self.bucket.put_ledger_entry(&id, entry, &self.secret);
+            put.await.unwrap();
+        }
+    }
+
+    /// Runs a scheduled scrub. Returns the number of ledger entries whose backups it read intact,
+    /// and the number of records that it repaired.
+    async fn scheduled_scrub(&self, number: u64) -> (u64, u64) {
+        let mut pass = RecordPass::scheduled(number);
+        let records = self.records();
+        while pass.next_page(&records, RecordMode::Repair).await.unwrap() {}
+        assert_eq!(pass.total(|counts| counts.damaged + counts.failed), 0);
+        let read = pass.counts(store::RecordKind::LedgerEntry).backed_up;
+        (read, pass.total(|counts| counts.repaired))
+    }
+}
+
+#[tokio::test]
+async fn a_scheduled_scrub_reads_only_the_changed_backups_of_a_ledger() {
+    let fixture = Fixture::new().await;
+    // More than a page.
+    fixture.pay(100..308).await;
+    let is_full = |number: &u64| backup::is_full_scrub(id(0).to_string().as_bytes(), *number);
+    let full = (0..8).find(is_full).unwrap();
+    let scrub = async || fixture.scheduled_scrub(full + 1).await;
+    assert_eq!(scrub().await, (210, 0));
+    assert_eq!(scrub().await, (0, 0));
+    assert_eq!(fixture.scheduled_scrub(full).await, (210, 0));
+
+    fixture.pay(308..309).await;
+    assert_eq!(scrub().await, (1, 0));
+
+    let rows = fixture.rows().await;
+    let mut objects = fixture.contents().await;
+    objects.retain(|path, _| path.as_ref().starts_with("host/ledger/"));
+    let (replaced, bytes) = objects.pop_first().unwrap();
+    fixture.put(&replaced, vec![0; bytes.len()]).await;
+    let (missing, _) = objects.pop_last().unwrap();
+    fixture.memory.delete(&missing).await.unwrap();
+    let lose_row = "DELETE FROM ledger_entries WHERE key = 'payment 200'";
+    fixture.tamper(lose_row).await;
+    assert_eq!(scrub().await.1, 3);
+    assert_eq!(fixture.verify().await, 0);
+
+    // The balance must not be recomputed from a row that only looks intact.
+    let alter_row = "UPDATE ledger_entries SET entry = CAST(replace(CAST(entry AS TEXT), '5', '7') \
+        AS BLOB) WHERE key = 'a'";
+    fixture.tamper(alter_row).await;
+    assert_ne!(fixture.rows().await, rows);
+    scrub().await;
+    assert_eq!(fixture.rows().await, rows);
+}
+
+#[tokio::test]
+async fn scheduled_scrubs_take_turns_and_a_requested_one_reads_every_ledger() {
+    let fixture = Fixture::new().await;
+    fixture.pay(100..150).await;
+    fixture.repair().await;
+    let reads_the_ledger = async |milestone| {
+        fixture.store.set_milestone(milestone, 1).await.unwrap();
+        fixture.objects.take_counts();
+        while fixture.service().scrub_page().await.unwrap() {}
+        fixture.objects.take_counts().gets > 50
+    };
+
+    assert!(reads_the_ledger(Milestone::ScrubRequest).await);
+    let mut full = 0;
+    for _ in 0..backup::SCRUBS_PER_FULL_SCRUB {
+        full += u64::from(reads_the_ledger(Milestone::RecordScrub).await);
+    }
+    assert_eq!(full, 1);
+}
+
 #[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub() {

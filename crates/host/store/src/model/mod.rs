@@ -63,7 +63,7 @@ pub use reference::{
 };
 pub use scrub::{
     CollectionRow, KeptSpace, QuarantineCursor, RECORD_SCRUB_PROGRESS, ScrubEnd, ScrubSchedule,
-    ScrubStatus,
+    ScrubStatus, SpaceListing,
 };
 pub use search::{SubscriptionMatch, SubscriptionSearch};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};

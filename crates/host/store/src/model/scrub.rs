@@ -54,6 +54,18 @@ pub struct ScrubSchedule {
     /// The saved position from which the space's unfinished scrub resumes, or `None` if no position
     /// is saved.
     pub cursor: Option<String>,
+    /// The number of scheduled scrubs in a row that have found the space intact. `None` if the next
+    /// scrub, or the one in progress, must read everything.
+    pub intact_scrubs: Option<u64>,
+}
+
+/// What the latest scrub of a space saw in the bucket's listing. The scrub encodes both fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpaceListing {
+    /// The fingerprints of the space's objects.
+    pub fingerprints: Vec<u8>,
+    /// The objects that the scrub before it had seen with the same fingerprints.
+    pub unchanged: Vec<u8>,
 }
 
 /// A collection and its recorded sums.
@@ -117,8 +129,8 @@ impl ScrubStatus {
 pub struct ScrubEnd {
     /// The scrub's findings, as JSON. `None` if the space was intact.
     pub result: Option<String>,
-    /// Whether the scrub's final check still found damage. If so, the space's next scrub is not
-    /// skipped.
+    /// Whether the scrub's final check still found damage. If so, the space's next scrub reads
+    /// everything.
     pub is_damaged: bool,
     /// Whether the space's quarantined copies (its rows from before a rebuild) may have data that
     /// the space lacks. If this is false, the copies are deleted.

@@ -93,6 +93,10 @@ pub enum Milestone {
     ScrubRequest,
     /// The start of the current interval between scrubs of the host records.
     RecordScrub,
+    /// The number of scheduled scrubs of the host records that have finished.
+    RecordScrubCount,
+    /// The number of events after which the bucket may have had misnamed objects.
+    NameDoubts,
     /// A recent checkpoint that is known to have reached the bucket. This value is a counter and
     /// not a time.
     BucketCheckpoint,
@@ -106,6 +110,8 @@ impl Milestone {
             Milestone::Reconciliation => "reconciled_at",
             Milestone::ScrubRequest => "scrub_requested_at",
             Milestone::RecordScrub => "records_scrubbed_at",
+            Milestone::RecordScrubCount => "record_scrub_count",
+            Milestone::NameDoubts => "name_doubts",
             Milestone::BucketCheckpoint => "bucket_checkpoint",
         }
     }

@@ -9,7 +9,8 @@ use crate::sql::commit;
 use crate::sql::dialect::Sql;
 use crate::sql::list::{Binding, ListStatement};
 use crate::sql::operations::backup::{
-    compaction, deferrals, flush, quarantine, records, recovery, restore, scrub, scrub_schedule,
+    compaction, deferrals, flush, quarantine, records, recovery, restore, scrub, scrub_listings,
+    scrub_schedule,
 };
 use crate::sql::operations::hosting::{
     attachments, hosting_state, ledger, mailbox, offline, passes, payers, quota, recipients,
@@ -169,6 +170,7 @@ async fn statements_read_only_the_requested_rows() {
         recovery::TO_INVALIDATE,
         restore::RECORD_DROPPED_BODIES,
         restore::TO_RESTORE,
+        scrub_listings::SPACE_LISTING,
         deferrals::IN_SHARD,
         deferrals::IS_SUBSCRIPTION_DEFERRED,
         deferrals::MAY_HIDE_REFERENCES,

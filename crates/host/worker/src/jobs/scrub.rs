@@ -3,8 +3,10 @@
 //!
 //! Each execution of the job checks a bounded part (a *slice*) of one space. The spaces that are
 //! due take turns, and the database records where each space's scrub resumes. A large space
-//! therefore neither blocks the others nor starts over after a handover. If a space appears
-//! unchanged since a scrub found it intact, several of its scheduled scrubs in a row are skipped.
+//! therefore neither blocks the others nor starts over after a handover.
+//!
+//! A scrub begins with a listing of the space's objects. Most scheduled scrubs then read only what
+//! has changed, and are skipped if nothing has.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use backup::{
     CompletedChecks, HostBucket, InconsistencyKind, RepairSource, ScrubCursor, ScrubPosition,
-    ScrubReport, ScrubThrottle, UnknownSpaceOutcome, listed_spaces, resolve_unknown_space,
-    survey_space,
+    ScrubReport, ScrubThrottle, UnknownSpaceOutcome, is_full_scrub, listed_spaces,
+    resolve_unknown_space, survey_space,
 };
 use futures::{StreamExt, TryStreamExt};
 use jobs::{Error, Job, Next, Queue, Runner};
@@ -31,17 +33,6 @@ use super::scan::{ScanResult, SpaceJob, scan_interval};
 /// seconds, but at most [`MAX_SLICE_BYTES`].
 const SLICE_SECONDS: u64 = 2;
 const MAX_SLICE_BYTES: u64 = 256 << 20;
-
-/// The most consecutive scrubs that are skipped for a space that appears unchanged. Damage that
-/// changes a count, a size or an object's entity tag makes the space appear changed, so skipping
-/// does not delay its discovery. Other damage is found only by the next full scrub. That delay is
-/// acceptable, because the database and the bucket each hold a copy, and data is lost only if both
-/// copies are damaged.
-const MAX_SKIPPED_SCRUBS: i32 = 7;
-
-/// If a space references no files, the bucket is searched for leftover files of that space only
-/// once in this many scrub intervals.
-const ORPHAN_SEARCH_INTERVALS: u64 = 8;
 
 /// How often a waiting scrub checks whether the database's clock has reached the next second. Times
 /// are recorded in whole seconds, and a scrub satisfies a scrub request only if it starts in a
@@ -313,58 +304,62 @@ impl Scrubber {
         let cursor = schedule.cursor.as_deref().map(serde_json::from_str);
         let mut cursor: ScrubCursor = cursor.and_then(Result::ok).unwrap_or_default();
         match schedule.started_at {
-            None if !self.is_due(schedule.scrubbed_at, times) => return Ok(Next::Done),
-            Some(started_at) if started_at == times.now + 1 => {
-                return Ok(Next::After(CLOCK_POLL_INTERVAL));
-            }
-            Some(started_at) if started_at > times.requested_at => {
-                return Box::pin(self.continue_scrub(lease, space, started_at, cursor)).await;
-            }
-            _ if times.now == times.requested_at => return Ok(Next::After(CLOCK_POLL_INTERVAL)),
-            None => match self.survey(lease, &space, &row, times).await? {
-                Some(checked) => cursor.restart(checked),
-                None => {
-                    self.repairer.count(CheckOutcome::Skipped);
-                    return Ok(Next::Done);
+            None if !self.is_due(schedule.scrubbed_at, times) => Ok(Next::Done),
+            Some(started_at) if started_at == times.now + 1 => Ok(Next::After(CLOCK_POLL_INTERVAL)),
+            Some(started_at) if started_at > times.requested_at && schedule.cursor.is_some() => {
+                // A restore or a request may have required a full scrub since this one began.
+                if cursor.is_incremental() && schedule.intact_scrubs.is_none() {
+                    cursor.restart(CompletedChecks::default());
                 }
-            },
-            Some(_) => cursor.restart(CompletedChecks::default()),
+                Box::pin(self.continue_scrub(lease, space, started_at, cursor)).await
+            }
+            _ if times.now == times.requested_at => Ok(Next::After(CLOCK_POLL_INTERVAL)),
+            _ => Box::pin(self.begin_scrub(lease, &space, &row, times, cursor)).await,
         }
-
-        let cursor = serde_json::to_string(&cursor)?;
-        store
-            .begin_scrub(&space, times.now, Some(&cursor), u64::MAX)
-            .await?;
-        Ok(Next::Continue)
     }
 
-    /// Computes a cheap digest of the space, to see whether the space has changed since its last
-    /// scrub. Returns `None` if the space is unchanged and the scrub is skipped. Otherwise returns
-    /// the checks that were completed along the way, which the scrub need not repeat.
-    async fn survey(
+    /// Lists the space's objects and begins its scrub, unless the scrub can be skipped. `cursor`
+    /// has the findings of any scrub that the new one replaces.
+    async fn begin_scrub(
         &self,
         lease: &Lease,
         space: &ContentId,
         row: &KeptSpace,
         times: ScrubTimes,
-    ) -> Result<Option<CompletedChecks>, StoreError> {
+        mut cursor: ScrubCursor,
+    ) -> Result<Next, Error> {
         let store = &self.repairer.store;
-        let bucket = &self.bucket;
-        let turn = times.now / self.interval.as_secs().max(1) + u64::from(space.digest()[0]);
-        let is_requested = row.schedule.scrubbed_at <= times.requested_at && times.requested_at > 0;
-        let seeks_orphans = is_requested || turn.is_multiple_of(ORPHAN_SEARCH_INTERVALS);
-        // The digest that detects changes to the space includes the time of the last request to
-        // scrub all spaces. A new request therefore makes every space look changed, and no scrub is
-        // skipped.
-        let survey = survey_space(store, bucket, space, row, times.requested_at, seeks_orphans);
-        // If the survey fails, or an operator's `bucket pause` cancels it, scrub the space in full.
-        // The scrub shows whether one object or the whole bucket is failing.
+        let schedule = &row.schedule;
+        let is_requested = schedule.started_at.is_some()
+            || (schedule.scrubbed_at <= times.requested_at && times.requested_at > 0);
+        let is_full = is_requested
+            || (schedule.intact_scrubs).is_none_or(|count| is_full_scrub(space.digest(), count));
+
+        let survey = survey_space(store, &self.bucket, space, row, is_full);
         let Some(Ok(survey)) = self.pause.unless_paused(survey).await else {
-            return Ok(Some(CompletedChecks::default()));
+            // The survey failed, or an operator's `bucket pause` cancelled it. A full scrub shows
+            // whether one object or the whole bucket is failing.
+            cursor.restart(CompletedChecks::default());
+            let cursor = serde_json::to_string(&cursor)?;
+            store
+                .begin_scrub(space, times.now, Some(&cursor), u64::MAX)
+                .await?;
+            return Ok(Next::Continue);
         };
-        let is_skipped =
-            store.skip_scrub(lease, space, survey.digest, MAX_SKIPPED_SCRUBS, times.now);
-        Ok((!is_skipped.await?).then_some(survey.checked))
+
+        let digest = survey.digest();
+        if !is_full && store.skip_scrub(lease, space, digest, times.now).await? {
+            self.repairer.count(CheckOutcome::Skipped);
+            return Ok(Next::Done);
+        }
+
+        let listing = survey.listing(&store.space_listing(space).await?);
+        cursor.restart(survey.checked());
+        let cursor = serde_json::to_string(&cursor)?;
+        store
+            .begin_listed_scrub(lease, space, times.now, &cursor, digest, &listing)
+            .await?;
+        Ok(Next::Continue)
     }
 
     /// Checks the next part of the space from `cursor`, and repairs the inconsistencies found

@@ -100,10 +100,164 @@ async fn a_full_scrub_lists_the_segments_once_and_the_markers_never() {
     eventually_eq!(scrubs(&host, "ok"), 1);
     let mut listings = bucket.take_listings();
     listings.retain(|prefix| prefix.contains(&space.id().to_string()));
-    // In one week out of eight, the files are listed too.
     listings.retain(|prefix| !prefix.starts_with("files/"));
     assert_eq!(listings.len(), 1, "{listings:?}");
     assert!(host.stop().await.0);
+}
+
+/// A host whose scheduled scrubs run when the test says so.
+struct ScrubbedHost {
+    folder: tempfile::TempDir,
+    space: Constitution,
+    founder: VersionSigner,
+}
+
+/// What one scrub did.
+#[derive(Debug)]
+struct Scrub {
+    outcome: &'static str,
+    bytes_read: u64,
+}
+
+impl ScrubbedHost {
+    /// Stores some versions and scrubs them once.
+    async fn new() -> (ScrubbedHost, Scrub) {
+        let (folder, space, founder) = populate().await;
+        let host = ScrubbedHost {
+            folder,
+            space,
+            founder,
+        };
+        host.scrub().await
+    }
+
+    /// Stores one more version, in a segment of its own.
+    async fn write(mut self, name: &str) -> ScrubbedHost {
+        let mut host = TestWorker::restart(self.folder, config(), "db").await;
+        host.front.join(1, self.space.id(), key(1).did()).await;
+        let version = self.founder.write(&Draft::first(name, "text"));
+        host.front.push(1, &version).await;
+        host.front.next_stored(1).await;
+        let (_, store, folder) = host.stop().await;
+        store.close().await;
+        ScrubbedHost { folder, ..self }
+    }
+
+    /// Makes the space due, and waits for its scrub.
+    async fn scrub(self) -> (ScrubbedHost, Scrub) {
+        run_sql(&self.folder, "UPDATE spaces SET scrubbed_at = 1").await;
+        let bucket = FlakyBucket::without_faults(objects(&self.folder).await);
+        let objects = Arc::new(bucket.clone());
+        let host = TestWorker::start_with_bucket(self.folder, config(), "db", objects).await;
+        let outcome = || {
+            let outcomes = ["ok", "skipped", "repaired", "damaged"];
+            outcomes.into_iter().find(|name| scrubs(&host, name) > 0)
+        };
+        eventually!(outcome().is_some());
+        let scrub = Scrub {
+            outcome: outcome().unwrap(),
+            bytes_read: bucket.take_counts().bytes_read,
+        };
+
+        let (_, store, folder) = host.stop().await;
+        store.close().await;
+        (ScrubbedHost { folder, ..self }, scrub)
+    }
+
+    /// Keeps the next scheduled scrub from being the full one.
+    async fn avoid_full_scrub(&self) {
+        let sql = if backup::is_full_scrub(self.space.id().digest(), 0) {
+            "UPDATE spaces SET skipped_scrubs = 1"
+        } else {
+            "UPDATE spaces SET skipped_scrubs = 0"
+        };
+        run_sql(&self.folder, sql).await;
+    }
+
+    fn first_segment(&self) -> std::path::PathBuf {
+        let segments = files(self.folder.path().join("bucket")).into_iter();
+        let segments = segments.filter(|path| path.extension().is_some_and(|it| it == "seg"));
+        segments.min().unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_space_that_changes_every_week_is_read_in_full_once_in_eight_scrubs() {
+    let (mut host, first) = ScrubbedHost::new().await;
+    let mut full = 0;
+    for week in 0..backup::SCRUBS_PER_FULL_SCRUB {
+        let scrub;
+        (host, scrub) = host.write(&format!("week {week}")).await.scrub().await;
+        assert_eq!(scrub.outcome, "ok");
+        if scrub.bytes_read > first.bytes_read {
+            full += 1;
+        } else {
+            assert!(
+                scrub.bytes_read < first.bytes_read / 4,
+                "{scrub:?} {first:?}"
+            );
+        }
+    }
+    assert_eq!(full, 1);
+
+    host.avoid_full_scrub().await;
+    assert_eq!(host.scrub().await.1.outcome, "skipped");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incremental_scrub_finds_a_replaced_or_missing_segment() {
+    let (host, _) = ScrubbedHost::new().await;
+
+    let segment = host.first_segment();
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes.reverse();
+    std::fs::write(&segment, bytes).unwrap();
+    host.avoid_full_scrub().await;
+    let (host, scrub) = host.write("new").await.scrub().await;
+    assert_eq!(scrub.outcome, "repaired");
+
+    std::fs::remove_file(host.first_segment()).unwrap();
+    host.avoid_full_scrub().await;
+    assert_eq!(host.scrub().await.1.outcome, "repaired");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incremental_scrub_restores_an_unrecorded_segment() {
+    let (host, _) = ScrubbedHost::new().await;
+    host.avoid_full_scrub().await;
+    let database = host.folder.path().join("db").join(store::DATABASE_FILE);
+    let backup = host.folder.path().join("backup");
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&database);
+    let mut connection = sqlx::ConnectOptions::connect(&options).await.unwrap();
+    let copy = sqlx::query("VACUUM INTO $1").bind(backup.to_str().unwrap());
+    copy.execute(&mut connection).await.unwrap();
+    sqlx::Connection::close(connection).await.unwrap();
+
+    let host = host.write("lost").await;
+    std::fs::remove_dir_all(database.parent().unwrap()).unwrap();
+    std::fs::create_dir(database.parent().unwrap()).unwrap();
+    std::fs::rename(backup, database).unwrap();
+    let (host, scrub) = host.scrub().await;
+    assert_eq!(scrub.outcome, "repaired");
+
+    let store = open(&host.folder, "db").await;
+    let counters = store.space_counters(&host.space.id()).await.unwrap();
+    assert_eq!(counters.unwrap().versions, 21);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_requested_scrub_reads_everything() {
+    let (mut host, first) = ScrubbedHost::new().await;
+    let of_the_space = "UPDATE spaces SET scrub_started_at = 2";
+    let of_the_host =
+        "INSERT INTO host_properties (name, value) VALUES ('scrub_requested_at', '2')";
+    for request in [of_the_space, of_the_host] {
+        host.avoid_full_scrub().await;
+        run_sql(&host.folder, request).await;
+        let scrub;
+        (host, scrub) = host.scrub().await;
+        assert!(scrub.bytes_read >= first.bytes_read, "{request}: {scrub:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

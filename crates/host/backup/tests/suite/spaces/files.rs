@@ -407,15 +407,73 @@ async fn concurrent_scrubs_share_their_reads_and_take_turns_with_large_files() {
     }
 }
 
+/// Makes the pass of a scheduled scrub that follows its survey.
+async fn scrub_changes(host: &Host) -> backup::ScrubReport {
+    let Host {
+        store,
+        bucket,
+        lease,
+        space,
+        ..
+    } = host;
+    let row = store.kept_space(space).await.unwrap().unwrap();
+    let survey = backup::survey_space(store, bucket, space, &row, false);
+    let survey = survey.await.unwrap();
+    let listing = survey.listing(&store.space_listing(space).await.unwrap());
+    let begun = store.begin_listed_scrub(lease, space, 1, "", survey.digest(), &listing);
+    begun.await.unwrap();
+
+    let scrubber = Scrubber::new(store, bucket, space, ScrubThrottle::unlimited());
+    let slice = (scrubber.after_survey(survey.checked())).slice(ScrubPosition::default());
+    slice.await.unwrap().unwrap()
+}
+
+async fn an_incremental_scrub_reads_only_new_replaced_and_missing_files(host: Host) {
+    put_writer_marker(&host).await;
+    let files: Vec<_> = (10..32)
+        .map(|number| TestFile::with_content(&host, number.to_string().into()))
+        .collect();
+    commit_references(&host, &files.iter().collect::<Vec<_>>()).await;
+    host.back_up_all_metadata().await.unwrap();
+    let (old, new) = files.split_at(20);
+    for file in old {
+        file.put_and_record(&host).await;
+    }
+    assert_eq!(scrub_changes(&host).await.files, 20);
+    assert_eq!(scrub_changes(&host).await.files, 0);
+
+    new[0].put_and_record(&host).await;
+    assert_eq!(scrub_changes(&host).await.files, 1);
+
+    // One file is overwritten with the same size. Another is lost before any scrub has listed it.
+    let overwrite = host.bucket.put_file(&old[3].location, vec!["xx".into()]);
+    overwrite.await.unwrap();
+    new[1].put_and_record(&host).await;
+    let lost = [old[7].location, new[1].location];
+    host.bucket.delete_files(&lost).await.unwrap();
+
+    let report = scrub_changes(&host).await;
+    assert_eq!(report.files, 3);
+    let found: Vec<_> = (report.inconsistencies.iter().map(|found| &found.kind)).collect();
+    for (file, fault) in [
+        (&old[3], FileFault::Corrupt),
+        (&old[7], FileFault::Missing),
+        (&new[1], FileFault::Missing),
+    ] {
+        let file = file.to_stored();
+        let kind = InconsistencyKind::File { file, fault };
+        assert!(found.contains(&&kind), "{found:?}");
+    }
+}
+
 /// Whether the space's next scrub is due, and whether it would be a full one.
 async fn next_scrub(host: &Host) -> (bool, bool) {
     let store = &host.store;
     let now = store.database_clock().await.unwrap();
     let row = store.kept_space(&host.space).await.unwrap().unwrap();
-    let is_skipped = store.skip_scrub(&host.lease, &host.space, 1, 7, now).await;
     (
         now - row.schedule.scrubbed_at >= 604_800,
-        !is_skipped.unwrap(),
+        row.schedule.intact_scrubs.is_none(),
     )
 }
 
@@ -434,7 +492,6 @@ async fn only_an_adoption_makes_a_full_scrub_due_even_if_it_is_interrupted() {
         let [stored, adopted] = ["a", "b"].map(|text| TestFile::with_content(&host, text.into()));
         commit_references(&host, &[&stored, &adopted]).await;
         stored.put_and_record(&host).await;
-        next_scrub(&host).await;
         let now = store.database_clock().await.unwrap();
         store.begin_scrub(space, now, None, u64::MAX).await.unwrap();
         let end = store::ScrubEnd::default();
@@ -464,4 +521,5 @@ on_every_backend!(
     interrupted_file_gc_resumes,
     file_faults_are_detected_and_repaired,
     files_in_the_bucket_are_adopted,
+    an_incremental_scrub_reads_only_new_replaced_and_missing_files,
 );

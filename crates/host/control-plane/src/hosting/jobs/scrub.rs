@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{RecordMode, RecordPass, StrayScope};
+use backup::{RecordMode, RecordPass, StrayScope, check_names};
 use jobs::{Error, Job, Next, Queue, Runner};
 use store::{Milestone, RecordScrub, StoreError, Topic};
 
@@ -105,14 +105,14 @@ impl SubscriptionService {
         // Release the maintenance permit. The search for misnamed objects below changes nothing in
         // the bucket, so an operator's `bucket pause` need not wait for that search.
         drop(permit);
-        let misnamed = self
-            .bulk_bucket
-            .find_strays(StrayScope::Host)
-            .await?
-            .misnamed
-            .count;
+        let misnamed = check_names(store, &self.bulk_bucket, StrayScope::Host).await?;
         self.report_scrub(0, misnamed).await;
 
+        if let Some(number) = state.pass.schedule() {
+            store
+                .set_milestone(Milestone::RecordScrubCount, number + 1)
+                .await?;
+        }
         let started_at = state.started_at;
         store
             .set_milestone(Milestone::RecordScrub, started_at)
@@ -149,11 +149,17 @@ impl SubscriptionService {
         // Times have a resolution of one second, and a scrub satisfies an operator's request only
         // if it starts after the request. So do not start a requested scrub in the same second as
         // the request.
-        let is_due = self.open_scrub_request().await?.is_some_and(|at| at < now)
-            || last.is_some_and(|last| now.abs_diff(last) >= self.scrub_interval.as_secs());
-        Ok(is_due.then(|| ScrubState {
+        let pass = if self.open_scrub_request().await?.is_some_and(|at| at < now) {
+            RecordPass::default()
+        } else if last.is_some_and(|last| now.abs_diff(last) >= self.scrub_interval.as_secs()) {
+            let number = store.milestone(Milestone::RecordScrubCount).await?;
+            RecordPass::scheduled(number.unwrap_or(0))
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(ScrubState {
             started_at: now,
-            pass: RecordPass::default(),
+            pass,
         }))
     }
 

@@ -6,7 +6,7 @@
 //! database lacks. The sweep then reviews the subscription again, and acts on a notice only if the
 //! notice is still due.
 
-use backup::{DeletionKind, HostBucket, StrayScope};
+use backup::{DeletionKind, HostBucket, StrayScope, are_names_checked, check_names};
 use futures::StreamExt;
 use jobs::Error;
 use minca_hosting::document::BucketSecret;
@@ -119,7 +119,7 @@ impl Sweep<'_> {
             let due = store
                 .subscriptions_to_sweep(clocks.passed(), None, 1)
                 .await?;
-            (!due.is_empty()).then_some(StrayScope::Host)
+            (!due.is_empty() && !are_names_checked(store).await?).then_some(StrayScope::Host)
         };
         if let Some(scope) = scope
             && !self.are_names_valid(scope).await
@@ -159,10 +159,10 @@ impl Sweep<'_> {
     /// misnamed object. Otherwise the sweep must delete nothing, because a misnamed object could be
     /// the backup of any subscription or payment.
     async fn are_names_valid(&self, scope: StrayScope) -> bool {
-        match self.bucket.find_strays(scope).await {
-            Ok(strays) if strays.misnamed.count == 0 => return true,
-            Ok(strays) => tracing::warn!(
-                objects = strays.misnamed.count,
+        match check_names(self.store, self.bucket, scope).await {
+            Ok(0) => return true,
+            Ok(objects) => tracing::warn!(
+                objects,
                 "sweeping nothing: the bucket has misnamed objects; `holdfast restore --dry-run` lists them"
             ),
             Err(error) => tracing::warn!(%error, "sweeping nothing until the bucket can be listed"),

@@ -98,9 +98,9 @@ table! {
         )]
         pub segment_size: u64,
 
-        /// How often each space and subscription is compared with its backup, which reads all of it
-        /// from the bucket (an unchanged space every eighth time); 0s does so only after the bucket
-        /// was found to be outdated
+        /// How often each space and subscription is compared with its backup, which reads what has
+        /// changed, and everything every eighth time; 0s does so only after the bucket was found to
+        /// be outdated
         #[arg(
             value_name = "DURATION",
             default_value = format_duration(WorkerConfig::default().scrub_interval),

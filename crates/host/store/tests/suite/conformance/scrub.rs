@@ -1,5 +1,6 @@
 //! Scrub bookkeeping, and the repairs: flushing again and quarantine.
 
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use store::{Lease, QuarantineCursor, ScrubEnd, SegmentRow, Store, StoreError};
 
@@ -205,25 +206,63 @@ pub(crate) async fn a_quarantined_copy_is_deleted_after_a_clean_scrub(store: &St
     );
 }
 
-pub(crate) async fn only_an_intact_and_unchanged_space_skips_a_few_scrubs(store: &Store) {
+pub(crate) async fn only_an_intact_and_unchanged_space_skips_a_scrub(store: &Store) {
     let (space_id, lease) = host_space(store, 1).await;
     let skips = async |digest| {
-        store
-            .skip_scrub(&lease, &space_id, digest, 2, 1)
-            .await
-            .unwrap()
+        let skipped = store.skip_scrub(&lease, &space_id, digest, 1).await;
+        skipped.unwrap()
     };
-    let scrub = async |is_intact| scrub(store, &lease, &space_id, is_intact).await;
+    let intact_scrubs = async || {
+        let row = store.kept_space(&space_id).await.unwrap().unwrap();
+        row.schedule.intact_scrubs
+    };
+    let listing = |digest: i64| store::SpaceListing {
+        fingerprints: digest.to_be_bytes().to_vec(),
+        unchanged: Vec::new(),
+    };
+    let begin = async |digest| {
+        let listing = listing(digest);
+        let begun = store.begin_listed_scrub(&lease, &space_id, 5, "", digest, &listing);
+        begun.await.unwrap();
+    };
+    let finish = async |is_damaged| {
+        let end = ScrubEnd {
+            is_damaged,
+            ..ScrubEnd::default()
+        };
+        assert!(
+            store
+                .finish_scrub(&lease, &space_id, 5, &end)
+                .await
+                .unwrap()
+        );
+    };
+
     assert!(!skips(1).await, "it was never scrubbed");
-    assert!(!skips(1).await, "that scrub did not finish");
-    scrub(false).await;
+    begin(1).await;
+    finish(true).await;
     assert!(!skips(1).await, "that scrub found damage");
-    scrub(true).await;
+    begin(1).await;
+    finish(false).await;
     assert_eq!([skips(1).await, skips(1).await], [true; 2]);
-    assert!(!skips(1).await, "it has skipped enough");
-    scrub(true).await;
     assert!(!skips(2).await, "it has changed");
-    assert!(!skips(2).await, "the change was not scrubbed");
+    begin(2).await;
+    assert!(!skips(2).await, "the scrub of the change has not finished");
+    finish(false).await;
+    assert_eq!(intact_scrubs().await, Some(3));
+    assert_eq!(store.space_listing(&space_id).await.unwrap(), listing(2));
+
+    store.begin_scrub(&space_id, 9, None, 8).await.unwrap();
+    assert_eq!(intact_scrubs().await, None, "a request reads everything");
+}
+
+pub(crate) async fn a_ledger_keeps_its_latest_listing(store: &Store) {
+    let id = SubscriptionId::Space(ContentId::of(b"ledger"));
+    assert!(store.ledger_listing(&id).await.unwrap().is_empty());
+    for listing in [&[1, 2][..], &[3]] {
+        store.save_ledger_listing(&id, listing).await.unwrap();
+        assert_eq!(store.ledger_listing(&id).await.unwrap(), listing);
+    }
 }
 
 pub(crate) async fn a_request_replaces_the_scrub_in_progress(store: &Store) {

@@ -709,6 +709,8 @@ async fn every_data_table_is_accessed_by_index() {
     wallet::an_amount_has_one_invoice_until_that_is_deleted(&store).await;
     wallet::transfers_change_by_revision_and_are_listed_by_amount(&store).await;
     deferrals::a_deferred_record_is_listed_until_it_is_merged(&store).await;
+    crate::conformance::scrub::a_ledger_keeps_its_latest_listing(&store).await;
+    store.space_listing(&space_id).await.unwrap();
     store.unhost_space(&lease, &space_id).await.unwrap();
     store.release_lease(&lease).await.unwrap();
     store
@@ -730,7 +732,7 @@ async fn every_data_table_is_accessed_by_index() {
     .await
     .unwrap();
 
-    assert_eq!(searched.len(), 52);
+    assert_eq!(searched.len(), 54);
     let counts = searched
         .iter()
         .map(|row| (row.get(0), row.get(1), row.get(2)));

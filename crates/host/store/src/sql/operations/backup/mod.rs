@@ -8,4 +8,5 @@ pub(crate) mod records;
 pub(crate) mod recovery;
 pub(crate) mod restore;
 pub(crate) mod scrub;
+pub(crate) mod scrub_listings;
 pub(crate) mod scrub_schedule;

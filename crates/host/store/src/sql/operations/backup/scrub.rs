@@ -30,7 +30,7 @@ pub(crate) const KEPT_SPACE: &str = concat!(
     " AS is_referenced, restore_priority IS NOT NULL AS needs_restore, is_damaged,
         bytes + file_bytes AS total_bytes, file_refs,
         CASE WHEN restored_versions = versions THEN unrestorable_segments END AS unrestorable_segments,
-        scrubbed_at, scrub_started_at, scrub_cursor, bytes
+        scrubbed_at, scrub_started_at, scrub_cursor, skipped_scrubs, bytes
     FROM spaces s WHERE s.id = $1 AND s.is_kept"
 );
 
@@ -371,6 +371,8 @@ impl FromRow for KeptSpace {
                 scrubbed_at: row.get("scrubbed_at")?,
                 started_at: row.get("scrub_started_at")?,
                 cursor: row.get("scrub_cursor")?,
+                intact_scrubs: (row.get::<Option<i32>>("skipped_scrubs")?)
+                    .and_then(|count| count.try_into().ok()),
             },
         })
     }

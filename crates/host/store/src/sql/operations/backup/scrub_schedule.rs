@@ -27,22 +27,22 @@ pub(crate) const IN_SCRUB: &str = "SELECT id FROM spaces
 
 const BEGIN: &str =
     "UPDATE spaces SET scrub_started_at = greatest(coalesce(scrub_started_at, 0), $2),
-        scrub_cursor = $3, scrubbed_at = least(scrubbed_at, $4)
+        scrub_cursor = $3, scrubbed_at = least(scrubbed_at, $4), skipped_scrubs = NULL
     WHERE id = $1 AND is_kept";
 
-const SKIP: &str = "UPDATE spaces SET scrub_digest = $2,
-        skipped_scrubs = CASE WHEN scrub_digest = $2 AND skipped_scrubs < $3 THEN skipped_scrubs + 1 END,
-        scrubbed_at = CASE WHEN scrub_digest = $2 AND skipped_scrubs < $3 THEN $4 ELSE scrubbed_at END
-    WHERE space = $1 AND scrub_started_at IS NULL RETURNING skipped_scrubs";
+const SKIP: &str = "UPDATE spaces SET skipped_scrubs = skipped_scrubs + 1, scrubbed_at = $3
+    WHERE space = $1 AND scrub_digest = $2 AND skipped_scrubs IS NOT NULL
+        AND scrub_started_at IS NULL";
 
 /// Backdates the last scrub of the space `$1` to at least a week ago, which makes the next one due.
-/// That scrub cannot be skipped.
+/// That scrub reads everything.
 const REQUIRE_FULL: &str = "UPDATE spaces SET skipped_scrubs = NULL,
         scrubbed_at = least(scrubbed_at, extract(epoch FROM now())::bigint - 604800)
     WHERE space = $1";
 
 const FINISH: &str = "UPDATE spaces SET scrubbed_at = scrub_started_at, scrub_started_at = NULL,
-        scrub_cursor = NULL, scrub_result = $3, skipped_scrubs = $4
+        scrub_cursor = NULL, scrub_result = $3,
+        skipped_scrubs = CASE WHEN $4 THEN NULL ELSE coalesce(skipped_scrubs + 1, 0) END
     WHERE space = $1 AND scrub_started_at = $2 AND restore_priority IS NULL";
 
 const RECORD_LISTING: &str = "INSERT INTO bucket_listings (shard, started_at, unknown_spaces)
@@ -109,10 +109,10 @@ impl Store {
         Ok(now)
     }
 
-    /// Records that a scrub of a space begins at `started_at`, from the position `cursor`. The new
-    /// scrub replaces any unfinished one. If the space's last scrub is later than `due_since`, it
-    /// is backdated to `due_since`. Times are in seconds since 1970. Returns false if the space is
-    /// not a kept space.
+    /// Records that a full scrub of a space begins at `started_at`, from the position `cursor`. The
+    /// new scrub replaces any unfinished one. If the space's last scrub is later than `due_since`,
+    /// it is backdated to `due_since`. Times are in seconds since 1970. Returns false if the space
+    /// is not a kept space.
     pub fn begin_scrub<'a>(
         &'a self,
         space: &'a ContentId,
@@ -131,24 +131,20 @@ impl Store {
 
     /// Tries to skip a space's scrub, and returns whether it was skipped. The caller computes
     /// `digest`, a hash that shows whether the space has changed. The scrub is skipped if the last
-    /// scrub found the space intact with the same `digest`, and fewer than `max_skipped` scrubs
-    /// have been skipped since. The space then counts as scrubbed at `now`. Otherwise `digest` is
-    /// recorded for the scrub that must follow.
+    /// scrub began with the same `digest`, and found the space intact. The space then counts as
+    /// scrubbed at `now`.
     pub fn skip_scrub<'a>(
         &'a self,
         lease: &'a Lease,
         space: &'a ContentId,
         digest: i64,
-        max_skipped: i32,
         now: u64,
     ) -> StoreFuture<'a, bool> {
         let op = Operation::new("skip_scrub", "maintenance").with_kind(Space);
         self.run(op, async move {
-            let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let params: Params = &[&number, &digest, &max_skipped, &now];
-            let skipped: Option<Option<i32>> = tx.fetch_optional(SKIP, params).await?;
-            tx.commit().await?;
-            Ok(skipped.flatten().is_some())
+            let (tx, number) = self.begin_for_space(lease, space).await?;
+            let params: Params = &[&number, &digest, &now];
+            Ok(tx.execute_and_commit(SKIP, params).await? == 1)
         })
     }
 
@@ -199,8 +195,7 @@ impl Store {
         let op = Operation::new("finish_scrub", "maintenance").with_kind(Space);
         self.run(op, async move {
             let (mut tx, number) = self.begin_for_space(lease, space).await?;
-            let skipped = (!end.is_damaged).then_some(0_i32);
-            let params: Params = &[&number, &started_at, &end.result, &skipped];
+            let params: Params = &[&number, &started_at, &end.result, &end.is_damaged];
             let is_finished = tx.execute(FINISH, params).await? == 1;
             if is_finished && !end.needs_copies {
                 tx.execute(DELETE_COPIES, &[space]).await?;

@@ -54,13 +54,16 @@ const SPACE_TABLES: [(&str, &str); 18] = [
 ];
 
 /// Delete the rows of which the space `$1` has at most one. Only Postgres has `constitutions`.
-const DELETE_SINGLE_ROWS: [Sql; 2] = [
+const DELETE_SINGLE_ROWS: [Sql; 3] = [
     Sql::PerDatabase {
         postgres: "DELETE FROM constitutions WHERE space = $1",
         sqlite: "",
     },
     Sql::Portable(std::borrow::Cow::Borrowed(
         "DELETE FROM last_connections WHERE space = $1",
+    )),
+    Sql::Portable(std::borrow::Cow::Borrowed(
+        "DELETE FROM space_listings WHERE space = $1",
     )),
 ];
 
