@@ -8,5 +8,6 @@ mod durability;
 mod files;
 mod hosting;
 mod mailbox;
+mod scale;
 mod support;
 mod sync;
