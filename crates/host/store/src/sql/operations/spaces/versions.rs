@@ -62,8 +62,12 @@ pub(crate) const OPEN: Sql = Sql::PerDatabase {
             FROM unnest($2::text[]) AS requested (name)
             JOIN collections c
                 ON c.space = target.space AND sha256(c.name::bytea) = sha256(requested.name::bytea)
-            JOIN versions v ON v.space = c.space AND v.collection = c.collection
-            LEFT JOIN notes n ON n.space = v.space AND n.note = v.note
+            CROSS JOIN LATERAL (
+                SELECT * FROM versions WHERE space = c.space AND collection = c.collection OFFSET 0
+            ) v
+            LEFT JOIN LATERAL (
+                SELECT bytes FROM notes WHERE space = v.space AND note = v.note OFFSET 0
+            ) n ON true
             UNION ALL
             SELECT 4, w.id, NULL, NULL, w.metadata, NULL, NULL, NULL, NULL, NULL, NULL
             FROM waiting w WHERE w.space = target.space
