@@ -22,8 +22,12 @@ pub(crate) const TO_SCRUB: &str = "SELECT id, scrubbed_at FROM spaces
     WHERE shard = $1 AND is_kept AND restore_priority IS NULL
     ORDER BY scrubbed_at, space LIMIT $2";
 
-pub(crate) const IN_SCRUB: &str = "SELECT id FROM spaces
-    WHERE scrub_started_at IS NOT NULL AND is_kept AND restore_priority IS NULL";
+/// The other conditions are applied afterwards, because without statistics Postgres would read all
+/// of the index `spaces_to_scrub`, which has those conditions.
+pub(crate) const IN_SCRUB: &str = "WITH started AS MATERIALIZED (
+        SELECT id, is_kept, restore_priority FROM spaces WHERE scrub_started_at IS NOT NULL
+    )
+    SELECT id FROM started WHERE is_kept AND restore_priority IS NULL";
 
 const BEGIN: &str =
     "UPDATE spaces SET scrub_started_at = greatest(coalesce(scrub_started_at, 0), $2),

@@ -30,8 +30,9 @@ fn pending_changes_sql(space: Option<ContentId>) -> Sql {
     };
     let text = format!(
         "SELECT o.id, s.read_key, s.is_carry_space, s.ingest_mode, s.bytes, o.space, o.kind
-        FROM outbox o LEFT JOIN spaces s ON s.id = o.space AND s.is_hosted
-        WHERE o.shard IN (SELECT shard FROM leases WHERE shard >= 0 AND holder = $1) {filter}
+        FROM leases l INNER JOIN outbox o ON o.shard = l.shard
+        LEFT JOIN spaces s ON s.id = o.space AND s.is_hosted
+        WHERE l.shard >= 0 AND l.holder = $1 {filter}
         LIMIT $2"
     );
     Sql::generated(text)
