@@ -47,6 +47,10 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         "SELECT g.writer, g.counter, g.name FROM spaces s INNER JOIN segments g",
         "Lists one space's segments, once for its deletion. Compaction keeps their number low.",
     ),
+    (
+        "SELECT removed.id FROM spaces s INNER JOIN removed_versions",
+        "Lists one space's stripped versions, once for the compaction that removes them.",
+    ),
 ];
 
 /// The jobs that read every account, and those that must not wait for them.
@@ -94,7 +98,10 @@ async fn scenario() {
         runs[0].len()
     );
     for (text, _) in EXCEPTIONS {
-        let is_used = runs[1].keys().any(|statement| statement.contains(text));
+        let is_used = runs
+            .iter()
+            .flat_map(Statements::keys)
+            .any(|statement| statement.contains(text));
         assert!(is_used, "no statement needs the exception `{text}`");
     }
     let analyzed = find_growth(&runs[0], &runs[1], large.div_ceil(SMALL));
