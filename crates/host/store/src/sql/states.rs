@@ -136,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn conditions_on_files_select_the_stages_that_they_name() {
         use Stage::{Deleting, Dropped, Stored, ToFetch, WrongSize};
-        let cases: [(&str, &[Stage]); 9] = [
+        let cases: [(&str, &[Stage]); 8] = [
             (file_is!(ToFetch), &[ToFetch]),
             (file_is!(t, Stored), &[Stored]),
             (file_is!(WrongSize), &[WrongSize]),

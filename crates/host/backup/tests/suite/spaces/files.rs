@@ -428,7 +428,8 @@ async fn scrub_changes(host: &Host) -> backup::ScrubReport {
     slice.await.unwrap().unwrap()
 }
 
-async fn an_incremental_scrub_reads_only_new_replaced_and_missing_files(host: Host) {
+async fn an_incremental_scrub_reads_only_new_replaced_and_missing_files(backend: Backend) {
+    let host = Host::new(backend).await;
     put_writer_marker(&host).await;
     let files: Vec<_> = (10..32)
         .map(|number| TestFile::with_content(&host, number.to_string().into()))
