@@ -13,8 +13,7 @@ const SECOND: i64 = 1_000_000_000;
 const ESTIMATE_FRACTION: i64 = 1_000;
 
 /// A time in nanoseconds since the Unix epoch. Every value is valid, and the range covers the years
-/// 1678 to
-/// 2261. Times outside that range are clamped to it.
+/// 1678 to 2261. Times outside that range are clamped to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileTime(i64);
 
