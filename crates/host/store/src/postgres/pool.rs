@@ -1,7 +1,9 @@
 //! The connection pool. A connection is reused only after its work has completed successfully.
 //!
-//! sqlx's own pool is not used, because it waits without a timeout when a connection is returned to
-//! it, and reports a refused login as a timeout.
+//! A general-purpose pool is not used, because this one reserves connections for heartbeats and
+//! coordination, waits for the synchronous standby after an abandoned write, and detects a pooler
+//! that mixes up sessions. sqlx's pool also waits without a timeout when a connection is returned
+//! to it, and reports a refused login as a timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -505,9 +507,8 @@ impl PoolConnection<'_> {
 
 /// An open transaction. Dropping it closes its connection, which rolls it back.
 ///
-/// sqlx's own transaction type is not used, because it does not roll back if it is dropped while
-/// its BEGIN is in flight. The connection would then be reused with the transaction still open, and
-/// later writes on it would never be committed.
+/// This type replaces sqlx's, because a commit must report its outcome to the pool. The pool waits
+/// for the synchronous standby after a commit that was abandoned or that raised a warning.
 pub(super) struct PooledTransaction<'pool> {
     pooled: PoolConnection<'pool>,
     pool: &'pool Pool,
