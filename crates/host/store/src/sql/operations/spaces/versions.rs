@@ -39,6 +39,38 @@ const PENDING_FILE: i64 = 3;
 const WAITING_VERSION: i64 = 4;
 const OUTSIDER_BYTES: i64 = 5;
 
+/// The positions of the columns of `OPEN`. The kinds of row share columns, so a position has one
+/// name for each kind that uses it.
+mod open_column {
+    // Every row.
+    pub(super) const KIND: usize = 0;
+    pub(super) const SPACE_ID: usize = 11;
+
+    // A `SPACE` row.
+    pub(super) const READ_KEY: usize = 2;
+    pub(super) const CONSTITUTION: usize = 4;
+    pub(super) const RESTORE_PRIORITY: usize = 7;
+    pub(super) const IS_CARRY_SPACE: usize = 8;
+    pub(super) const INGEST_MODE: usize = 9;
+    pub(super) const IS_HOSTED: usize = 10;
+
+    // A `COLLECTION` row.
+    pub(super) const COLLECTION_NAME: usize = 2;
+    pub(super) const SUM: usize = 4;
+    pub(super) const SHALLOW_SUM: usize = 5;
+    pub(super) const ITEMS: usize = 7;
+
+    // An `ACCESS_VERSION` row. This is the first of the columns that `decode_version` reads.
+    pub(super) const VERSION: usize = 1;
+
+    // A `WAITING_VERSION` row.
+    pub(super) const WAITING_ID: usize = 1;
+    pub(super) const WAITING_METADATA: usize = 4;
+
+    // An `OUTSIDER_BYTES` row.
+    pub(super) const OUTSIDER_BYTES: usize = 7;
+}
+
 /// Selects everything that the engine needs to open the spaces `$1`. `$2` lists the names of the
 /// collections that hold access changes. The first column is the row's kind, and the last column is
 /// the space's id. This is a single statement, so that all rows come from one database snapshot.
@@ -286,6 +318,15 @@ const READ: &str = "WITH keys AS MATERIALIZED (
     LEFT JOIN collections c ON c.space = m.space AND c.collection = m.collection
     LEFT JOIN accounts a ON a.space = m.space AND a.account = m.account
     LEFT JOIN versions first ON first.space = found.space AND first.no = found.first";
+
+/// The positions of the columns of `READ`.
+mod read_column {
+    /// The version's id, which is the first of the columns that `decode_meta` reads.
+    pub(super) const VERSION: usize = 1;
+    pub(super) const IS_CURRENT: usize = 11;
+    pub(super) const HAS_RECORD_KEY: usize = 12;
+    pub(super) const FIRST_VERSION: usize = 13;
+}
 
 /// One input row of the [`READ`] statement. The row holds at most one version id and at most one
 /// record key that a query asks for. The id and the key are unrelated. They share a row so that the
@@ -546,7 +587,8 @@ impl Store {
         self.run(op, async move {
             let mut rows_by_space: HashMap<ContentId, Vec<Row>> = HashMap::new();
             for row in self.read_all::<Row>(OPEN, &[&spaces, &access]).await? {
-                rows_by_space.entry(row.get(11)?).or_default().push(row);
+                let space: ContentId = row.get(open_column::SPACE_ID)?;
+                rows_by_space.entry(space).or_default().push(row);
             }
             let mut opened = HashMap::new();
             for (space, rows) in rows_by_space {
@@ -583,7 +625,9 @@ impl Store {
                 for row in self.backend.fetch_list(&read_statement(&keys)).await? {
                     let found = &mut found[row.position(queries.len())?];
                     if add_row(found, &row).is_none() {
-                        found.damaged.push(id_of_damaged(&row, 1));
+                        found
+                            .damaged
+                            .push(id_of_damaged(&row, read_column::VERSION));
                     }
                 }
             }
@@ -752,21 +796,29 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
     let mut dids = DidCache::default();
 
     for row in rows {
-        match row.get(0)? {
+        match row.get(open_column::KIND)? {
             SPACE => space_row = Some(row),
             COLLECTION => {
-                let collection_sums = codec::sums(row.get(7)?, row.get(4)?, row.get(5)?)?;
-                sums.push((row.collection_name(2)?, collection_sums));
+                let collection_sums = codec::sums(
+                    row.get(open_column::ITEMS)?,
+                    row.get(open_column::SUM)?,
+                    row.get(open_column::SHALLOW_SUM)?,
+                )?;
+                let name = row.collection_name(open_column::COLLECTION_NAME)?;
+                sums.push((name, collection_sums));
             }
-            ACCESS_VERSION => access.push(decode_version(space, &row, 1)),
-            OUTSIDER_BYTES => outsider_bytes = row.get(7)?,
+            ACCESS_VERSION => access.push(decode_version(space, &row, open_column::VERSION)),
+            OUTSIDER_BYTES => outsider_bytes = row.get(open_column::OUTSIDER_BYTES)?,
             PENDING_FILE => has_pending_files = true,
             // A damaged waiting version is left out. It was never acknowledged, so its device sends
             // it again.
-            WAITING_VERSION => waiting.extend(match (row.get(1), row.get(4)) {
-                (Ok(id), Ok(metadata)) => waiting::decode(id, metadata, &mut dids),
-                _ => None,
-            }),
+            WAITING_VERSION => {
+                let id = row.get(open_column::WAITING_ID);
+                let metadata = row.get(open_column::WAITING_METADATA);
+                if let (Ok(id), Ok(metadata)) = (id, metadata) {
+                    waiting.extend(waiting::decode(id, metadata, &mut dids));
+                }
+            }
             _ => return Err(corrupt("a query returned an unknown row kind")),
         }
     }
@@ -775,11 +827,14 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
         return Ok(None);
     };
     Ok(Some(OpenedSpace {
-        constitution: row.get(4)?,
-        read_key: row.get(2)?,
-        needs_restore: !row.is_null(7)?,
-        policy: hosting_state::ingest_policy(row.get(8)?, row.get(9)?),
-        is_hosted: row.get(10)?,
+        constitution: row.get(open_column::CONSTITUTION)?,
+        read_key: row.get(open_column::READ_KEY)?,
+        needs_restore: !row.is_null(open_column::RESTORE_PRIORITY)?,
+        policy: hosting_state::ingest_policy(
+            row.get(open_column::IS_CARRY_SPACE)?,
+            row.get(open_column::INGEST_MODE)?,
+        ),
+        is_hosted: row.get(open_column::IS_HOSTED)?,
         has_pending_files,
         sums,
         access,
@@ -791,13 +846,15 @@ fn decode_opened_space(space: &ContentId, rows: Vec<Row>) -> StoreResult<Option<
 /// Decodes one result row of [`READ`] and adds it to `found`. Returns `None` if the stored version
 /// or the stored record is damaged.
 fn add_row(found: &mut RowSet, row: &Row) -> Option<()> {
-    let version = decode_meta(row, 1)?;
-    if row.get(11).ok()? {
-        row.get::<bool>(12).ok()?.then_some(())?;
+    let version = decode_meta(row, read_column::VERSION)?;
+    if row.get(read_column::IS_CURRENT).ok()? {
+        row.get::<bool>(read_column::HAS_RECORD_KEY)
+            .ok()?
+            .then_some(())?;
         let head = RecordRow {
             key: version.key.clone(),
             current: version.id,
-            first: row.get(13).ok()?,
+            first: row.get(read_column::FIRST_VERSION).ok()?,
         };
         found.records.insert(version.key.clone(), head);
     }
