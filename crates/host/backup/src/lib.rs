@@ -74,7 +74,7 @@ pub use scrub::{
 };
 pub use segments::{
     Compaction, CompactionStats, FlushBacklog, FlushPolicy, FlushStats, ListedSegment,
-    MAX_SEGMENT_BYTES, PendingSegment, SegmentEntry, UnrecordedSegments, flush_space,
-    parse_segment, unrecorded_segments,
+    MAX_SEGMENT_BYTES, PendingSegment, SegmentBudget, SegmentEntry, UnrecordedSegments,
+    flush_space, parse_segment, unrecorded_segments,
 };
 pub use strays::{NameSample, StrayScope, Strays};

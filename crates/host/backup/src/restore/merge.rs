@@ -420,7 +420,7 @@ impl<'a> Merge<'a> {
         state: &mut SpaceMerge,
         rows: &[SpaceRecoveryState],
     ) -> Result<()> {
-        let budget = SegmentBudget::new();
+        let budget = SegmentBudget::for_reads();
         let tasks = rows
             .iter()
             .filter(|row| row.is_kept && !row.needs_restore && state.listed.contains(&row.space))

@@ -103,7 +103,7 @@ impl HostBucket {
         }
 
         progress.begin(RestorePhase::Spaces);
-        let budget = &SegmentBudget::new();
+        let budget = &SegmentBudget::for_reads();
         let spaces =
             stream::iter(ids).map(|space| async move { self.rehearse_space(&space, budget).await });
         let mut spaces = spaces.buffer_unordered(self.concurrent_reads());
@@ -157,7 +157,7 @@ impl HostBucket {
             if reserved.is_none() {
                 // The reservation covers the whole space, because the sets of ids grow with it.
                 let bytes = segments.iter().map(|segment| segment.bytes).sum();
-                reserved = budget.reserve(bytes).await;
+                reserved = budget.reserve(bytes).await.ok();
             }
 
             for segment in segments {

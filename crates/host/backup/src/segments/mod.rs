@@ -22,7 +22,7 @@ use crate::error::BucketError;
 use crate::host_bucket::{DeletionKind, HostBucket, MAX_OBJECT_BYTES, ReadOutcome};
 use crate::keys::{self, WriterId};
 
-pub(crate) use budget::SegmentBudget;
+pub use budget::SegmentBudget;
 pub use compact::{Compaction, CompactionStats};
 pub use entry::{SegmentEntry, parse_segment};
 pub use flush::{FlushStats, PendingSegment, flush_space};

@@ -28,7 +28,7 @@ pub async fn unrecorded_segments(
     bucket: &HostBucket,
     space: &ContentId,
 ) -> Result<UnrecordedSegments, BackupError> {
-    unrecorded_segments_within(store, bucket, space, &SegmentBudget::new()).await
+    unrecorded_segments_within(store, bucket, space, &SegmentBudget::for_reads()).await
 }
 
 /// Like [`unrecorded_segments`], for one of many concurrent calls that share `budget`.

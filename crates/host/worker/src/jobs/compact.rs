@@ -4,14 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backup::{Compaction, HostBucket};
+use backup::{Compaction, HostBucket, SegmentBudget};
 use clock::unix_seconds;
 use jobs::{Error, Job, Next};
 use minca_record::content_id::ContentId;
 use prometheus::IntCounterVec;
 use store::{Lease, RetentionClock, Store};
 
-use super::budget::SegmentBudget;
 use super::flush::SegmentCounter;
 use super::pause::Pause;
 use super::read_barrier::ReadBarrier;

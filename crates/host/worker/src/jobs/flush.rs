@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use backup::{FlushPolicy, FlushStats, HostBucket, PendingSegment};
+use backup::{FlushPolicy, FlushStats, HostBucket, PendingSegment, SegmentBudget};
 use clock::unix_seconds;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -18,7 +18,6 @@ use tokio::time::{Duration, timeout};
 use tracing::Instrument;
 
 use super::breaker::CircuitBreaker;
-use super::budget::SegmentBudget;
 use super::read_barrier::ReadBarrier;
 use super::scan::MIN_INTERVAL;
 use crate::damage::{Damage, DamageQueue};

@@ -10,7 +10,6 @@
 //! `start_*` function of its subject.
 
 mod breaker;
-mod budget;
 mod compact;
 mod control;
 mod copy_files;
@@ -269,7 +268,7 @@ fn start_backup(runners: &Runners, common: &CommonHandles, sync: &SyncHandles) -
         compact_after: config.compact_after,
         segment_bytes: config.segment_bytes,
         read_barrier: read_barrier::ReadBarrier::default(),
-        budget: budget::SegmentBudget::new(compact::MEMORY_SEGMENTS, config.segment_bytes as u64),
+        budget: backup::SegmentBudget::new(compact::MEMORY_SEGMENTS, config.segment_bytes as u64),
         segments,
         results: common.metrics.compactions.clone(),
     };
