@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use backon::Retryable;
 use backup::HistoryError;
+use engine::Judge;
 use jobs::Queue;
 use limits::Cache;
 use minca_hosting::constants::{LINK_KEY_PREFIX, PASS_KEY_PREFIX, PASSES};
@@ -26,7 +27,7 @@ use minca_record::did::Did;
 use minca_record::requirement::is_access_collection;
 use parking_lot::Mutex;
 use prometheus::IntCounterVec;
-use rows::{Batch, StoredVersion, VersionRow};
+use rows::{Batch, LoadSize, StoredVersion, VersionRow};
 use store::{ChangedPass, Control, Lease, NewSpace, PassTarget, Shard, Store, StoreError, Topic};
 use tokio::time::Duration;
 
@@ -239,57 +240,21 @@ impl PassApplier {
             None
         };
 
-        let Some(mut stored) = self.histories.read(&account, &size).await? else {
+        let Some(judge) = self.replay_history(&account, &size).await? else {
             return Ok(false);
         };
-        let judge = match self.histories.replay(&account, &size, &mut stored).await {
-            Ok(judge) => judge,
-            Err(HistoryError::Store(error)) => return Err(error),
-            Err(error) => {
-                tracing::error!(%error, "a carry space could not be opened; its passes are not applied");
-                if matches!(error, HistoryError::Corrupt) {
-                    self.damage.trigger((carry_space, Damage::CorruptRows));
-                }
-                return Ok(false);
-            }
-        };
-        drop(stored);
 
         let subscriptions = store.subscriptions_for(&carry_space);
         let subscriptions = self.hosting.read(subscriptions).await?;
         let Some(readers) = self.readers(&account, &subscriptions).await else {
             return Ok(false);
         };
-        let usage = self.hosting.read(store.usage(&carry_space)).await?;
-        let limits = Limits::new(&subscriptions, &self.hosting.policy(), self.hosting.now());
-        let mut context = PageContext {
-            lease,
-            carry_space,
-            tracker: QuotaTracker::new(usage, limits),
-            reader_keys: self
-                .hosting
-                .read(store.reader_keys(&carry_space))
-                .await?
-                .into_iter()
-                .collect(),
-            subscriptions,
-            account,
-            has_unclaimed_spaces: self.hosting.read(store.has_unclaimed_spaces()).await?,
-            unchanged_recorded: Vec::new(),
-            unchanged_unrecorded: Vec::new(),
-        };
+        let (mut context, limits) = self.page_context(lease, account, subscriptions).await?;
 
         let opened = OpenedCarrySpace::new(judge, readers);
         let mut result = self.apply_all(&mut context, opened, &changed).await;
-        let unchanged = [
-            (&context.unchanged_recorded, true),
-            (&context.unchanged_unrecorded, false),
-        ];
-        for (passes, are_recorded) in unchanged {
-            if result.is_ok() && !passes.is_empty() {
-                let dequeued = store.dequeue_passes(lease, &carry_space, passes, are_recorded);
-                result = self.hosting.write(dequeued).await.and(result);
-            }
+        if result.is_ok() {
+            result = self.dequeue_unchanged(&context).await.and(result);
         }
 
         // Notify the shard owners even after an error, because some passes may have been written.
@@ -300,6 +265,74 @@ impl PassApplier {
             self.control.publish(Topic::Subscriptions).await;
         }
         result
+    }
+
+    /// Reads and replays a carry space's access history. Returns `None` if the space cannot be
+    /// opened.
+    async fn replay_history(
+        &self,
+        account: &Arc<SpaceAccount>,
+        size: &LoadSize,
+    ) -> Result<Option<Judge>, StoreError> {
+        let Some(mut stored) = self.histories.read(account, size).await? else {
+            return Ok(None);
+        };
+        match self.histories.replay(account, size, &mut stored).await {
+            Ok(judge) => Ok(Some(judge)),
+            Err(HistoryError::Store(error)) => Err(error),
+            Err(error) => {
+                tracing::error!(%error, "a carry space could not be opened; its passes are not applied");
+                if matches!(error, HistoryError::Corrupt) {
+                    self.damage.trigger((account.space(), Damage::CorruptRows));
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    /// Reads the state for applying a page of passes. Also returns the limits of `subscriptions`.
+    async fn page_context<'a>(
+        &self,
+        lease: &'a Lease,
+        account: Arc<SpaceAccount>,
+        subscriptions: Vec<Subscription>,
+    ) -> Result<(PageContext<'a>, Limits), StoreError> {
+        let store = self.hosting.store();
+        let carry_space = account.space();
+        let usage = self.hosting.read(store.usage(&carry_space)).await?;
+        let limits = Limits::new(&subscriptions, &self.hosting.policy(), self.hosting.now());
+        let reader_keys = self.hosting.read(store.reader_keys(&carry_space)).await?;
+        let has_unclaimed_spaces = self.hosting.read(store.has_unclaimed_spaces()).await?;
+
+        let context = PageContext {
+            lease,
+            carry_space,
+            tracker: QuotaTracker::new(usage, limits),
+            reader_keys: reader_keys.into_iter().collect(),
+            subscriptions,
+            account,
+            has_unclaimed_spaces,
+            unchanged_recorded: Vec::new(),
+            unchanged_unrecorded: Vec::new(),
+        };
+        Ok((context, limits))
+    }
+
+    /// Marks the passes whose effect has not changed as no longer pending.
+    async fn dequeue_unchanged(&self, context: &PageContext<'_>) -> Result<(), StoreError> {
+        let store = self.hosting.store();
+        let (lease, carry_space) = (context.lease, context.carry_space);
+        let unchanged = [
+            (&context.unchanged_recorded, true),
+            (&context.unchanged_unrecorded, false),
+        ];
+        for (passes, are_recorded) in unchanged {
+            if !passes.is_empty() {
+                let dequeued = store.dequeue_passes(lease, &carry_space, passes, are_recorded);
+                self.hosting.write(dequeued).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads and applies the `changed` passes. Returns whether all of them were applied; those that
