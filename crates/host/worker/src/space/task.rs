@@ -4,6 +4,7 @@
 //! dispatches the resulting effects.
 
 use std::collections::VecDeque;
+use std::ops::ControlFlow;
 
 use engine::{Effect, Engine, Event, FileEffect, Metric, Ticket};
 use jobs::consume_budget_for;
@@ -17,7 +18,7 @@ use super::RestoreOutcome;
 use super::activity::Activity;
 use super::bucket_reader::{BucketEvent, BucketReader};
 use super::executor::{Action, Executor};
-use super::input::{AuthenticatedPeer, Input};
+use super::input::{AuthenticatedPeer, DisconnectCause, Input};
 use super::metrics::SpaceMetrics;
 use super::peers::{Peers, to_peer_id};
 use super::sockets::Admission;
@@ -51,6 +52,9 @@ enum Flow {
     Continue,
     End,
 }
+
+/// What the loop does next. It either ends, or continues with an optional event for the engine.
+type Next = ControlFlow<(), Option<Event>>;
 
 /// The task of one open space. It owns the space's engine, and the components that feed the engine
 /// and perform its effects.
@@ -136,78 +140,9 @@ impl SpaceTask {
                 Some(Event::Tick)
             } else {
                 just_ticked = false;
-                tokio::select! {
-                    biased;
-                    () = self.guard.closing() => {
-                        self.finish_work(|task| task.engine.is_ingesting()).await;
-                        return self.peers.detach_all().await;
-                    }
-                    pressure = self.activity.pressure() => match pressure {
-                        Pressure::Close if self.is_idle() && inputs.is_empty() => {
-                            return self.activity.count_reclaim("evict");
-                        }
-                        Pressure::Close => {
-                            let held = self.peers.held_memory();
-                            self.activity.report_memory(&self.engine, held, self.is_idle());
-                            None
-                        }
-                        Pressure::Evict => {
-                            self.activity.count_reclaim("disconnect");
-                            self.peers.disconnect_all(Close::TryAgainLater).await;
-                            return self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
-                        }
-                        Pressure::Shrink => {
-                            self.activity.count_reclaim("shrink");
-                            Some(Event::ReleaseMemory)
-                        }
-                        Pressure::BackpressureStarted => Some(Event::MemoryPressure(true)),
-                        Pressure::BackpressureEnded => Some(Event::MemoryPressure(false)),
-                    },
-                    event = self.executor.next() => Some(event),
-                    released = self.peers.released() => {
-                        for message in released {
-                            self.peers.send(message).await;
-                        }
-                        None
-                    }
-                    event = self.bucket_reader.next() => match event {
-                        BucketEvent::Versions(versions) => Some(Event::Restore { versions, bytes: 0 }),
-                        BucketEvent::AccessRestored => None,
-                        BucketEvent::Restored => {
-                            let event = self.finish_restore();
-                            if self.is_idle() && inputs.is_empty() {
-                                return;
-                            }
-                            Some(event)
-                        }
-                        BucketEvent::RestoreFailed if self.engine.is_idle() && inputs.is_empty() => return,
-                        BucketEvent::RestoreFailed => None,
-                    },
-                    input = inputs.recv() => match input {
-                        Some(Input::Disconnect { cause, done }) => {
-                            let Some(close) = self.peers.close_reason(cause) else {
-                                let _ = done.send(());
-                                continue;
-                            };
-                            // Finish a commit that changes passes before disconnecting. If that
-                            // commit closes the carry space (`carry:closed`), it is itself the
-                            // cause of this disconnect, and its writer has not received the
-                            // acknowledgement yet.
-                            self.finish_work(|task| task.executor.is_committing_passes()).await;
-                            self.peers.disconnect_all(close).await;
-                            self.bucket_reader.notify_waiters(RestoreOutcome::Interrupted);
-                            let _ = done.send(());
-                            return;
-                        }
-                        Some(input) => self.handle_input(input).await,
-                        None => return self.finish_work(|task| !task.engine.is_idle()).await,
-                    },
-                    () = sleep_until(wake.unwrap_or_else(|| Instant::now() + MAX_SLEEP)) => {
-                        if inputs.is_empty() && self.activity.has_timed_out() {
-                            return;
-                        }
-                        Some(Event::Tick)
-                    }
+                match self.wait_for_event(inputs, wake).await {
+                    ControlFlow::Continue(event) => event,
+                    ControlFlow::Break(()) => return,
                 }
             };
 
@@ -219,6 +154,119 @@ impl SpaceTask {
                 return;
             }
         }
+    }
+
+    /// Waits for the next source that is ready, or until `wake`.
+    async fn wait_for_event(
+        &mut self,
+        inputs: &mut Receiver<Input>,
+        wake: Option<Instant>,
+    ) -> Next {
+        tokio::select! {
+            biased;
+            () = self.guard.closing() => {
+                self.finish_work(|task| task.engine.is_ingesting()).await;
+                self.peers.detach_all().await;
+                Next::Break(())
+            }
+            pressure = self.activity.pressure() => {
+                let has_inputs = !inputs.is_empty();
+                self.handle_pressure(pressure, has_inputs).await
+            }
+            event = self.executor.next() => Next::Continue(Some(event)),
+            released = self.peers.released() => {
+                for message in released {
+                    self.peers.send(message).await;
+                }
+                Next::Continue(None)
+            }
+            event = self.bucket_reader.next() => self.handle_bucket_event(event, inputs),
+            input = inputs.recv() => match input {
+                Some(Input::Disconnect { cause, done }) => {
+                    let next = self.handle_disconnect(cause).await;
+                    let _ = done.send(());
+                    next
+                }
+                Some(input) => Next::Continue(self.handle_input(input).await),
+                None => {
+                    self.finish_work(|task| !task.engine.is_idle()).await;
+                    Next::Break(())
+                }
+            },
+            () = sleep_until(wake.unwrap_or_else(|| Instant::now() + MAX_SLEEP)) => {
+                if inputs.is_empty() && self.activity.has_timed_out() {
+                    Next::Break(())
+                } else {
+                    Next::Continue(Some(Event::Tick))
+                }
+            }
+        }
+    }
+
+    /// Responds to memory pressure. `has_inputs` says whether inputs are waiting for the task.
+    async fn handle_pressure(&mut self, pressure: Pressure, has_inputs: bool) -> Next {
+        match pressure {
+            Pressure::Close if self.is_idle() && !has_inputs => {
+                self.activity.count_reclaim("evict");
+                Next::Break(())
+            }
+            Pressure::Close => {
+                let held = self.peers.held_memory();
+                self.activity
+                    .report_memory(&self.engine, held, self.is_idle());
+                Next::Continue(None)
+            }
+            Pressure::Evict => {
+                self.activity.count_reclaim("disconnect");
+                self.peers.disconnect_all(Close::TryAgainLater).await;
+                self.bucket_reader
+                    .notify_waiters(RestoreOutcome::Interrupted);
+                Next::Break(())
+            }
+            Pressure::Shrink => {
+                self.activity.count_reclaim("shrink");
+                Next::Continue(Some(Event::ReleaseMemory))
+            }
+            Pressure::BackpressureStarted => Next::Continue(Some(Event::MemoryPressure(true))),
+            Pressure::BackpressureEnded => Next::Continue(Some(Event::MemoryPressure(false))),
+        }
+    }
+
+    /// Handles the progress of a restore. The task ends with the restore if it has no other work.
+    fn handle_bucket_event(&mut self, event: BucketEvent, inputs: &Receiver<Input>) -> Next {
+        match event {
+            BucketEvent::Versions(versions) => {
+                Next::Continue(Some(Event::Restore { versions, bytes: 0 }))
+            }
+            BucketEvent::Restored => {
+                let event = self.finish_restore();
+                if self.is_idle() && inputs.is_empty() {
+                    return Next::Break(());
+                }
+                Next::Continue(Some(event))
+            }
+            BucketEvent::RestoreFailed if self.engine.is_idle() && inputs.is_empty() => {
+                Next::Break(())
+            }
+            BucketEvent::AccessRestored | BucketEvent::RestoreFailed => Next::Continue(None),
+        }
+    }
+
+    /// Disconnects all peers and ends the task, if `cause` requires that.
+    async fn handle_disconnect(&mut self, cause: DisconnectCause) -> Next {
+        let Some(close) = self.peers.close_reason(cause) else {
+            return Next::Continue(None);
+        };
+
+        // Finish a commit that changes passes before disconnecting. If that commit closes the carry
+        // space (`carry:closed`), it is itself the cause of this disconnect, and its writer has not
+        // received the acknowledgement yet.
+        self.finish_work(|task| task.executor.is_committing_passes())
+            .await;
+        self.peers.disconnect_all(close).await;
+        self.bucket_reader
+            .notify_waiters(RestoreOutcome::Interrupted);
+        Next::Break(())
     }
 
     /// Handles an event, and then enforces the limit on peers if the event may have identified one.
