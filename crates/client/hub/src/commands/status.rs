@@ -290,12 +290,12 @@ pub(super) async fn status(
         .filter(|ignored| ignored.by_default)
         .map(|ignored| ignored.path.clone())
         .partition(|path| split(path).1 == ".git");
-    let has_withheld_edit = skipped
+    let has_held_back_edit = skipped
         .clone()
-        .any(|skipped| matches!(skipped.reason, SkipReason::Withheld | SkipReason::Excluded));
+        .any(|skipped| matches!(skipped.reason, SkipReason::HeldBack | SkipReason::Excluded));
 
     Ok(Status {
-        is_held_back: has_withheld_edit
+        is_held_back: has_held_back_edit
             || !ignored_deletions.is_empty()
             || scan.formerly_ignored().next().is_some(),
         version: index.base().id().to_string(),

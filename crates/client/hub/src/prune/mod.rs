@@ -504,10 +504,10 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 
     let index = index_for(&mut repository, &new)?;
     let worktree = repository.worktree();
-    worktree.withhold_untracked(repository.index(), &index)?;
+    worktree.hold_back_untracked(repository.index(), &index)?;
     let exclusions = exclusions_for(&mut repository, &new)?;
     exclusions.save(repository.location())?;
-    repository.withhold_excluded_files(&exclusions, &new.head_tree()?)?;
+    repository.hold_back_excluded_files(&exclusions, &new.head_tree()?)?;
     drop(new);
 
     if !plan.full_mirrors.is_empty() {

@@ -173,7 +173,7 @@ pub(crate) struct Recording {
     pub(crate) deleted_files: usize,
     pub(crate) skipped: Vec<SkippedPath>,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
-    pub(crate) withheld: Option<MassDeletion>,
+    pub(crate) unconfirmed_deletion: Option<MassDeletion>,
     /// The paths that only a former ignore rule holds back.
     pub(crate) still_ignored: Vec<String>,
     /// The former rules, if `still_ignored` has any path.
@@ -192,7 +192,7 @@ impl Recording {
     pub(crate) fn is_complete(&self) -> bool {
         use SkipReason::{NotUtf8, SpecialFile, Symlink};
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
-        self.withheld.is_none()
+        self.unconfirmed_deletion.is_none()
             && self.still_ignored.is_empty()
             && self.ignored_deletions.is_empty()
             && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
@@ -203,9 +203,9 @@ impl Recording {
         let failed = self
             .skipped
             .iter()
-            .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::Withheld));
+            .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::HeldBack));
         let failed = failed.map(|SkippedPath { path, reason }| match reason {
-            SkipReason::Withheld => format!(
+            SkipReason::HeldBack => format!(
                 "{path:?} is not recorded: this device was ignoring its path when it arrived. In the top \
                  directory, `hub rm --cached {}` stops syncing it, and `hub unignore {}` syncs your edits",
                 path_word(path),
@@ -214,7 +214,7 @@ impl Recording {
             _ => format!("{path:?} is not recorded: {reason}"),
         });
 
-        self.withheld
+        self.unconfirmed_deletion
             .iter()
             .map(ToString::to_string)
             .chain(failed)
@@ -352,10 +352,10 @@ impl Repository {
         }
 
         let still_ignored: Vec<_> = scan.formerly_ignored().map(str::to_owned).collect();
-        let withheld = scan.mass_deletion(options.recent_deletions);
-        let withheld = withheld.filter(|_| !options.confirm_deletions);
-        if withheld.is_some() {
-            scan.withhold_deletions();
+        let unconfirmed_deletion = scan.mass_deletion(options.recent_deletions);
+        let unconfirmed_deletion = unconfirmed_deletion.filter(|_| !options.confirm_deletions);
+        if unconfirmed_deletion.is_some() {
+            scan.postpone_unconfirmed_deletions();
         }
 
         if let Some(deferral) = options.deferral {
@@ -451,7 +451,7 @@ impl Repository {
         let mut recording = Recording {
             disk_advice: is_disk_full.then(|| self.login.disks().advice()),
             skipped: recorded.skipped,
-            withheld,
+            unconfirmed_deletion,
             still_ignored,
             relaxations,
             ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
@@ -676,7 +676,7 @@ impl Repository {
             _ => self.omissions(&tree)?,
         };
         self.set_old_files_aside(&tree, &omissions)?;
-        self.withhold_excluded_files(&exclusions, &tree)?;
+        self.hold_back_excluded_files(&exclusions, &tree)?;
         let leaving = self.omitted_files(&tree, &omissions);
         keep_omitted_files(self, &leaving)?;
 

@@ -145,7 +145,7 @@ impl Repository {
     /// Keeps the files that an exclusion holds back on this device, if a checkout of `tree` would
     /// end or move that exclusion. Only `hub include` may share them, and it removes their
     /// directory from `exclusions` first.
-    pub(crate) fn withhold_excluded_files(
+    pub(crate) fn hold_back_excluded_files(
         &mut self,
         exclusions: &Exclusions,
         tree: &Tree,
@@ -177,13 +177,13 @@ impl Repository {
         }
 
         let worktree = self.worktree();
-        let withheld = worktree.withhold_excluded(&self.index, &ending, &tree.projection())?;
-        let withheld: Vec<String> = withheld.into_iter().collect();
-        if !withheld.is_empty() {
+        let held_back = worktree.hold_back_excluded(&self.index, &ending, &tree.projection())?;
+        let held_back: Vec<String> = held_back.into_iter().collect();
+        if !held_back.is_empty() {
             self.console().warn(format!(
                 "an excluded directory was deleted or moved, so this device now ignores what you had put there: \
                  {}. Move it out of the folder, add it to .hubignore, or sync it with `hub unignore PATH`",
-                list_files(&withheld)
+                list_files(&held_back)
             ));
         }
         Ok(())

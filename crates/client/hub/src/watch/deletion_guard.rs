@@ -17,7 +17,7 @@ pub(super) struct DeletionGuard {
     series: Option<Series>,
     /// Whether the rest of the series awaits the user's confirmation. The series does not expire
     /// meanwhile, because the rest alone might pass as an ordinary deletion.
-    is_withheld: bool,
+    needs_confirmation: bool,
 }
 
 /// Recorded deletions that followed each other within [`WINDOW`].
@@ -34,7 +34,7 @@ pub(super) struct Deletions {
     /// The number of files whose deletion was recorded.
     pub(super) recorded: usize,
     /// Whether a mass deletion was left unrecorded.
-    pub(super) is_withheld: bool,
+    pub(super) needs_confirmation: bool,
 }
 
 impl DeletionGuard {
@@ -42,13 +42,13 @@ impl DeletionGuard {
     /// add to its own.
     pub(super) fn recent_files(&mut self, now: Instant) -> usize {
         self.series
-            .take_if(|series| !self.is_withheld && now - series.last_at > WINDOW);
+            .take_if(|series| !self.needs_confirmation && now - series.last_at > WINDOW);
         self.series.as_ref().map_or(0, |series| series.files)
     }
 
     /// Takes note of a recording that started from the version `base`.
     pub(super) fn observe(&mut self, deletions: Deletions, base: Frontier, now: Instant) {
-        self.is_withheld = deletions.is_withheld;
+        self.needs_confirmation = deletions.needs_confirmation;
         if deletions.recorded > 0 {
             let series = self.series.get_or_insert(Series {
                 files: 0,
@@ -60,10 +60,10 @@ impl DeletionGuard {
         }
     }
 
-    /// If part of a withheld mass deletion was recorded, returns a sentence on how to undo that
+    /// If part of an unconfirmed mass deletion was recorded, returns a sentence on how to undo that
     /// part.
     pub(super) fn problem(&self) -> Option<String> {
-        let series = self.series.as_ref().filter(|_| self.is_withheld)?;
+        let series = self.series.as_ref().filter(|_| self.needs_confirmation)?;
         Some(format!(
             "the deletion of {} more files was synced just before. `hub restore --at {} .` brings back all of them",
             series.files,
@@ -79,7 +79,7 @@ mod tests {
     fn recorded(files: usize) -> Deletions {
         Deletions {
             recorded: files,
-            is_withheld: false,
+            needs_confirmation: false,
         }
     }
 
@@ -97,15 +97,15 @@ mod tests {
     }
 
     #[test]
-    fn a_series_does_not_expire_while_its_rest_is_withheld() {
+    fn a_series_does_not_expire_while_its_rest_is_unconfirmed() {
         let start = Instant::now();
         let mut guard = DeletionGuard::default();
         guard.observe(recorded(12), Frontier::default(), start);
-        let withheld = Deletions {
+        let unconfirmed = Deletions {
             recorded: 0,
-            is_withheld: true,
+            needs_confirmation: true,
         };
-        guard.observe(withheld, Frontier::default(), start);
+        guard.observe(unconfirmed, Frontier::default(), start);
         let later = start + 10 * WINDOW;
         assert_eq!(guard.recent_files(later), 12);
         assert!(guard.problem().unwrap().contains("12 more files"));

@@ -199,7 +199,7 @@ impl Recorder {
 
         let deletions = Deletions {
             recorded: recording.deleted_files,
-            is_withheld: recording.withheld.is_some(),
+            needs_confirmation: recording.unconfirmed_deletion.is_some(),
         };
         self.deletion_guard.observe(deletions, base, Instant::now());
 

@@ -164,7 +164,7 @@ pub struct Index {
     pub(super) kept: Vec<String>,
     /// The ignored paths, as hub listed them before 0.3.0. A new index leaves this empty, because
     /// `.hub/ignore-rules` has replaced it.
-    pub(super) withheld: Vec<String>,
+    pub(super) legacy_ignored: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,
     /// Whether the user has yet to confirm a mass deletion, such as the deletion of most tracked
@@ -352,7 +352,7 @@ impl Index {
             entries,
             unmaterialized,
             kept: self.kept.clone(),
-            withheld: self.withheld.clone(),
+            legacy_ignored: self.legacy_ignored.clone(),
             mounts: self.mounts.clone(),
             is_deletion_pending: self.is_deletion_pending,
             modes: Vec::new(),

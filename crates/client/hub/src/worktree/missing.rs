@@ -41,8 +41,8 @@ pub(super) struct Findings<'a, 's> {
 }
 
 impl<'a> Findings<'a, '_> {
-    /// With `withholds_deletions`, the entries that would be deleted are unseen instead.
-    pub(super) fn classify(&self, withholds_deletions: bool) -> Missing<'a> {
+    /// With `postpones_deletions`, the entries that would be deleted are unseen instead.
+    pub(super) fn classify(&self, postpones_deletions: bool) -> Missing<'a> {
         let entries = self.index.entries.iter().zip(&self.matching.item_of);
         let entries: Vec<&Entry> = entries
             .filter_map(|(entry, item)| item.is_none().then_some(entry))
@@ -69,7 +69,7 @@ impl<'a> Findings<'a, '_> {
             let path = self.current_path(&entry.path);
             let has_parent = parent.is_empty() || self.found_at(parent).is_some();
             let is_ignored = self.is_ignored(entry);
-            let is_postponed = (withholds_deletions && !is_ignored)
+            let is_postponed = (postpones_deletions && !is_ignored)
                 || self.moved_to_excluded.contains(&entry.node);
             let is_hidden = skipped.contains(&*path) || skipped.contains(split(&path).0);
 
@@ -84,7 +84,7 @@ impl<'a> Findings<'a, '_> {
                 });
             } else if is_ignored {
                 missing.spared.push((entry, Reason::IgnoredAndDeleted));
-            } else if withholds_deletions || protected.contains(&*entry.path) {
+            } else if postpones_deletions || protected.contains(&*entry.path) {
                 missing.spared.push((entry, Reason::Missing));
             } else {
                 missing.deleted_files += usize::from(!entry.is_directory());

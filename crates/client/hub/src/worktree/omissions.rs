@@ -104,8 +104,8 @@ impl Omissions {
 impl Worktree {
     /// Makes former ignore rules hold back the files that the exclusions of the `ending`
     /// directories hold back now. Call this before the checkout of `projection` that ends those
-    /// exclusions. Returns the withheld paths.
-    pub fn withhold_excluded(
+    /// exclusions. Returns the held-back paths.
+    pub fn hold_back_excluded(
         &self,
         index: &Index,
         ending: &[&str],
@@ -131,7 +131,7 @@ impl Worktree {
             .flat_map(|(_, item)| ancestors(&item.path))
             .collect();
         let is_private = |at: &&str| !shared.contains(at) && projection.directory(at).is_none();
-        let mut withheld = BTreeSet::new();
+        let mut held_back_paths = BTreeSet::new();
         for (position, item) in items.filter(|(_, item)| held_back.contains(&*item.path)) {
             let is_in_folder = projection.get(&item.path).is_some_and(|entry| {
                 entry.kind == Kind::File && hash(self, item).is_ok_and(|blob| blob == entry.blob)
@@ -143,21 +143,22 @@ impl Worktree {
                 // The names of new directories stay private too.
                 None => ancestors(&item.path).filter(is_private).last(),
             };
-            withheld.insert(path.unwrap_or(&item.path).to_owned());
+            held_back_paths.insert(path.unwrap_or(&item.path).to_owned());
         }
 
         let mut rules = IgnoreRules::load(self, index)?;
         // With unusable rules, a scan lists no new file.
         if !rules.are_usable() {
-            withheld.extend(roots.filter(|path| self.root.join(path).symlink_metadata().is_ok()));
+            held_back_paths
+                .extend(roots.filter(|path| self.root.join(path).symlink_metadata().is_ok()));
         }
-        rules.withhold(&withheld)?;
-        Ok(withheld)
+        rules.hold_back(&held_back_paths)?;
+        Ok(held_back_paths)
     }
 
     /// Keeps the paths of `old` on this device that its [translation](Index::translate) `new` no
     /// longer tracks. Call this before `new` replaces `old`.
-    pub fn withhold_untracked(&self, old: &Index, new: &Index) -> Result<(), Error> {
+    pub fn hold_back_untracked(&self, old: &Index, new: &Index) -> Result<(), Error> {
         IgnoreRules::load(self, old)?.follow_translation(old, new)
     }
 

@@ -182,7 +182,7 @@ impl Scan<'_> {
             entries,
             unmaterialized: self.unmaterialized(),
             kept: self.listing.kept.clone(),
-            withheld: Vec::new(),
+            legacy_ignored: Vec::new(),
             mounts,
             is_deletion_pending: self.needs_confirmation,
             modes: Vec::new(),
@@ -190,7 +190,7 @@ impl Scan<'_> {
         index.remember_modes(self.index);
         let renamed = self.renamed_directories();
         let rules = self.rules.clone();
-        rules.finish_recording(&renamed, &self.listing.withheld, &index)?;
+        rules.finish_recording(&renamed, &self.listing.held_back, &index)?;
         Ok(RecordOutcome {
             index,
             skipped,

@@ -121,7 +121,7 @@ pub struct Scan<'a> {
     /// place.
     moved_to_excluded: HashSet<NodeId>,
     /// Whether deletions are left unrecorded.
-    withholds_deletions: bool,
+    postpones_deletions: bool,
     /// See [`Index::is_deletion_pending`].
     pub(super) needs_confirmation: bool,
 }
@@ -159,12 +159,12 @@ impl<'a> Scan<'a> {
             contents: Vec::new(),
             missing: Missing::default(),
             moved_to_excluded: moved_to_excluded.unwrap_or_default(),
-            withholds_deletions: false,
+            postpones_deletions: false,
             needs_confirmation: false,
         };
 
         scan.compare_contents();
-        scan.skip_withheld_contents();
+        scan.skip_held_back_contents();
         scan.skip_open_journals()?;
         scan.missing = scan.findings().classify(false);
         scan.listing.skipped.sort_by(|a, b| a.path.cmp(&b.path));
@@ -366,14 +366,14 @@ impl<'a> Scan<'a> {
     }
 
     /// Leaves all deletions unrecorded until the user confirms them.
-    pub fn withhold_deletions(&mut self) {
+    pub fn postpone_unconfirmed_deletions(&mut self) {
         self.needs_confirmation = true;
         self.postpone_deletions();
     }
 
     /// Leaves all deletions to the next recording.
     pub fn postpone_deletions(&mut self) {
-        self.withholds_deletions = true;
+        self.postpones_deletions = true;
         self.missing = self.findings().classify(true);
     }
 
@@ -591,8 +591,8 @@ impl<'a> Scan<'a> {
         let mut paths: BTreeSet<_> = saving.map(|(path, _)| path.clone()).collect();
         let proven_moves = self.proven_moves.clone();
         let mut second = Scan::new(self.worktree, self.index, proven_moves)?;
-        if self.withholds_deletions {
-            second.withhold_deletions();
+        if self.postpones_deletions {
+            second.postpone_unconfirmed_deletions();
         }
         let changes = second.changes();
         paths.extend(
@@ -718,21 +718,21 @@ impl<'a> Scan<'a> {
         }
     }
 
-    fn skip_withheld_contents(&mut self) {
+    fn skip_held_back_contents(&mut self) {
         for position in 0..self.listing.items.len() {
             let path = &self.listing.items[position].path;
-            let is_withheld = self.entry(position).is_some_and(|entry| {
-                self.rules.is_withheld(path) || self.rules.is_withheld(&entry.path)
+            let is_held_back = self.entry(position).is_some_and(|entry| {
+                self.rules.is_held_back(path) || self.rules.is_held_back(&entry.path)
             });
-            if !is_withheld {
+            if !is_held_back {
                 continue;
             }
             let path = path.clone();
             if self.contents[position] == Content::Different {
                 self.contents[position] = Content::Skipped;
-                self.listing.skip(path.clone(), SkipReason::Withheld);
+                self.listing.skip(path.clone(), SkipReason::HeldBack);
             }
-            self.listing.withheld.push(path);
+            self.listing.held_back.push(path);
         }
     }
 

@@ -60,7 +60,7 @@ pub enum SkipReason {
     UnusableRules,
     /// The file has changed, but another device added its path to the folder while it was ignored
     /// here. Its last recorded state is kept.
-    Withheld,
+    HeldBack,
     /// The file is the journal of a database that another process has locked.
     InUse,
     /// The directory is a mirror. Syncing it would change the mirror, and so go on without end.
@@ -80,7 +80,7 @@ impl fmt::Display for SkipReason {
             Self::Unstable => formatter.write_str("changed while being read; record again"),
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
-            Self::Withheld => formatter.write_str(
+            Self::HeldBack => formatter.write_str(
                 "this device was ignoring its path when it arrived; see `hub status` to sync it, or run `hub rm --cached` on it",
             ),
             Self::InUse => formatter.write_str(
@@ -121,7 +121,7 @@ pub(super) struct Listing {
     /// as deleted.
     pub(super) skipped: Vec<SkippedPath>,
     /// The paths that stay ignored although the user has renamed them or their directory.
-    pub(super) withheld: Vec<String>,
+    pub(super) held_back: Vec<String>,
     /// The deleted directories that a checkout could not remove, and that still contain nothing to
     /// record. They are not in `items`.
     pub(super) kept: Vec<String>,
@@ -160,7 +160,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             all.items.extend(listing.items);
             all.ignored.extend(listing.ignored);
             all.skipped.extend(listing.skipped);
-            all.withheld.extend(listing.withheld);
+            all.held_back.extend(listing.held_back);
         }
     }
 
@@ -312,7 +312,7 @@ impl Walker<'_> {
             .or(inherited);
         if rule.is_none() && was_ignored() {
             rule = Some(Rule::Former);
-            listing.withheld.push(path.clone());
+            listing.held_back.push(path.clone());
         }
 
         if rule.is_some() && tracked.or_else(was_tracked).is_none() {

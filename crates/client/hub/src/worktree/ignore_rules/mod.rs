@@ -136,7 +136,7 @@ impl<'a> IgnoreRules<'a> {
         } else {
             Cause::Edit
         });
-        for path in index.withheld.iter().filter(|_| is_first_use) {
+        for path in index.legacy_ignored.iter().filter(|_| is_first_use) {
             if !rules.matches_at_or_above(path, worktree.root().join(path).is_dir()) {
                 rules.former.add_path(path.clone());
             }
@@ -233,12 +233,12 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Whether the content of `path` must stay on this device, even if the path is tracked.
-    pub(super) fn is_withheld(&self, path: &str) -> bool {
+    pub(super) fn is_held_back(&self, path: &str) -> bool {
         self.former.has_path(path)
     }
 
     /// Keeps `paths` on this device until the user accepts their [`Relaxation`]s.
-    pub(super) fn withhold(&mut self, paths: &BTreeSet<String>) -> Result<(), Error> {
+    pub(super) fn hold_back(&mut self, paths: &BTreeSet<String>) -> Result<(), Error> {
         for path in paths {
             self.former.add_path(path.clone());
         }
@@ -251,7 +251,7 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that
-    /// were withheld because of the accepted rule, or because they arrived in the accepted
+    /// were held back because of the accepted rule, or because they arrived in the accepted
     /// directory.
     pub(super) fn accept(&mut self, relaxation: &Relaxation, index: &Index) {
         let has_arrived = |path: &str| relaxation.covers(path) && index.node_at(path).is_some();
@@ -268,18 +268,18 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Saves the rules after the user's changes were recorded, with `index` as the result.
-    /// `renamed` has the old and new paths of the directories that the user renamed. `withheld` are
-    /// the paths that must stay ignored.
+    /// `renamed` has the old and new paths of the directories that the user renamed. `held_back`
+    /// are the paths that must stay ignored.
     pub(super) fn finish_recording(
         mut self,
         renamed: &[(String, String)],
-        withheld: &[String],
+        held_back: &[String],
         index: &Index,
     ) -> Result<(), Error> {
         for (from, to) in renamed {
             self.move_clauses(from, to);
         }
-        for path in withheld {
+        for path in held_back {
             if index.node_at(path).is_some() || !self.matches_a_pattern(path) {
                 self.former.add_path(path.clone());
             }
@@ -337,25 +337,25 @@ impl<'a> IgnoreRules<'a> {
         let below = self.former.paths();
         let below =
             below.filter_map(|path| Some(join(to, strip_directory(path, from, self.folds_case)?)));
-        let mut withheld: Vec<String> = below.collect();
-        if self.is_withheld(from) || (!is_directory && self.matches_at_or_above(to, false)) {
-            withheld.push(to.to_owned());
+        let mut held_back: Vec<String> = below.collect();
+        if self.is_held_back(from) || (!is_directory && self.matches_at_or_above(to, false)) {
+            held_back.push(to.to_owned());
         }
-        for path in withheld {
+        for path in held_back {
             self.former.add_path(path);
         }
-        self.withhold_backups_of(from);
+        self.hold_back_backups_of(from);
         if is_directory {
             self.move_clauses(from, to);
-            self.withhold_uncovered(from, to);
+            self.hold_back_uncovered(from, to);
             self.renamed.push((from.to_owned(), to.to_owned()));
         }
         self.save()
     }
 
-    /// Withholds the ignored paths below `from` that no rule would match below `to`. This covers
+    /// Holds back the ignored paths below `from` that no rule would match below `to`. This covers
     /// the patterns that [`Clause::moved`] cannot split at their slashes, such as `{a/x,b/x}`.
-    fn withhold_uncovered(&mut self, from: &str, to: &str) {
+    fn hold_back_uncovered(&mut self, from: &str, to: &str) {
         let children = fs::read_dir(self.worktree.root().join(from));
         for child in children.into_iter().flatten().flatten() {
             let name = child.file_name();
@@ -364,7 +364,7 @@ impl<'a> IgnoreRules<'a> {
             let is_directory = child.file_type().is_ok_and(|kind| kind.is_dir());
             if self.matching_rule(&old, is_directory).is_none() {
                 if is_directory {
-                    self.withhold_uncovered(&old, &new);
+                    self.hold_back_uncovered(&old, &new);
                 }
             } else if !self.matches_at_or_above(&new, is_directory) && !self.is_editor_file(&old) {
                 self.former.add_path(new);
@@ -410,7 +410,7 @@ impl<'a> IgnoreRules<'a> {
         }
     }
 
-    /// Withholds the paths of `old` that its translation `new` no longer tracks, unless a rule
+    /// Holds back the paths of `old` that its translation `new` no longer tracks, unless a rule
     /// matches them. Their rule may arrive only with the next checkout, or never.
     pub(super) fn follow_translation(&mut self, old: &Index, new: &Index) -> Result<(), Error> {
         let is_dropped = |path: &str| old.node_at(path).is_some() && new.node_at(path).is_none();
@@ -418,14 +418,14 @@ impl<'a> IgnoreRules<'a> {
         let outermost = paths.filter(|path| is_dropped(path) && !is_dropped(split(path).0));
         self.untracked.extend(outermost.cloned());
 
-        self.withhold_untracked(new);
+        self.hold_back_untracked(new);
         self.save()
     }
 
-    /// Withholds the untracked paths that no rule matches, because the next recording would track
+    /// Holds back the untracked paths that no rule matches, because the next recording would track
     /// them again. The rule of `hub rm --cached` misses a path whose rename this device had not
     /// checked out.
-    fn withhold_untracked(&mut self, index: &Index) {
+    fn hold_back_untracked(&mut self, index: &Index) {
         for path in std::mem::take(&mut self.untracked) {
             if index.node_at(&path).is_none() && !has_rules(&path) && !self.matches_a_pattern(&path)
             {
@@ -450,10 +450,10 @@ impl<'a> IgnoreRules<'a> {
                 self.arrivals.push(entry.path.clone());
             }
         }
-        self.withhold_ignored_arrivals();
+        self.hold_back_ignored_arrivals();
         for (entry, in_wanted) in renamed.paired_with(wanted) {
             if in_wanted.is_none() {
-                self.withhold_backups_of(&entry.path);
+                self.hold_back_backups_of(&entry.path);
             }
         }
         self.save()
@@ -471,16 +471,16 @@ impl<'a> IgnoreRules<'a> {
                 for (from, to) in std::mem::take(&mut self.renamed) {
                     self.move_clauses(&from, &to);
                 }
-                self.withhold_ignored_arrivals();
+                self.hold_back_ignored_arrivals();
                 self.forget_matched_paths(index);
             }
         }
-        self.withhold_untracked(index);
+        self.hold_back_untracked(index);
         self.forget_vanished_paths(index);
         self.save()
     }
 
-    /// Forgets the withheld paths that are untracked and that a pattern now ignores. If another
+    /// Forgets the held-back paths that are untracked and that a pattern now ignores. If another
     /// device removes that pattern, it stays in force as a former rule.
     fn forget_matched_paths(&mut self, index: &Index) {
         let paths = self.former.paths();
@@ -490,7 +490,7 @@ impl<'a> IgnoreRules<'a> {
         self.former.retain_paths(|path| !matched.contains(path));
     }
 
-    fn withhold_ignored_arrivals(&mut self) {
+    fn hold_back_ignored_arrivals(&mut self) {
         for path in &self.arrivals {
             if self.matches_at_or_above(path, false) {
                 self.former.add_path(path.clone());
@@ -499,7 +499,7 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// An editor's backup is ignored only while its original exists.
-    fn withhold_backups_of(&mut self, path: &str) {
+    fn hold_back_backups_of(&mut self, path: &str) {
         let (parent, name) = split(path);
         for backup in [format!("{path}~"), join(parent, &format!("#{name}#"))] {
             if self.exists(&backup) && self.matching_rule(&backup, false).is_some() {
@@ -518,7 +518,7 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Whether a current or former pattern ignores the existing `path`, as opposed to the path
-    /// being withheld.
+    /// being held back.
     fn matches_a_pattern(&self, path: &str) -> bool {
         let is_directory = self.worktree.root().join(path).is_dir();
         ancestors(path).any(|at| {
@@ -529,7 +529,7 @@ impl<'a> IgnoreRules<'a> {
 
     fn matching_rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
         self.matching_pattern(path, is_directory)
-            .or_else(|| self.is_withheld(path).then_some(Rule::Former))
+            .or_else(|| self.is_held_back(path).then_some(Rule::Former))
     }
 
     fn matching_pattern(&self, path: &str, is_directory: bool) -> Option<Rule> {

@@ -257,11 +257,11 @@ fn an_ignored_file_stays_ignored_when_the_user_renames_its_directory() {
 }
 
 #[test]
-fn paths_that_an_index_of_an_earlier_release_withholds_stay_ignored() {
+fn paths_that_an_index_of_an_earlier_release_lists_as_ignored_stay_ignored() {
     let mut tree = Fixture::new(".hubignore=*.log");
     tree.write(".env=secret a.log=secret");
     let index = Index {
-        withheld: vec![".env".to_owned(), "a.log".to_owned()],
+        legacy_ignored: vec![".env".to_owned(), "a.log".to_owned()],
         ..tree.index()
     };
     tree.worktree.save_index(&index).unwrap();
@@ -313,7 +313,7 @@ fn a_file_that_arrives_together_with_its_rule_is_not_recorded() {
 }
 
 #[test]
-fn a_withheld_file_stays_withheld_when_another_device_gives_it_the_name_of_a_rules_file() {
+fn a_held_back_file_stays_held_back_when_another_device_gives_it_the_name_of_a_rules_file() {
     let mut tree = with_rules(".env", "");
     let created = tree.remote(|draft, _| {
         draft.create(ROOT, ".env", Kind::File).unwrap();

@@ -288,7 +288,7 @@ fn a_killed_sync_that_ends_an_exclusion_shares_no_file_under_its_name() {
         alice.run(&["rm", &videos]);
         alice.sync();
 
-        // Once the file is withheld, every sync names it and fails.
+        // Once the file is held back, every sync names it and fails.
         let command = bob.command(&["sync"]);
         let trace = Trace::run_with_exit_code(&command, &bob.home, Threads::All, kill_at, 1);
         bob.shell("hub sync || true; ! hub sync");

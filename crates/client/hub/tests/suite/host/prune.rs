@@ -154,7 +154,7 @@ fn a_move_never_records_a_path_that_was_untracked() {
         prune(&alice);
         let version = alice.sync();
 
-        // Without a rule, each command names the withheld path and fails.
+        // Without a rule, each command names the held-back path and fails.
         bob.shell("hub prune --yes || true");
         let sync = bob.command(&["sync"]).output().unwrap();
         assert_eq!(sync.status.success(), has_rule, "{script}: {sync:?}");

@@ -314,7 +314,7 @@ impl Session {
         let arguments = ["sync", "--confirm-deletions"];
         for _ in 0..2 {
             let attempt = device.command(&arguments).arg("--json").output().unwrap();
-            self.share_withheld_files(device);
+            self.share_held_back_files(device);
             if attempt.status.success() {
                 let report: serde_json::Value = serde_json::from_slice(&attempt.stdout).unwrap();
                 return text(&report["version"]);
@@ -329,9 +329,9 @@ impl Session {
         text(&device.run(&arguments)["version"])
     }
 
-    /// Accepts the files that the user has put under an excluded name. hub withholds them when
+    /// Accepts the files that the user has put under an excluded name. hub holds them back when
     /// another user's change ends that exclusion.
-    fn share_withheld_files(&self, device: &Device) {
+    fn share_held_back_files(&self, device: &Device) {
         if self.has_exclusions {
             device.run(&["unignore", "--all"]);
         }
@@ -343,7 +343,7 @@ impl Session {
         self.copied.extend(sibling_lines(device));
         let before = lines_below(&device.root);
         device.shell("hub record --confirm-deletions; hub prune --yes");
-        self.share_withheld_files(device);
+        self.share_held_back_files(device);
         let set_aside = "find .hub -path '.hub/set-aside/*' -type f -exec cat {} +";
         let mut after: BTreeSet<String> = lines_below(&device.root).into_iter().collect();
         after.extend(device.shell(set_aside).lines().map(str::to_owned));
