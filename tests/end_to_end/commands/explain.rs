@@ -209,14 +209,17 @@ async fn a_pending_file_is_explained_by_the_ingest_mode_of_its_space() {
         assert_eq!(pending_reasons(files_section(&explanation)), [expected]);
     }
     // A file is not wanted if its version does not stand.
-    let withhold =
+    let embargo =
         "INSERT INTO withheld_versions SELECT space, no FROM versions ORDER BY no DESC LIMIT 1";
-    tamper(&folder, withhold).await;
+    tamper(&folder, embargo).await;
     let explanation = explain_json(&["--space", &id, "--data", data]).await;
-    let withheld = files_section(&explanation)
+    let embargoed = files_section(&explanation)
         .get("withheld")
         .and_then(Value::as_array);
-    assert_eq!(withheld, Some(&[Value::from(version.id().to_string())][..]));
+    assert_eq!(
+        embargoed,
+        Some(&[Value::from(version.id().to_string())][..])
+    );
     tamper(&folder, "DELETE FROM withheld_versions").await;
     tamper(&folder, "UPDATE spaces SET ingest_mode = 0").await;
     kit.restart().await;

@@ -1,7 +1,7 @@
 //! One peer's connection, and the handle through which components act on its behalf.
 //!
 //! Every message to a peer passes through here. That makes this the one place that tracks the send
-//! backlog and withholds a space's data from peers without read access.
+//! backlog and hides a space's data from peers without read access.
 
 use std::fmt::Display;
 

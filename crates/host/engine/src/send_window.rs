@@ -7,7 +7,7 @@
 use crate::event::Millis;
 
 /// One file frame may always be queued while the backlog is below this many bytes. It equals the
-/// credit that a front-end may withhold.
+/// credit that a front-end may defer.
 const MIN_WINDOW: usize = 16 << 10;
 
 /// The largest backlog of file frames, in bytes.
@@ -72,7 +72,7 @@ impl SendWindow {
         uncredited >= behind_it + MIN_WINDOW as u64
     }
 
-    /// Whether the socket is behind, beyond the credit that a front-end may withhold.
+    /// Whether the socket is behind, beyond the credit that a front-end may defer.
     pub(crate) fn is_behind(&self) -> bool {
         self.backlog >= MIN_WINDOW
     }

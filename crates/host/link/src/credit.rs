@@ -5,7 +5,7 @@ use crate::CREDIT_BATCH;
 /// The bytes sent on a connection that the receiver has not credited yet.
 ///
 /// A message may be sent if it fits in the window. A message of any size may be sent while less
-/// than [`CREDIT_BATCH`] is outstanding, because the receiver may withhold that much credit.
+/// than [`CREDIT_BATCH`] is outstanding, because the receiver may defer that much credit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     size: usize,
@@ -66,7 +66,7 @@ mod tests {
         window.add_credit(99 * UNIT);
         assert!(window.may_send(9 * UNIT));
         assert!(!window.may_send(9 * UNIT + 1));
-        // The receiver may withhold the remaining credit.
+        // The receiver may defer the remaining credit.
         window.add_credit(1);
         assert!(window.may_send(100 * UNIT));
     }

@@ -46,7 +46,7 @@ pub const INBOUND_WINDOW: usize = 1 << 20;
 /// Bytes per connection that a worker may send without receiving credit (04 §7.2).
 pub const OUTBOUND_WINDOW: usize = 8 << 20;
 
-/// Bytes of credit that a receiver may withhold, so that small messages do not each need a reply.
+/// Bytes of credit that a receiver may defer, so that small messages do not each need a reply.
 pub const CREDIT_BATCH: usize = 16 << 10;
 
 /// The largest message to or from a peer (04 §7.1).

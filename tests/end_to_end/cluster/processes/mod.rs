@@ -255,7 +255,7 @@ async fn the_checker_fails_with_fencing_disabled() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_checker_finds_lost_writes_with_the_durability_barrier_disabled() {
-    // The leases outlast the loss of the standbys, so that only the barrier withholds
+    // The leases outlast the loss of the standbys, so that only the barrier delays
     // acknowledgements.
     let mut cluster = Cluster::on_patroni(BINARY, &["--lease-ttl=30s"]).await;
     cluster.run_sql(

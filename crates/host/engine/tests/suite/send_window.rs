@@ -30,7 +30,7 @@ struct Front {
     /// Whether the first message of `queue` is partly written.
     is_writing: bool,
     /// Written bytes that the front-end has not credited yet.
-    withheld: usize,
+    deferred: usize,
     written: Vec<Message>,
     /// The most bytes of file messages that were ever queued.
     peak_queued: usize,
@@ -52,7 +52,7 @@ impl Front {
             writable: 0,
             queue: VecDeque::new(),
             is_writing: false,
-            withheld: 0,
+            deferred: 0,
             written: Vec::new(),
             peak_queued: 0,
             last_request: 0,
@@ -94,9 +94,9 @@ impl Front {
         self.peak_queued = self.peak_queued.max(files.map(|(.., bytes)| bytes).sum());
 
         self.write();
-        if self.withheld >= 16 << 10 {
+        if self.deferred >= 16 << 10 {
             let peer = PeerId(READER);
-            let bytes = std::mem::take(&mut self.withheld);
+            let bytes = std::mem::take(&mut self.deferred);
             self.host.event(Event::Credit { peer, bytes });
         }
     }
@@ -119,7 +119,7 @@ impl Front {
             }
             let (_, message, bytes) = self.queue.pop_front().unwrap();
             self.writable -= bytes;
-            self.withheld += bytes;
+            self.deferred += bytes;
             self.written.push(message);
         }
     }

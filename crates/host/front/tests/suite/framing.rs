@@ -15,7 +15,7 @@ async fn binary_messages_are_relayed_and_credited() {
     let (mut client, connection) = host.admitted(2).await;
     client.send(FIN | BINARY, b"to the host").await;
     assert_eq!(host.worker.message().await, "to the host");
-    let mut withheld_credit = 0;
+    let mut deferred_credit = 0;
     for size in [
         0,
         1,
@@ -29,8 +29,8 @@ async fn binary_messages_are_relayed_and_credited() {
         let message = vec![size as u8; size];
         host.worker.send(connection, message.clone()).await;
         assert_eq!(client.read_binary().await, message);
-        withheld_credit += size;
-        if withheld_credit >= CREDIT_BATCH {
+        deferred_credit += size;
+        if deferred_credit >= CREDIT_BATCH {
             let credit = host
                 .worker
                 .recv_matching(|message| match message {
@@ -38,7 +38,7 @@ async fn binary_messages_are_relayed_and_credited() {
                     _ => None,
                 })
                 .await;
-            assert_eq!(credit as usize, std::mem::take(&mut withheld_credit));
+            assert_eq!(credit as usize, std::mem::take(&mut deferred_credit));
         }
     }
     assert_eq!(

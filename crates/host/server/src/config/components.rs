@@ -12,7 +12,7 @@ use super::resources::{MIN_MESSAGE_MEMORY, saturate};
 use super::settings::limits::LimitsConfig;
 use super::settings::{Config, ProxyConfig, cores};
 
-/// Minimum send queue size in bytes, well above the credit that a front-end may withhold.
+/// Minimum send queue size in bytes, well above the credit that a front-end may defer.
 const MIN_SEND_QUEUE: usize = 8 * link::CREDIT_BATCH;
 
 /// How long beyond the lease a handshake waits for its space's worker.

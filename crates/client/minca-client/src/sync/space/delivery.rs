@@ -42,7 +42,7 @@ pub(crate) struct DeliveryStatus {
     /// The latest revision of the store that the host is known to have, with its files.
     pub(crate) delivered: Option<u64>,
     /// The time of the last progress, or `None` if nothing is in transit. A host refuses by
-    /// withholding its acknowledgement, so only a time without progress shows a refusal.
+    /// omitting its acknowledgement, so only a time without progress shows a refusal.
     pub(crate) waiting_since: Option<Instant>,
     /// The number of versions that the host has not acknowledged.
     pub(crate) versions: usize,

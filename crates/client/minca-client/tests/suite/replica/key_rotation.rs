@@ -331,7 +331,7 @@ fn struck_key_still_decrypts_and_is_replaced_once() {
 #[test]
 fn key_that_was_never_shared_can_be_replaced() {
     let [mut founder, mut admin, mut editor, _] = team();
-    let mut withhold_key = |founder: &mut Replica, byte| {
+    let mut conceal_key = |founder: &mut Replica, byte| {
         sync_pair(founder, &mut admin);
         let key = SpaceKey::new([byte; 32]);
         let randomness = &mut SeededRandomness::new(60);
@@ -340,13 +340,13 @@ fn key_that_was_never_shared_can_be_replaced() {
         sync_pair(founder, &mut admin);
         assert_eq!(founder.space().current_key(), None);
     };
-    withhold_key(&mut founder, 8);
+    conceal_key(&mut founder, 8);
     // The box may still arrive, so only an explicit change replaces the key.
     assert_eq!(maintain(&mut founder), []);
     founder.key_writer().change_key(at(20)).unwrap();
     write_note(&mut founder, "writable again");
 
-    withhold_key(&mut founder, 9);
+    conceal_key(&mut founder, 9);
     let removed = founder.reductions().write(
         &Reduction::Remove(account_did(&admin)),
         Keep::Nothing,

@@ -238,7 +238,7 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Records the transfers in `blocks`, and returns `false` if the node may have withheld some.
+    /// Records the transfers in `blocks`, and returns `false` if the node may have omitted some.
     /// The node refuses a single block only if it does so twice, and answers for the `safe` block
     /// in between.
     async fn read_blocks(

@@ -27,12 +27,12 @@ impl Fixture {
     }
 
     /// Answers a peer's file requests while part uploads are stalled, except requests for a chunk
-    /// that matches `withholds`. Returns the number of chunks sent and the unanswered requests.
+    /// that matches `omits`. Returns the number of chunks sent and the unanswered requests.
     fn serve_with_uploads_stalled(
         &mut self,
         peer: u64,
         video: &[u8],
-        withholds: impl Fn(u32) -> bool,
+        omits: impl Fn(u32) -> bool,
     ) -> (usize, Vec<WantFile>) {
         let mut received = 0;
         let mut unanswered = Vec::new();
@@ -43,9 +43,8 @@ impl Fixture {
                 return (received, unanswered);
             }
             for want in wants {
-                let is_withheld =
-                    |part: Part| matches!(part, Part::Chunk(index) if withholds(index));
-                if want.selection.parts().any(is_withheld) {
+                let is_omitted = |part: Part| matches!(part, Part::Chunk(index) if omits(index));
+                if want.selection.parts().any(is_omitted) {
                     unanswered.push(want);
                     continue;
                 }
@@ -104,7 +103,7 @@ fn a_space_whose_uploads_fail_gives_its_parts_budget_to_a_waiting_space() {
     assert!(fixture.has_file(&video));
 }
 
-/// Peer 7 withholds the last chunks of the current part while peer 8 is idle. Returns peer 7's
+/// Peer 7 omits the last chunks of the current part while peer 8 is idle. Returns peer 7's
 /// unanswered requests.
 fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
     let mut fixture = Fixture::new(EngineConfig {

@@ -523,7 +523,7 @@ impl Worker {
     fn complete(&mut self, event: Event, context: &mut Context<'_>) {
         match event {
             Event::Committed { .. } => self.wake_all(context),
-            // Reads for peers are withheld from a former owner, which may not know of a removal.
+            // Reads for peers are denied to a former owner, which may not know of a removal.
             Event::RunsRead { .. } | Event::ItemsRead { .. } | Event::VersionsRead { .. }
                 if !self.has_valid_lease(context) =>
             {
