@@ -335,7 +335,7 @@ impl Page {
             Page::Invalid => (
                 StatusCode::NOT_FOUND,
                 "This link does not work",
-                "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app.",
+                "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app, which may offer them only on a paid plan.",
                 None,
             ),
             Page::Stop => (
@@ -347,7 +347,7 @@ impl Page {
             Page::Stopped => (
                 StatusCode::OK,
                 "Reminders are off",
-                "You will get no more of these emails. You can turn them on again in your app.",
+                "You will get no more of these emails. You can turn them on again in your app, which may offer them only on a paid plan.",
                 None,
             ),
             Page::Unavailable => (

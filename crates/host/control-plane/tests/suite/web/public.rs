@@ -82,6 +82,21 @@ async fn the_home_page_describes_each_kind_of_host() {
 }
 
 #[tokio::test]
+async fn the_home_page_promises_no_warning_that_an_app_may_not_give() {
+    for (sends_reminders, expected) in [
+        (true, "may offer reminders only on a paid plan"),
+        (false, "sends no email reminders"),
+    ] {
+        let site = Site {
+            sends_reminders,
+            ..site(with_free_tier())
+        };
+        let home = Reply::to(browse(site).await).await;
+        home.assert_page(200, &[expected, "may not show the deletion date"]);
+    }
+}
+
+#[tokio::test]
 async fn every_plan_with_allowances_mentions_slowed_transfers() {
     let with_quota = |quota, policy| Policy { quota, ..policy };
     for (policy, plans) in [
