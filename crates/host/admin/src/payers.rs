@@ -18,7 +18,7 @@ use super::{Admin, PAGE_SIZE};
 /// How many payers are listed for each resource by default.
 const LISTED_PAYERS: usize = 10;
 
-/// The payers that use the most of each resource across the cluster, largest first.
+/// The tenants that use the most of each resource across the cluster, largest first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopView {
     /// Bytes stored. Under a ceiling, this includes retained and waiting data.
@@ -35,7 +35,7 @@ pub struct TopView {
     pub egress: Vec<PayerView>,
 }
 
-/// What one payer uses of a resource.
+/// What one tenant uses of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PayerView {
     /// A subscription's DID, or the id of a space that pays for itself or that the operator added.
@@ -118,7 +118,7 @@ pub(super) struct TopQuery {
     count: Option<usize>,
 }
 
-/// Lists the heaviest payers of each resource. Workers report every few seconds.
+/// Lists the heaviest tenants of each resource. Workers report every few seconds.
 #[utoipa::path(get, path = "/admin/top", params(TopQuery), responses((status = OK, body = TopView), AdminError))]
 pub(super) async fn get_top(
     Extension(admin): Extension<Arc<Admin>>,

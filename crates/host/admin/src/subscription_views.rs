@@ -134,7 +134,7 @@ pub struct SubscriptionDetails {
     pub reminder_addresses: Option<Vec<String>>,
 }
 
-/// A payer's use of its limits.
+/// A tenant's use of its limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LimitsView {
     /// The storage ceiling, if there is one, and each allowance.

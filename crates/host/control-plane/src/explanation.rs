@@ -78,7 +78,7 @@ impl StoredSpace<'_> {
         warnings.sort_unstable();
         warnings.dedup();
         Ok(Some(format!(
-            "every payer of this space is at or near a limit; see `holdfast admin subscription`. {}",
+            "every tenant of this space is at or near a limit; see `holdfast admin subscription`. {}",
             warnings.join(" ")
         )))
     }
@@ -107,7 +107,7 @@ impl StoredSpace<'_> {
         for payer in self.store.payers(&self.space).await? {
             let hits = self.store.recent_usage(&payer.subscription.id).await?.hits;
             if hits.slowed_at.max(hits.refused_at) > now.saturating_sub(RECENT_LIMIT_SECONDS) {
-                let text = "a payer of this space reached a limit in the last day; see `holdfast admin limited`";
+                let text = "a tenant of this space reached a limit in the last day; see `holdfast admin limited`";
                 return Ok(Some(text.to_owned()));
             }
         }

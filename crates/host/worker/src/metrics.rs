@@ -222,7 +222,7 @@ impl WorkerMetrics {
             memory_reclaims: registry.counters(
                 "minca_host_space_memory_reclaims_total",
                 "Responses to memory pressure: idle spaces evicted, active spaces shrunk, and spaces of \
-                 the heaviest payer disconnected.",
+                 the heaviest tenant disconnected.",
                 &[("action", &["evict", "shrink", "disconnect"])],
             )?,
             file_fetches: registry.counters(

@@ -111,12 +111,12 @@ enum AdminCommand {
     },
     /// Print every subscription's usage and balance as CSV
     Usage(ConfigArgs),
-    /// Show the payers that use the most storage, memory, sockets, CPU, bucket writes and egress
+    /// Show the tenants that use the most storage, memory, sockets, CPU, bucket writes and egress
     Top {
         /// Rank by this resource only
         #[arg(long, value_name = "RESOURCE", value_parser = Ranking::ALL.map(|ranking| ranking.name))]
         by: Option<String>,
-        /// The number of payers per resource
+        /// The number of tenants per resource
         #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=500))]
         count: u16,
         #[command(flatten)]

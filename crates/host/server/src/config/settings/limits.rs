@@ -22,7 +22,7 @@ table! {
         pub http_connections: u32,
 
         /// Maximum open WebSockets. A further one evicts an unfinished handshake, or the oldest
-        /// socket of the heaviest payer. Otherwise it gets HTTP 503, or close code 1013 from a
+        /// socket of the heaviest tenant. Otherwise it gets HTTP 503, or close code 1013 from a
         /// worker [default: derived from the memory limit]
         #[arg(
             value_name = "COUNT",
