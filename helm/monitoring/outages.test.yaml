@@ -593,7 +593,7 @@ tests:
       - {expr: *healthy_parts, eval_time: 10m, exp_samples: [{labels: '{}', value: 4}]}
       - {expr: *pages, eval_time: 10m, exp_samples: []}
 
-  - name: a recovery merges for six minutes, restores spaces, and compares the host records
+  - name: a recovery merges for six minutes, restores spaces, and compares the administrative records
     interval: 15s
     input_series: [
       *f_up, *f_role, *f_database, *f_bucket, *f_unreachable,

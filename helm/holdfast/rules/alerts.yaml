@@ -57,7 +57,7 @@ groups:
           or 0 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
 
       # The phase of a recovery: 3 (merging the bucket, while nobody is served), 2 (restoring spaces),
-      # 1 (comparing host records) or 0 (none).
+      # 1 (comparing administrative records) or 0 (none).
       - record: holdfast:recovery
         expr: |
           3 * group by (job) (minca_host_recovering{job=~"holdfast.*"} == 1)
@@ -689,7 +689,7 @@ groups:
           severity: warning
         annotations:
           summary: A recovery continues in the background
-          description: "{{ $labels.job }} serves devices, but is still restoring spaces or comparing host records."
+          description: "{{ $labels.job }} serves devices, but is still restoring spaces or comparing administrative records."
           runbook_url: docs/operations/runbooks.md#holdfastrecoveryrunning
 
       - alert: HoldfastScrubFoundDamage

@@ -7,7 +7,7 @@ const GENERAL_POOL = 'pool="general"';
 /** The values of `holdfast:recovery`. */
 const RECOVERY: States = [
   { text: "None", color: "green" },
-  { text: "Comparing host records", color: "blue" },
+  { text: "Comparing administrative records", color: "blue" },
   { text: "Restoring spaces", color: "orange" },
   { text: "Merging the bucket", color: "red" },
 ];

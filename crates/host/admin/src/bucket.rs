@@ -38,7 +38,7 @@ async fn flush_everything(
     control.flush().await?;
     if !service.backups().flush().await {
         return Err(AdminError::unavailable(
-            "not all host records could be backed up; this process's log gives the cause",
+            "not all administrative records could be backed up; this process's log gives the cause",
         ));
     }
     Ok(())
@@ -82,7 +82,7 @@ pub(super) async fn resume_bucket(
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RepairScope {
-    /// Space ids, separated by commas. The default is every space and every host record.
+    /// Space ids, separated by commas. The default is every space and every administrative record.
     #[serde(default)]
     spaces: String,
     /// The `requested_at` of the repair whose progress is wanted.

@@ -314,7 +314,7 @@ impl WorkerMetrics {
             scrubs: registry.counters(
                 "minca_host_scrubs_total",
                 "Spaces compared with their backups, by a scrub or after a failed read. Repaired, \
-                 damaged and unreadable host records count too. A damaged or unreadable space or \
+                 damaged and unreadable administrative records count too. A damaged or unreadable space or \
                  record needs an operator.",
                 &[(
                     "result",

@@ -654,7 +654,7 @@ impl Storage {
             || (self.config.hosting.enabled && store.is_restoring().await?);
         Ok(is_comparing.then(|| {
             "a recovery is in its last phase, with no spaces left to restore. The leader compares the \
-             host records with the bucket while devices are served. Deletions and notices wait for it"
+             administrative records with the bucket while devices are served. Deletions and notices wait for it"
                 .to_owned()
         }))
     }

@@ -83,7 +83,7 @@ impl TotalsMetrics {
             restoring: registry.gauges(
                 "minca_host_restoring",
                 "1 until the background work of a recovery has ended: the restore of the spaces, \
-                 and the comparison of the host records with the bucket. Leader only, if hosting \
+                 and the comparison of the administrative records with the bucket. Leader only, if hosting \
                  is on.",
                 &[],
             )?,

@@ -117,7 +117,7 @@ impl SubscriptionService {
                     kind,
                     rows,
                     merged,
-                    "comparing host records with their backups"
+                    "comparing administrative records with their backups"
                 );
             }
             let cursor = serde_json::to_string(&pass)?;
@@ -136,13 +136,13 @@ impl SubscriptionService {
         }
         tracing::info!(
             merged,
-            "compared all host records with their backups after the restore"
+            "compared all administrative records with their backups after the restore"
         );
         let damaged = pass.total(|counts| counts.damaged);
         if damaged > 0 {
             tracing::error!(
                 damaged,
-                "could not restore some host records; run `holdfast verify`"
+                "could not restore some administrative records; run `holdfast verify`"
             );
         }
         Ok(false)

@@ -184,7 +184,7 @@ impl SubscriptionService {
         }
         tracing::error!(
             failed,
-            "the bucket fails the requests for some host records; `holdfast verify` prints their keys"
+            "the bucket fails the requests for some administrative records; `holdfast verify` prints their keys"
         );
     }
 
@@ -196,7 +196,7 @@ impl SubscriptionService {
         if repaired > 0 {
             tracing::warn!(
                 repaired,
-                "repaired differences between host records and their backups"
+                "repaired differences between administrative records and their backups"
             );
             self.control.notify().await;
             self.control.publish(Topic::Subscriptions).await;
@@ -204,7 +204,7 @@ impl SubscriptionService {
         if damaged > 0 {
             tracing::error!(
                 damaged,
-                "could not repair some host records; run `holdfast verify`"
+                "could not repair some administrative records; run `holdfast verify`"
             );
         }
     }

@@ -224,11 +224,11 @@ impl Report {
                 writeln!(
                     text,
                     "Repaired {}.",
-                    plural(repair.repaired_records, "host record")
+                    plural(repair.repaired_records, "administrative record")
                 )?;
             }
             if repair.damaged_records > 0 {
-                let records = plural(repair.damaged_records, "host record");
+                let records = plural(repair.damaged_records, "administrative record");
                 writeln!(
                     text,
                     "Could not repair {records}. `holdfast verify` tells more."
