@@ -9,6 +9,12 @@ on:
 permissions:
   contents: read
 
+# A newer commit cancels the run for a pull request. The name is spelled out because
+# `github.workflow` is the caller's name during a release.
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
 jobs:
   gate:
     runs-on: ubuntu-24.04

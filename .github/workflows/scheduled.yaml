@@ -12,6 +12,11 @@ on:
 permissions:
   contents: read
 
+# Of the pushes that arrive during a run, only the last is tested next. The event is part of the
+# name, so that a push never displaces the weekly run.
+concurrency:
+  group: groups-${{ github.event_name }}-${{ github.ref }}
+
 jobs:
   list-groups:
     runs-on: ubuntu-24.04
@@ -24,9 +29,13 @@ jobs:
       - id: list
         run: |
           python3 - >>"$GITHUB_OUTPUT" <<'PYTHON'
-          import json, tomllib
+          import json, os, tomllib
           with open("tests/groups.toml", "rb") as file:
-              print("groups=" + json.dumps(list(tomllib.load(file)["groups"])))
+              groups = list(tomllib.load(file)["groups"])
+          # The gate runs these two on every push, including that of a release's tag.
+          if os.environ["GITHUB_EVENT_NAME"] == "push":
+              groups = [group for group in groups if group not in ("lint", "core")]
+          print("groups=" + json.dumps(groups))
           PYTHON
 
   group:
@@ -58,6 +67,13 @@ jobs:
       - if: github.event_name == 'schedule'
         run: echo HOLDFAST_EXHAUSTIVE_TESTS=1 >>"$GITHUB_ENV"
       - run: ./test --install "$GROUP"
+      # Only the gate saves this cache, so the path and the key must match those in gate.yaml.
+      - uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/holdfast
+          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'fuzz/Cargo.lock', 'crates/host/link/generator/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
+      # The cache only saves time, so its failure does not fail the group.
+      - run: .ci/cache restore || true
       - run: ./test "$GROUP"
 
   advisories:
