@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::{Draft, DraftError, Kind, NodeId, Tree};
+use hub_core::{Draft, DraftError, Kind, NodeId, Tree, sibling_original};
 use units::{describe_size, plural};
 
 use super::arguments::{added_paths, is_within, refuse_new, select};
@@ -14,8 +14,9 @@ use super::changes::{Change, RecordOptions};
 use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
+use crate::text::path_word;
 use crate::worktree::{
-    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, rule_for, split,
+    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, join, rule_for, split,
 };
 
 /// The paths that a command's arguments select.
@@ -94,7 +95,30 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
     changes.extend(commit(repository, &selection, |draft, node| {
         draft.untrack(node)
     })?);
+    warn_of_siblings(repository, &roots)?;
     Ok(changes)
+}
+
+/// Names the tracked siblings of the untracked `roots`. A sibling has a whole earlier content of
+/// its file, and a prune keeps it.
+fn warn_of_siblings(repository: &mut Repository, roots: &BTreeSet<String>) -> Result<()> {
+    let projection = repository.base_tree()?.projection();
+    let paths = projection.iter().map(|(path, _)| path);
+    let siblings = paths.filter(|path| {
+        let (parent, name) = split(path);
+        sibling_original(name).is_some_and(|original| roots.contains(&join(parent, &original)))
+    });
+    let siblings: Vec<String> = siblings.map(str::to_owned).collect();
+
+    if let Some(first) = siblings.first() {
+        repository.console().warn(format!(
+            "these siblings have contents of the untracked files, and are still synced: {}. To stop \
+             that, run a command such as `hub rm --cached {}` in the top directory",
+            list_files(&siblings),
+            path_word(first)
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the old paths of the unrecorded renames that end at or below `roots`.

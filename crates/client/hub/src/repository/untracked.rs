@@ -28,6 +28,10 @@ impl Untracked {
             || ancestors(path).find_map(|at| self.paths.get(at)) == Some(&true)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
     /// Notes an untracked node. `path` is `None` if another node has taken its path.
     pub(crate) fn add(&mut self, node: NodeId, path: Option<String>) {
         self.nodes.insert(node);

@@ -17,7 +17,7 @@ use crate::repository::{Change, DiskSpace, ProblemReport, RecordOptions, Reposit
 use crate::space::BatchWriter;
 use crate::sync::{complete_checkout, download_and_write, download_available};
 use crate::text::path_word;
-use crate::worktree::{LocalChanges, is_at_or_below, split};
+use crate::worktree::{LocalChanges, has_rules, is_at_or_below, split};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -167,6 +167,21 @@ async fn restore_version(
         .map(|(path, _)| path)
         .collect();
 
+    // The earlier rules may lack those of the untracked paths, which a later member would then share.
+    let mut notes = Vec::new();
+    entries.retain(|(path, entry)| {
+        let stays = !untracked.is_empty()
+            && has_rules(path)
+            && before.get(path).is_some_and(|now| now.blob != entry.blob)
+            && !scope.named().any(|named| named == *path);
+        if stays {
+            notes.push(format!(
+                "Left out {path:?}, which has the rules of untracked paths. To restore it, name it."
+            ));
+        }
+        !stays
+    });
+
     let present: HashSet<_> = before.iter().map(|(_, entry)| entry.blob).collect();
     let blobs = entries.iter().map(|(_, entry)| entry.blob);
     let needed = blobs.filter(|blob| !present.contains(blob)).collect();
@@ -202,7 +217,7 @@ async fn restore_version(
     problems.add_errors(problem);
     let mut restoration = Restoration {
         changes,
-        notes: Vec::new(),
+        notes,
         problems,
     };
     restoration.add_untracked(&stay_untracked, &scope);

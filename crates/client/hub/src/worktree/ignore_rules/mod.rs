@@ -463,21 +463,32 @@ impl<'a> IgnoreRules<'a> {
     /// checkout's marker, because a change of `.hubignore` counts as the user's edit afterwards.
     pub(super) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
         if !index.is_pinned() {
-            let earlier = self.former.seen().to_owned();
+            let earlier = self.clone();
             self.read_lines(Cause::Other);
             // A rule can arrive together with a rename of its directory, or with a file that it
             // matches.
-            if self.former.seen() != earlier {
+            if self.former.seen() != earlier.former.seen() {
                 for (from, to) in std::mem::take(&mut self.renamed) {
                     self.move_clauses(&from, &to);
                 }
                 self.hold_back_ignored_arrivals();
+                self.hold_back_newly_matched(&earlier, index);
                 self.forget_matched_paths(index);
             }
         }
         self.hold_back_untracked(index);
         self.forget_vanished_paths(index);
         self.save()
+    }
+
+    /// Holds back the tracked files that only an arrived rule matches. An untracking misses a node
+    /// that this device has concurrently put at its path.
+    fn hold_back_newly_matched(&mut self, earlier: &Self, index: &Index) {
+        for (path, _) in index.contents() {
+            if self.matches_at_or_above(path, false) && !earlier.matches_at_or_above(path, false) {
+                self.former.add_path(path.to_owned());
+            }
+        }
     }
 
     /// Forgets the held-back paths that are untracked and that a pattern now ignores. If another

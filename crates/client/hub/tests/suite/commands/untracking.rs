@@ -26,6 +26,15 @@ fn a_restore_leaves_an_untracked_path_out_until_its_rule_is_removed() {
 
 #[test]
 #[ignore = "slow: ./test core"]
+fn a_restore_of_the_whole_folder_keeps_the_rule_of_an_untracked_path() {
+    let directory = Directory::with_files(&["env", ".hubignore"]);
+    directory.shell("hub commit -m first && hub rm --cached env && hub restore --at first");
+    assert_contains(&directory.read(".hubignore").unwrap(), "/env\n");
+    directory.sync();
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
 fn a_rule_follows_a_directory_that_a_restore_moves_back() {
     let directory = Directory::with_files(&["app/main.c"]);
     directory.shell(
@@ -33,6 +42,16 @@ fn a_rule_follows_a_directory_that_a_restore_moves_back() {
         hub restore --at first; hub sync",
     );
     assert_eq!(directory.run(&["ls"]), ".hubignore\napp/\napp/main.c\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_file_that_was_concurrently_created_again_shares_no_later_content() {
+    let (alice, bob) = Directory::pair(&["env"]);
+    bob.shell("rm env && hub record && echo second > env && hub record");
+    alice.shell("hub rm --cached env");
+    bob.shell("hub sync; echo secret > env; ! hub sync");
+    assert_eq!(bob.shell("hub cat env"), "second\n");
 }
 
 #[test]
@@ -57,6 +76,16 @@ fn the_sync_that_receives_an_untracking_records_no_content_of_its_paths() {
     bob.shell("echo secret | tee env keys/old keys/new");
     assert_eq!(bob.sync(), version);
     assert_eq!(bob.shell("cat env keys/*"), "secret\n".repeat(3));
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn an_untracking_names_the_siblings_that_stay_tracked() {
+    let (alice, bob) = Directory::pair(&["env"]);
+    alice.shell("echo first > env && hub record");
+    bob.shell("echo second > env && hub sync");
+    let report = bob.shell("hub rm --cached env 2>&1");
+    assert_contains(&report, "are still synced: env~");
 }
 
 #[test]
