@@ -222,6 +222,19 @@ async fn an_incremental_scrub_finds_a_replaced_or_missing_segment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_that_is_lost_again_after_its_repair_is_repaired_again() {
+    let (mut host, _) = ScrubbedHost::new().await;
+    let metadata = format!("bucket/host/carried/{}.json", host.space.id());
+    for _ in 0..2 {
+        std::fs::remove_file(host.folder.path().join(&metadata)).unwrap();
+        host.avoid_full_scrub().await;
+        let scrub;
+        (host, scrub) = host.scrub().await;
+        assert_eq!(scrub.outcome, "repaired");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_incremental_scrub_restores_an_unrecorded_segment() {
     let (host, _) = ScrubbedHost::new().await;
     host.avoid_full_scrub().await;

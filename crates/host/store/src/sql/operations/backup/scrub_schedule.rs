@@ -44,8 +44,11 @@ const REQUIRE_FULL: &str = "UPDATE spaces SET skipped_scrubs = NULL,
         scrubbed_at = least(scrubbed_at, extract(epoch FROM now())::bigint - 604800)
     WHERE space = $1";
 
+/// A scrub with findings discards its digest, which describes the space before the repair. The same
+/// damage would otherwise look like an unchanged space.
 const FINISH: &str = "UPDATE spaces SET scrubbed_at = scrub_started_at, scrub_started_at = NULL,
         scrub_cursor = NULL, scrub_result = $3,
+        scrub_digest = CASE WHEN CAST($3 AS text) IS NULL THEN scrub_digest END,
         skipped_scrubs = CASE WHEN $4 THEN NULL ELSE coalesce(skipped_scrubs + 1, 0) END
     WHERE space = $1 AND scrub_started_at = $2 AND restore_priority IS NULL";
 
