@@ -28,6 +28,9 @@ const MERGE_THRESHOLD: usize = 8;
 /// A step always rewrites at least one segment, however large.
 const SEGMENTS_PER_STEP: u64 = 32;
 
+/// The most dropped versions that one transaction records as removed from the bucket.
+const DROPPED_PER_WRITE: usize = 5_000;
+
 /// The minimum age of a writer marker, in seconds, before the marker may be deleted. The delay
 /// allows for a frozen process that resumes and writes another segment as that store writer.
 /// Without the marker, the host would not recognize that segment as its own.
@@ -218,9 +221,9 @@ impl Compaction {
                 .delete_writer_markers(space, &self.idle_writers)
                 .await?;
         }
-        if !self.dropped.is_empty() {
+        for dropped in std::mem::take(&mut self.dropped).chunks(DROPPED_PER_WRITE) {
             let replacement = SegmentReplacement {
-                dropped: std::mem::take(&mut self.dropped),
+                dropped: dropped.to_vec(),
                 ..SegmentReplacement::default()
             };
             store.replace_segments(lease, space, &replacement).await?;
