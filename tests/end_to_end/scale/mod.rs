@@ -167,12 +167,6 @@ async fn exercise(host: &mut LargeHost, account: &Account, large: LargeSpaces) {
         host.until_job_has_run(job).await;
     }
 
-    // Stripping waits for the next hourly scan if it meets a sign-up's unprocessed passes.
-    host.until(&format!(
-        "NOT EXISTS (SELECT FROM collections WHERE space = {to_strip} AND name = 'app.large')"
-    ))
-    .await;
-
     let newcomer = host.sign_up(&format!("newcomer-{to_erase}"), 1).await;
     member(&newcomer.folder, &["write", "app.note", "2"]).await;
     member(&newcomer.folder, &["sync"]).await;
@@ -183,6 +177,7 @@ async fn exercise(host: &mut LargeHost, account: &Account, large: LargeSpaces) {
     host.run(&format!("admin erase --yes {}", account.subscription));
     host.until(&format!(
         "NOT EXISTS (SELECT FROM spaces WHERE space = {to_erase})
+        AND NOT EXISTS (SELECT FROM collections WHERE space = {to_strip} AND name = 'app.large')
         AND (SELECT files_to_delete_since IS NULL FROM spaces WHERE space = {with_dropped_files})"
     ))
     .await;

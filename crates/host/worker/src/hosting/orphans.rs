@@ -51,31 +51,33 @@ pub(crate) async fn expire_waiting(
 }
 
 /// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*`
-/// collections, and still have application records whose retention period is over.
+/// collections, and still have application records whose retention period is over. Returns
+/// `None` while the references to spaces may be incomplete.
 pub(crate) async fn spaces_to_strip(
     hosting: &HostingContext,
     lease: &Lease,
     limit: usize,
-) -> Result<Vec<ContentId>, StoreError> {
+) -> Result<Option<Vec<ContentId>>, StoreError> {
     let Some(now) = hosting.expiry_cutoff().await? else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
     let store = hosting.store();
     let spaces = store.spaces_to_strip(lease.shard, now, limit);
-    hosting.read(spaces).await
+    hosting.read(spaces).await.map(Some)
 }
 
 /// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry
-/// space. Returns true if nothing more can be removed now, and false if the caller should call
-/// again.
+/// space. Returns whether nothing is left to remove, or `None` while the references to spaces may
+/// be incomplete.
 pub(crate) async fn strip(
     hosting: &HostingContext,
     lease: &Lease,
     space: &ContentId,
-) -> Result<bool, StoreError> {
+) -> Result<Option<bool>, StoreError> {
     let Some(now) = hosting.expiry_cutoff().await? else {
-        return Ok(true);
+        return Ok(None);
     };
     let store = hosting.store();
-    hosting.write(store.strip(lease, space, now)).await
+    let is_finished = hosting.write(store.strip(lease, space, now)).await?;
+    Ok(Some(is_finished))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use backup::{DeletionKind, DeletionLog};
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{Lease, Shard};
+use store::{Lease, Shard, StoreError};
 
 use super::gc::{BLOCKED_INTERVAL, deletion_job};
 use super::pause::Pause;
@@ -17,6 +17,9 @@ use crate::shards::LeaseWatch;
 
 /// The most orphaned spaces that one run marks for deletion.
 const EXPIRE_BATCH: usize = 64;
+
+/// How soon stripping continues after it has met unprocessed passes, which any sign-up causes.
+const STRIP_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Holds the state of two jobs. One marks orphaned spaces for deletion, and the other strips
 /// spaces.
@@ -76,10 +79,25 @@ impl SpaceJob for OrphanCollector {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        match &self.hosting {
-            Some(hosting) => spaces_to_strip(hosting, lease, limit).await,
-            None => Ok(Vec::new()),
-        }
+        let Some(hosting) = &self.hosting else {
+            return Ok(Vec::new());
+        };
+        let spaces = spaces_to_strip(hosting, lease, limit).await?;
+        Ok(spaces.unwrap_or_default())
+    }
+
+    /// A space stays queued while the references may be incomplete. `run` waits for them.
+    async fn is_needed(
+        &self,
+        lease: &Lease,
+        space: ContentId,
+        limit: usize,
+    ) -> Result<bool, StoreError> {
+        let Some(hosting) = &self.hosting else {
+            return Ok(false);
+        };
+        let spaces = spaces_to_strip(hosting, lease, limit).await?;
+        Ok(spaces.is_none_or(|spaces| spaces.contains(&space)))
     }
 
     async fn run(&self, lease: &Lease, space: ContentId) -> Result<Next, Error> {
@@ -87,12 +105,16 @@ impl SpaceJob for OrphanCollector {
         let Some(_permit) = self.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
-        if let Some(hosting) = &self.hosting
-            && !strip(hosting, lease, &space).await?
-        {
-            return Ok(Next::Continue);
-        }
-        self.log.record(DeletionKind::StrippedSpace, 1);
-        Ok(Next::Done)
+        let Some(hosting) = &self.hosting else {
+            return Ok(Next::Done);
+        };
+        Ok(match strip(hosting, lease, &space).await? {
+            None => Next::After(STRIP_RETRY_DELAY),
+            Some(false) => Next::Continue,
+            Some(true) => {
+                self.log.record(DeletionKind::StrippedSpace, 1);
+                Next::Done
+            }
+        })
     }
 }
