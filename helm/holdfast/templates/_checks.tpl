@@ -20,7 +20,7 @@
     {{- $isConfigured := and (ne $class "traefik") (eq (lower ($values.service.appProtocol | default "")) "https") -}}
     {{- range $keys }}{{ $isConfigured = or $isConfigured (hasKey $annotations .) }}{{ end -}}
     {{- if not $isConfigured }}
-tls.existingSecret makes the front-ends accept only TLS, which the ingress class {{ $class }} must be configured for: to give the Ingress its certificate, use ingress.tlsSecret instead. To encrypt the traffic behind it too, add {{ first $keys }} to {{ ternary "service" "ingress" (has $class (list "traefik" "contour" "gce" "kong")) }}.annotations
+tls.existingSecret makes the front-ends accept only TLS, which the ingress class {{ $class }} must be configured for: to give the Ingress its certificate, use ingress.tlsSecret instead. To encrypt the traffic behind it too, add {{ first $keys }} to {{ ternary "service" "ingress" (has $class (list "traefik" "contour" "gce" "kong")) }}.annotations{{ if eq $class "traefik" }}. If Traefik verifies no backend, add {{ last $keys }}: https there instead{{ end }}
     {{- end -}}
   {{- end -}}
 {{- else -}}

@@ -55,7 +55,7 @@ pub use keys::{FileLocation, OWNER_KEY, WriterId};
 pub use metadata::{
     ListedMetadata, MarkerTimes, SpaceMetadata, Writers, back_up_metadata, store_writer,
 };
-pub use name_check::{are_names_checked, check_names};
+pub use name_check::{are_names_checked, check_names, record_bucket_location};
 pub use progress::{RestorePhase, RestoreProgress, RestoreStatus};
 pub use records::{
     Backup, FailedRecord, LedgerScope, Recipient, RecordCounts, RecordMode, RecordPass, Records,

@@ -7,12 +7,16 @@
 use store::{Milestone, Store, StoreError};
 
 use crate::error::BackupError;
+use crate::fingerprints::hash;
 use crate::host_bucket::HostBucket;
 use crate::strays::StrayScope;
 
 /// The host property that holds the last search that passed, as JSON: the value of
 /// [`Milestone::NameDoubts`] at its start, and its start in seconds since 1970.
 const PASSED_PROPERTY: &str = "names_checked";
+
+/// The host property that holds a hash of the location of the bucket that was opened last.
+const BUCKET_PROPERTY: &str = "names_bucket";
 
 /// How long a search that passed is relied on, in seconds. The weekly scrub renews it before then.
 const MAX_AGE_SECONDS: u64 = 8 * 86_400;
@@ -21,6 +25,22 @@ const MAX_AGE_SECONDS: u64 = 8 * 86_400;
 pub(crate) async fn doubt_names(store: &Store) -> Result<(), StoreError> {
     let next = doubts(store).await? + 1;
     store.set_milestone(Milestone::NameDoubts, next).await
+}
+
+/// Records that this process uses the bucket at `location`, which may be any text that identifies
+/// it. If that is another bucket than before, its names must be checked again.
+///
+/// # Errors
+/// The store failed.
+pub async fn record_bucket_location(store: &Store, location: &str) -> Result<(), StoreError> {
+    let location = hash(location.as_bytes()).to_string();
+    if store.host_property(BUCKET_PROPERTY).await?.as_ref() != Some(&location) {
+        doubt_names(store).await?;
+        store
+            .set_host_property(BUCKET_PROPERTY, Some(&location))
+            .await?;
+    }
+    Ok(())
 }
 
 /// Whether a recent search found no misnamed object below `host/`, and no restore, recovery,

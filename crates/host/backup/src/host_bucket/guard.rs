@@ -486,11 +486,6 @@ impl BucketGuard {
             .map_or(0, |record| record.installation.revision);
         record.installation.revision = revision.max(snapshot.database_revision())
             + u64::from(snapshot.record() != Some(&record));
-        if (snapshot.in_database.as_ref())
-            .is_some_and(|saved| saved.installation.bucket != record.installation.bucket)
-        {
-            doubt_names(&self.store).await?;
-        }
         if snapshot.in_database.as_ref() != Some(&record) {
             self.write_database(&record).await?;
         }

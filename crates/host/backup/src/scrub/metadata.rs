@@ -44,7 +44,12 @@ impl Scrubber<'_> {
             self.report
                 .add(InconsistencyKind::MissingMetadata, RepairSource::Store);
         }
-        if row.is_damaged || store.lacks_rows(space).await? {
+        let lacks_rows = if self.checked.unchanged_data {
+            store.lacks_counted_rows(space)
+        } else {
+            store.lacks_rows(space)
+        };
+        if row.is_damaged || lacks_rows.await? {
             self.report
                 .add(InconsistencyKind::Totals, RepairSource::Bucket);
         }

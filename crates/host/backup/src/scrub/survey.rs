@@ -132,7 +132,7 @@ pub async fn survey_space(
     };
 
     let segments = store.segment_keys(space).await?;
-    let lacks_rows = store.lacks_rows(space).await?;
+    let lacks_rows = store.lacks_counted_rows(space).await?;
     let KeptSpace {
         bytes,
         constitution,

@@ -329,27 +329,22 @@ async fn writes_within_one_period_share_an_ownership_check() {
 #[tokio::test]
 async fn a_take_over_or_another_bucket_requires_a_new_check_of_the_names() {
     let Setup { store, bucket, .. } = &Setup::new(0).await;
-    let guard = |name: &str| {
-        let location = StorageLocation {
-            bucket: name.to_owned(),
-            ..StorageLocation::default()
-        };
-        let (bucket, store) = (bucket.clone(), Arc::clone(store));
-        BucketGuard::new(bucket, store, location, LastRun::default(), Duration::ZERO)
-    };
     let check = || backup::check_names(store, bucket, backup::StrayScope::Host);
     let is_checked = async || backup::are_names_checked(store).await.unwrap();
-    let owner = OwnerRecord::default();
+    let open = |location| backup::record_bucket_location(store, location);
 
-    guard("first").claim(&owner).await.unwrap();
+    open("first").await.unwrap();
     check().await.unwrap();
-    guard("first").claim(&owner).await.unwrap();
+    open("first").await.unwrap();
     assert!(is_checked().await, "a restart changes nothing");
 
-    guard("first").take_over().await.unwrap();
+    open("second").await.unwrap();
     assert!(!is_checked().await);
 
     check().await.unwrap();
-    guard("second").claim(&owner).await.unwrap();
+    let (location, last_run) = (StorageLocation::default(), LastRun::default());
+    let (bucket, store) = (bucket.clone(), Arc::clone(store));
+    let guard = BucketGuard::new(bucket, store, location, last_run, Duration::ZERO);
+    guard.take_over().await.unwrap();
     assert!(!is_checked().await);
 }

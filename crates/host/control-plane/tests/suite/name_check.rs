@@ -13,7 +13,7 @@ use object_store::memory::InMemory;
 use store::{Milestone, Store, SubscriptionChange};
 use testkit::flaky_bucket::FlakyBucket;
 
-const MISNAMED: &str = "host/subscriptions/5 (1).json";
+const MISNAMED: &str = "host/ledger/unfinished-copy.tmp";
 
 fn clock() -> u64 {
     std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
@@ -41,7 +41,8 @@ impl Fixture {
         let bucket = HostBucket::new(Arc::new(objects.clone()), "").unwrap();
         let policy = Policy::paid();
         let service =
-            SubscriptionService::new(Arc::clone(&store), bucket.clone(), secret(), policy, clock);
+            SubscriptionService::new(Arc::clone(&store), bucket.clone(), secret(), policy, clock)
+                .with_scrub_interval(std::time::Duration::from_secs(7 * 86_400));
         Fixture {
             _folder: folder,
             store,

@@ -545,7 +545,9 @@ async fn scheduled_scrubs_take_turns_and_a_requested_one_reads_every_ledger() {
     let reads_the_ledger = async |milestone| {
         fixture.store.set_milestone(milestone, 1).await.unwrap();
         fixture.objects.take_counts();
-        while fixture.service().scrub_page().await.unwrap() {}
+        let interval = std::time::Duration::from_secs(3_600);
+        let service = fixture.service().with_scrub_interval(interval);
+        while service.scrub_page().await.unwrap() {}
         fixture.objects.take_counts().gets > 50
     };
 

@@ -195,6 +195,13 @@ fn in_kernel_format(id: &str) -> Option<String> {
     Some(format!("{}\n", groups.join("-")))
 }
 
+/// Identifies a folder bucket. Unlike its path and its device, a folder's inode is the same wherever
+/// it is mounted.
+fn folder_inode(config: &Config) -> String {
+    let metadata = std::fs::metadata(config.bucket_folder());
+    metadata.map_or(0, |metadata| metadata.ino()).to_string()
+}
+
 /// The guard for a process with these settings. Sends no request.
 ///
 /// # Errors
@@ -207,10 +214,7 @@ pub fn guard(
 ) -> Result<BucketGuard, StorageError> {
     let name = match config.remote_bucket().map_err(OpenBucketError::from)? {
         Some(remote) => format!("{}/{}", remote.name, remote.prefix),
-        // Unlike its path and its device, a folder's inode is the same wherever it is mounted.
-        None => std::fs::metadata(config.bucket_folder())
-            .map_or(0, |metadata| metadata.ino())
-            .to_string(),
+        None => folder_inode(config),
     };
 
     let postgres = config.postgres().map_err(DatabaseError::from)?;
@@ -430,6 +434,10 @@ async fn check_and_record(
         return Err(host_key::HostKeyError::OtherHost { path: key_file }.into());
     }
     data_folder::record_store(config).map_err(DatabaseError::from)?;
+
+    let remote = config.remote_bucket().map_err(OpenBucketError::from)?;
+    let location = remote.map_or_else(|| folder_inode(config), |remote| remote.location());
+    backup::record_bucket_location(store, &location).await?;
     Ok((key, origin))
 }
 

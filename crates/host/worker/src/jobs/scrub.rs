@@ -39,10 +39,9 @@ const MAX_SLICE_BYTES: u64 = 256 << 20;
 /// later second than the request.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The longest time from the worker's start until it first lists the bucket to find spaces that the
-/// database lacks. Later listings are one scrub interval apart. If the first listing also waited
-/// that long, a worker that restarts more often than once per interval would never make one.
-const FIRST_LISTING_DELAY: Duration = Duration::from_secs(3_600);
+/// How often a worker checks whether it must list the bucket to find spaces that the database
+/// lacks. Each shard needs such a listing once per scrub interval.
+const LISTING_CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 const LISTING_PAGE_SIZE: usize = 1_000;
 
 /// The scrub job.
@@ -131,7 +130,7 @@ impl Scrubber {
         runner.spawn(job, &scrubber.listings, context, Self::scrub_listing);
         scrubber
             .listings
-            .schedule((), scrubber.interval.min(FIRST_LISTING_DELAY));
+            .schedule((), scrubber.interval.min(LISTING_CHECK_INTERVAL));
         let interval = scrubber.scan_interval().min(Duration::from_secs(300));
         runner.spawn_periodic(Job::new("scrub_age"), interval, scrubber, Self::report_age);
     }
@@ -194,11 +193,19 @@ impl Scrubber {
             return Ok(Next::After(CLOCK_POLL_INTERVAL));
         }
 
-        let mut unknown: BTreeMap<_, _> = leases
-            .shards()
-            .into_iter()
-            .map(|shard| (shard, 0))
-            .collect();
+        // The listing covers the whole bucket, so a restart or a handover must not repeat it.
+        let due_since = times.now.saturating_sub(self.interval.as_secs());
+        let listed = store.listings_after(due_since.max(times.requested_at));
+        let listed: BTreeMap<_, _> = listed.await?.into_iter().collect();
+        let shards = leases.shards();
+        let next_check = self
+            .interval
+            .clamp(Duration::from_secs(1), LISTING_CHECK_INTERVAL);
+        if shards.iter().all(|shard| listed.contains_key(shard)) {
+            return Ok(Next::After(next_check));
+        }
+
+        let mut unknown: BTreeMap<_, _> = shards.into_iter().map(|shard| (shard, 0)).collect();
 
         let mut pages = listed_spaces(&self.bucket).try_chunks(LISTING_PAGE_SIZE);
         loop {
@@ -227,7 +234,7 @@ impl Scrubber {
                 store.record_listing(shard, times.now, count).await?;
             }
         }
-        Ok(Next::After(self.interval.max(Duration::from_secs(1))))
+        Ok(Next::After(next_check))
     }
 
     /// Handles a space that is in the bucket but not in the database: restores the space, or

@@ -187,7 +187,7 @@ async fn a_space_that_changes_every_week_is_read_in_full_once_in_eight_scrubs() 
     let mut full = 0;
     for week in 0..backup::SCRUBS_PER_FULL_SCRUB {
         let scrub;
-        (host, scrub) = host.write(&format!("week {week}")).await.scrub().await;
+        (host, scrub) = host.write(&format!("week-{week}")).await.scrub().await;
         assert_eq!(scrub.outcome, "ok");
         if scrub.bytes_read > first.bytes_read {
             full += 1;

@@ -15,6 +15,20 @@ use crate::client::Bucket;
 use crate::error::format_error_chain;
 
 impl RemoteBucket {
+    /// Describes where the configured bucket is. Buckets of the same name at different providers,
+    /// endpoints or accounts give different texts. The text has no key.
+    pub fn location(&self) -> String {
+        let provider = match &self.provider {
+            ProviderConfig::S3 { .. } => "s3".to_owned(),
+            ProviderConfig::Google { .. } => "gs".to_owned(),
+            ProviderConfig::Azure { account, .. } => {
+                format!("az {}", account.as_ref().map_or("", |name| name.initial()))
+            }
+        };
+        let endpoint = self.endpoint.as_ref().map_or("", |url| url.as_str());
+        format!("{provider} {endpoint} {}/{}", self.name, self.prefix)
+    }
+
     /// Builds the client without sending a request.
     pub fn open(&self) -> Result<Bucket, OpenError> {
         let connector = Connector::new(self.certificates.clone())?;

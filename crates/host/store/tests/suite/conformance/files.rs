@@ -392,6 +392,8 @@ pub(crate) async fn files_are_deleted_with_their_space(store: &Store) {
                 .quarantine(&subject.lease, &subject.space)
                 .await
                 .unwrap();
+            let restored = store.mark_restored(&subject.lease, &subject.space, &[]);
+            restored.await.unwrap();
             subject.model = Model::default();
             subject.check().await;
         }

@@ -50,13 +50,13 @@ pub(crate) const COUNTERS: &str =
 /// Selects whether the rows of the space `$1` contradict its counters, its references or each
 /// other. The check is a single statement, so concurrent commits cannot cause a false mismatch. A
 /// version with a malformed id or timestamp counts as missing. The byte counter of a space with
-/// over 100,000 versions is not checked, because no index has the versions' sizes.
+/// over `$2` versions is not checked, because no index has the versions' sizes.
 const LACKS_ROWS: &str = concat!(
     "SELECT ",
     lacks_sampled_rows!(),
     " OR target.versions <> (SELECT count(*) FROM versions
             WHERE space = target.space AND length(id) = 32 AND timestamp >= 0)
-        OR CASE WHEN target.versions > 100000 THEN false ELSE target.bytes <> (
+        OR CASE WHEN target.versions > $2 THEN false ELSE target.bytes <> (
             SELECT coalesce(sum(stub_bytes + body_bytes), 0) FROM versions WHERE space = target.space
         ) END
         OR target.file_refs <> (SELECT count(*) FROM file_refs WHERE space = target.space)
@@ -80,6 +80,9 @@ const LACKS_ROWS: &str = concat!(
         ))
     FROM spaces target WHERE target.id = $1 AND target.is_kept"
 );
+
+/// [`Store::lacks_rows`] checks the byte counter of a space with at most this many versions.
+const MAX_SUMMED_VERSIONS: u64 = 100_000;
 
 pub(crate) const NEXT_COLLECTION: &str =
     "SELECT collection, name, items, sum, shallow FROM collections
@@ -176,9 +179,19 @@ impl Store {
     /// Whether a kept space has rows that contradict its counters, its references or each other.
     /// The cost grows with the number of its versions.
     pub fn lacks_rows<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        self.compare_counters(space, MAX_SUMMED_VERSIONS)
+    }
+
+    /// Like [`Store::lacks_rows`], but does not check the byte counter. It can thus count the
+    /// versions in an index, without reading their rows.
+    pub fn lacks_counted_rows<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
+        self.compare_counters(space, 0)
+    }
+
+    fn compare_counters<'a>(&'a self, space: &'a ContentId, summed: u64) -> StoreFuture<'a, bool> {
         let op = Operation::new("lacks_rows", "maintenance").with_kind(Read);
         self.run(op, async move {
-            Ok(self.read_optional(LACKS_ROWS, &[space]).await? == Some(Some(true)))
+            Ok(self.read_optional(LACKS_ROWS, &[space, &summed]).await? == Some(Some(true)))
         })
     }
 
