@@ -272,11 +272,12 @@ impl Bucket {
         // In this order, because a concurrent write creates the native object and then removes the
         // foreign one.
         let foreign = match self.foreign_path(key) {
-            Some(path) => get_parsed(&*self.verbatim, &path, max_bytes, &parse).await?,
-            None => ReadOutcome::Missing,
+            Some(path) => get_parsed(&*self.verbatim, &path, max_bytes, &parse).await,
+            None => Ok(ReadOutcome::Missing),
         };
+        // If both reads fail, report the native key, because the foreign object rarely exists.
         let native = get_parsed(&*self.store, &self.path(key), max_bytes, &parse).await?;
-        Ok(native.or_better(foreign, revision))
+        Ok(native.or_better(foreign?, revision))
     }
 
     /// Copies an object within the provider, so that a faulty read cannot affect the copy.

@@ -182,7 +182,15 @@ impl Accounts {
                 let subscription = found.subscription;
                 let now = clock::unix_seconds();
                 let policy = policy.get();
-                let allowances = Allowances::of(&subscription, found.bytes, &policy, now);
+                let mut allowances = Allowances::of(&subscription, found.bytes, &policy, now);
+                // A deferred subscription may seem to exceed its quota only because its last payment
+                // is in a backup that cannot be read yet.
+                if let Some(allowances) = &mut allowances
+                    && (subscription.quota(&policy, now)).is_some_and(|quota| found.bytes > quota)
+                    && self.store.is_subscription_deferred(&subscription.id).await?
+                {
+                    allowances.ceiling = None;
+                }
                 let is_free = subscription.plan(&policy, now) == Some(Plan::Free);
                 let usage = self.usage_of(subscription.id);
                 if allowances.is_some() && !usage.is_loaded() {

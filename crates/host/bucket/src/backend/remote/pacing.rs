@@ -42,6 +42,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 /// The longest time for which one request is repeated. Its signature expires after 15 minutes.
 const MAX_WAIT: Duration = Duration::from_secs(10 * 60);
 
+/// The read of an object ends after this many refusals, once it has lasted for the refusal's
+/// patience. The refusals then concern that object, whatever the bucket answers to other requests.
+const MAX_OBJECT_REFUSALS: usize = 12;
+
 /// How long the read of an object waits for its answer to begin. A bulk job can continue without
 /// one object, so it does not wait as long as other callers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -178,8 +182,7 @@ impl<S: HttpService> PacedClient<S> {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let format = request.uri().query().and_then(listing::Format::from_query);
-        if !request.method().is_safe() || format.is_some() {
+        if !is_object_read(&request) {
             return self.inner.call(request).await;
         }
 
@@ -198,6 +201,7 @@ impl<S: HttpService> HttpService for PacedClient<S> {
             .without_max_times()
             .with_jitter()
             .build();
+        let mut refusals = 0;
 
         loop {
             self.pacer.wait_for_turn().await;
@@ -210,12 +214,24 @@ impl<S: HttpService> HttpService for PacedClient<S> {
             };
 
             let refused_for = self.pacer.0.lock().record_refusal(now);
-            if refused_for >= refusal.patience() || now - started_at >= MAX_WAIT {
+            refusals += 1;
+            let has_object_failed = is_object_read(&request)
+                && refusals >= MAX_OBJECT_REFUSALS
+                && now - started_at >= refusal.patience();
+            if has_object_failed
+                || refused_for >= refusal.patience()
+                || now - started_at >= MAX_WAIT
+            {
                 return Ok(response);
             }
             sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
         }
     }
+}
+
+fn is_object_read(request: &HttpRequest) -> bool {
+    let format = request.uri().query().and_then(listing::Format::from_query);
+    request.method().is_safe() && format.is_none()
 }
 
 /// Returns `response`, and the refusal that it states, if any.

@@ -237,7 +237,8 @@ impl Ledgers<'_> {
     ) -> Result<bool, StoreError> {
         Ok(subscription.is_served()
             && measured.monthly_rate < subscription.ledger.terms().monthly_rate
-            && !self.store.is_restore_complete().await?)
+            && (!self.store.is_restore_complete().await?
+                || (self.store.is_subscription_deferred(&subscription.id)).await?))
     }
 
     /// Writes `subscription` as its next revision. Returns `false` if the stored subscription has

@@ -281,6 +281,7 @@ impl Reviewer<'_> {
         // account really uses it.
         if let (Some((notice, clears_at)), Some(carry)) = (review.notice, &subscription.carry)
             && !measured.usage.passed.is_empty()
+            && !store.is_subscription_deferred(&subscription.id).await?
         {
             store
                 .renew_quota_notice(&carry.account, notice, clears_at)

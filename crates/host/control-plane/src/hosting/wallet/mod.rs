@@ -11,6 +11,7 @@ mod records;
 mod scan;
 mod transfers;
 
+use backup::{BackupError, BucketError};
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use store::{ScanFailure, StoreError};
@@ -64,6 +65,19 @@ pub enum WalletError {
     /// The transfer already belongs to this subscription.
     #[error("the transfer is already assigned")]
     AlreadyAssigned(SubscriptionId),
+}
+
+impl WalletError {
+    /// Whether the bucket fails the requests for one record's backup, and answers others.
+    fn is_failing_object(&self) -> bool {
+        let WalletError::Backup(error) = self else {
+            return false;
+        };
+        matches!(
+            error.downcast_ref(),
+            Some(BackupError::Bucket(BucketError::ObjectFailed(_)))
+        )
+    }
 }
 
 impl WalletError {

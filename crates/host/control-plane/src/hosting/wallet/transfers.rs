@@ -84,13 +84,16 @@ impl Transfers<'_> {
     /// blocks.
     pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<(), WalletError> {
         for transfer in found {
-            match self
-                .records
-                .latest(WalletKey::Transfer(transfer.id()))
-                .await?
-            {
-                Some(known) => self.check_known(&known).await?,
-                None => self.record_new(*transfer, found).await?,
+            let key = WalletKey::Transfer(transfer.id());
+            match self.records.latest(key).await {
+                Ok(Some(known)) => self.check_known(&known).await?,
+                Ok(None) => self.record_new(*transfer, found).await?,
+                // The transfer is not new, so its backup must not delay the later payments.
+                Err(error)
+                    if error.is_failing_object()
+                        && (self.store.wallet_record(&key.id()).await?.is_some()
+                            || self.ledger_with(transfer).await?.is_some()) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -217,8 +220,9 @@ impl Transfers<'_> {
             .latest(WalletKey::Invoice(transfer.receiver, transfer.amount))
             .await
         {
-            // An operator can assign this transfer, so a damaged invoice must not stop the scan.
+            // An operator can assign this transfer, so one invoice must not stop the scan.
             Err(WalletError::Store(StoreError::Corrupt(_))) => Ok(None),
+            Err(error) if error.is_failing_object() => Ok(None),
             record => Ok(record?.and_then(|record| record.content.as_invoice())),
         }
     }

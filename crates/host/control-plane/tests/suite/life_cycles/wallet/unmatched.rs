@@ -87,3 +87,30 @@ async fn an_unpaid_invoice_is_likelier_than_a_nearer_one_that_is_paid() {
         [(ada.id().to_string(), false), (bob.id().to_string(), true)]
     );
 }
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn an_invoice_that_the_bucket_fails_to_read_delays_no_other_payment() {
+    let (world, node) = wallet_host().await;
+    let [ada, bob] = [User::new(1), User::new(2)];
+    let keys = async || {
+        let listed = object_store::ObjectStore::list(&world.objects, None);
+        let listed: Vec<_> = futures::TryStreamExt::try_collect(listed).await.unwrap();
+        let keys = listed.into_iter().map(|object| object.location.to_string());
+        keys.filter(|key| key.contains("wallet/records"))
+    };
+    let before: Vec<_> = keys().await.collect();
+    let failing = invoice(&world, &ada, 10).await;
+    let key = keys().await.find(|key| !before.contains(key)).unwrap();
+    let other = invoice(&world, &bob, 20).await;
+
+    world.objects.deny_reads(&key);
+    node.send(failing).await;
+    node.send(other).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, bob.id()).await, [other]);
+
+    let [waiting] = unmatched(&world).await.try_into().unwrap();
+    assert_eq!(assign(&world, &waiting.id, &ada).await, 200);
+    assert_eq!(payments(&world, ada.id()).await, [failing]);
+}

@@ -32,14 +32,18 @@ const SELF_FUNDED_PASS: &str = "own";
 /// Inserts a carry space unless it is already attached. If its account is suspended, the carry
 /// space starts paused, so that it hosts nothing. During a restore, however, the carry space starts
 /// unpaused, because the restore must read its passes and can read them only from a hosted carry
-/// space (see [`PauseChange::prepare`]).
+/// space (see [`PauseChange::prepare`]). The same holds while a subscription is deferred, because
+/// that subscription is merged after the restore has ended.
 const INSERT_CARRY_SPACE: &str = concat!(
     "INSERT INTO carry_spaces
         (carry_space, account, is_paused, read_key, constitution)
     VALUES ($1, $2, EXISTS (SELECT 1 FROM decisions WHERE ",
     decision_is!(AccountSuspension),
     " AND name = $2)
-        AND NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'), $3, $4)
+        AND NOT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+        AND NOT EXISTS (
+            SELECT 1 FROM deferred_records WHERE key > 'subscription/' AND key < 'subscription0'
+        ), $3, $4)
     ON CONFLICT (carry_space) DO NOTHING"
 );
 
@@ -92,14 +96,20 @@ pub(crate) const DETACH: Sql = Sql::PerDatabase {
 
 /// Selects four flags that decide whether the carry space `$1` must be paused (host nothing):
 /// whether it is paused now, whether a subscription other than `$2` has attached it and is in
-/// service, whether its account is suspended, and whether a restore is in progress.
+/// service, whether its account is suspended, and whether a restore is in progress. For this carry
+/// space, a restore also lasts while its unread passes may reference unclaimed spaces.
 pub(crate) const PAUSE_INPUTS: &str = concat!(
     "SELECT c.is_paused,
         EXISTS (SELECT 1 FROM subscriptions WHERE carry_space = $1 AND id <> $2 AND NOT is_ended),
         EXISTS (SELECT 1 FROM decisions WHERE ",
     decision_is!(AccountSuspension),
     " AND name = c.account),
-        EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+        EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring') OR (
+            EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed) AND (
+                EXISTS (SELECT 1 FROM spaces WHERE id = $1 AND restore_priority IS NOT NULL)
+                OR EXISTS (SELECT 1 FROM changed_passes WHERE carry_space = $1)
+            )
+        )
     FROM carry_spaces c WHERE c.carry_space = $1"
 );
 
