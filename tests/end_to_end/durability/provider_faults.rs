@@ -396,6 +396,60 @@ async fn a_lost_database_is_restored_around_failing_objects_which_follow_later()
     assert!(!deployment.log().contains("damaged"));
 }
 
+/// Loses the database of a host with a suspended account, and fails one of that account's objects
+/// until the restore has ended. `pattern` selects the object, given the subscription's id and the
+/// folder of its carry space's segments.
+async fn assert_suspension_outlasts_deferral(pattern: fn(&str, &str) -> String) {
+    let deployment = Deployment::new();
+    let host = deployment.start();
+    let id = deployment.subscribe(&host, "device").await;
+    let erased = deployment.subscribe(&host, "erased").await;
+    let view = expect_success(&mut deployment.command(&format!("admin subscription {id} --json")));
+    let view: serde_json::Value = serde_json::from_str(&view).unwrap();
+    let [account, carry_space] =
+        ["account", "carry_space"].map(|name| view[name].as_str().unwrap());
+    let device = deployment.folder.path().join("device");
+    member(&device, &["write", "app.note", "text"]).await;
+    member(&device, &["sync"]).await;
+    let spaces = member(&device, &["space"]).await;
+    let constitution: serde_json::Value = serde_json::from_str(&spaces).unwrap();
+    let space = constitution["id"].as_str().unwrap();
+    expect_success(&mut deployment.command(&format!("admin suspend {account}")));
+    assert!(host.stop());
+
+    deployment.proxy.fail_reads(
+        &pattern(&id, &format!("{}/{carry_space}/", deployment.prefix)),
+        403,
+    );
+    deployment.lose_database();
+    expect_success(&mut deployment.command("bucket take-over"));
+    deployment.succeeds("restore");
+    let host = deployment.start();
+    let erase = format!("admin erase {erased} --yes");
+    until(async || deployment.succeeds(&erase), RETRIES).await;
+    assert!(!deployment.succeeds("doctor"));
+
+    deployment.proxy.heal();
+    until(async || deployment.succeeds("doctor"), RETRIES).await;
+    let is_hosted = async || {
+        let view = expect_success(&mut deployment.command(&format!("admin space {space} --json")));
+        serde_json::from_str::<serde_json::Value>(&view).unwrap()["is_hosted"] != false
+    };
+    until(async || !is_hosted().await, Duration::from_secs(90)).await;
+    assert!(host.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_outlasts_the_deferral_of_its_subscription() {
+    let head = |id: &str, _: &str| format!("{}.json", id.rsplit(':').next().unwrap());
+    assert_suspension_outlasts_deferral(head).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_outlasts_the_deferral_of_its_carry_space() {
+    assert_suspension_outlasts_deferral(|_, segments| segments.to_owned()).await;
+}
+
 /// Follows "An object cannot be read" in docs/operations/restore.md.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_decision_stops_the_recovery_until_the_operator_removes_and_repeats_it() {

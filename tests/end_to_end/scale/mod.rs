@@ -6,6 +6,7 @@
 //! larger host.
 //!
 //! The copied accounts have no objects, so no scrub of all spaces or of the host records runs.
+#![expect(clippy::print_stdout, reason = "the test reports its figures")]
 
 mod host;
 mod work;

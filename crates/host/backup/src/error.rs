@@ -26,3 +26,10 @@ impl From<BackupError> for BucketError {
         }
     }
 }
+
+impl BackupError {
+    /// Whether the bucket fails the requests for one object, and answers others.
+    pub fn is_failing_object(&self) -> bool {
+        matches!(self, BackupError::Bucket(BucketError::ObjectFailed(_)))
+    }
+}

@@ -126,12 +126,12 @@ async fn migrate(server: Option<S3Server>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reference_host_is_migrated_from_a_folder() {
-    migrate(None).await;
+    Box::pin(migrate(None)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reference_host_is_migrated_from_s3() {
-    migrate(Some(S3Server::start().await)).await;
+    Box::pin(migrate(Some(S3Server::start().await))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -107,7 +107,8 @@ impl RecordPass {
             });
             let is_full = (self.schedule())
                 .is_none_or(|scrub| is_full_scrub(ledger.to_string().as_bytes(), scrub));
-            let is_backup_intact = (listings.get(&ledger)).is_some_and(|listing| listing.is_intact(&name));
+            let is_backup_intact =
+                (listings.get(&ledger)).is_some_and(|listing| listing.is_intact(&name));
             if is_full || !is_row_intact || !is_backup_intact {
                 selected.push(id.clone());
                 names.entry(ledger).or_default().push(name);

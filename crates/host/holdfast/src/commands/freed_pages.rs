@@ -17,6 +17,10 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn start_purging(memory_limit: u64) -> std::io::Result<()> {
     let purge = move || {
         loop {
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the thread is not part of a runtime"
+            )]
             std::thread::sleep(PURGE_INTERVAL);
             if resident_bytes().is_none_or(|bytes| bytes > memory_limit / 2) {
                 mimalloc::collect(true);

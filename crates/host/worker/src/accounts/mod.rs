@@ -187,7 +187,10 @@ impl Accounts {
                 // is in a backup that cannot be read yet.
                 if let Some(allowances) = &mut allowances
                     && (subscription.quota(&policy, now)).is_some_and(|quota| found.bytes > quota)
-                    && self.store.is_subscription_deferred(&subscription.id).await?
+                    && self
+                        .store
+                        .is_subscription_deferred(&subscription.id)
+                        .await?
                 {
                     allowances.ceiling = None;
                 }

@@ -176,7 +176,7 @@ impl ScrubbedHost {
 
     fn first_segment(&self) -> std::path::PathBuf {
         let segments = files(self.folder.path().join("bucket")).into_iter();
-        let segments = segments.filter(|path| path.extension().is_some_and(|it| it == "seg"));
+        let segments = segments.filter(|path| path.extension().is_some_and(|end| end == "seg"));
         segments.min().unwrap()
     }
 }

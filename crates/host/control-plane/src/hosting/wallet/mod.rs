@@ -11,7 +11,7 @@ mod records;
 mod scan;
 mod transfers;
 
-use backup::{BackupError, BucketError};
+use backup::BackupError;
 use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use store::{ScanFailure, StoreError};
@@ -73,10 +73,9 @@ impl WalletError {
         let WalletError::Backup(error) = self else {
             return false;
         };
-        matches!(
-            error.downcast_ref(),
-            Some(BackupError::Bucket(BucketError::ObjectFailed(_)))
-        )
+        error
+            .downcast_ref()
+            .is_some_and(BackupError::is_failing_object)
     }
 }
 
