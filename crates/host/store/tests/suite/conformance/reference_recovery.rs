@@ -105,9 +105,9 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
     store.mark_restored(&lease, &space(7), &[]).await.unwrap();
     let account = SuspensionTarget::Account(account_of(&space(1)));
     store.set_suspended(&account, true).await.unwrap();
-    assert!(store.are_references_current().await.unwrap());
+    assert_eq!(store.pending_suspensions().await.unwrap().len(), 1);
     assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 0);
-    assert_eq!(hosted_numbers(store).await, [7]);
+    assert_eq!(hosted_numbers(store).await, [1, 7]);
     store.set_suspended(&account, false).await.unwrap();
     store.mark_restored(&lease, &space(1), &[]).await.unwrap();
     assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 1);

@@ -148,14 +148,16 @@ pub(crate) const PENDING_SUSPENSION: &str = concat!(
 /// from the suspensions, so its cost does not grow with the number of accounts.
 pub(crate) const PENDING_SUSPENSIONS: &str = concat!(
     "SELECT d.id, c.carry_space FROM decisions d INNER JOIN carry_spaces c ON c.account = d.name
-    WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+    WHERE (EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+            OR EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed))
         AND ",
     decision_is!(d, AccountSuspension),
     " AND NOT c.is_paused
     UNION ALL
     SELECT d.id, c.carry_space FROM decisions d INNER JOIN subscriptions s ON s.id = d.name
     INNER JOIN carry_spaces c ON c.carry_space = s.carry_space
-    WHERE EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+    WHERE (EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')
+            OR EXISTS (SELECT 1 FROM spaces WHERE is_unclaimed))
         AND ",
     decision_is!(d, SubscriptionSuspension),
     " AND NOT c.is_paused AND ",
