@@ -296,9 +296,9 @@ async fn a_space_whose_document_fails_admits_no_peer_and_delays_nobody_else() {
     founder.key_writer().change_key(now()).unwrap();
     eventually!(try_sync(&host.url, &mut founder).await);
     let read_document = async || deployment.bucket.get_metadata(&space.id()).await.unwrap();
-    eventually!(read_document().await.read_key != before.read_key);
     assert!(host.stop());
     let document = read_document().await;
+    assert_ne!(document.read_key, before.read_key);
     let segments = deployment.bucket.list_segments(&space.id()).await.unwrap();
     let latest = segments
         .iter()
@@ -407,7 +407,7 @@ async fn assert_suspension_outlasts_deferral(pattern: fn(&str, &str) -> String) 
     let view = expect_success(&mut deployment.command(&format!("admin subscription {id} --json")));
     let view: serde_json::Value = serde_json::from_str(&view).unwrap();
     let [account, carry_space] =
-        ["account", "carry_space"].map(|name| view[name].as_str().unwrap());
+        ["account", "carry_space"].map(|name| view["subscription"][name].as_str().unwrap());
     let device = deployment.folder.path().join("device");
     member(&device, &["write", "app.note", "text"]).await;
     member(&device, &["sync"]).await;
