@@ -409,7 +409,7 @@ async fn assert_suspension_outlasts_deferral(pattern: fn(&str, &str) -> String) 
     let [account, carry_space] =
         ["account", "carry_space"].map(|name| view["subscription"][name].as_str().unwrap());
     let device = deployment.folder.path().join("device");
-    member(&device, &["write", "app.note", "text"]).await;
+    member(&device, &["write", "app.note", "1"]).await;
     member(&device, &["sync"]).await;
     let spaces = member(&device, &["space"]).await;
     let constitution: serde_json::Value = serde_json::from_str(&spaces).unwrap();
