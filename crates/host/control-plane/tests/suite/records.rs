@@ -576,7 +576,7 @@ async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub(
     let scrubs = instrumentation::Registry::new().counters(
         "scrubs_total",
         "Scrubs.",
-        &[("result", &["damaged"])],
+        &[("result", &["unreadable"])],
     );
     let scrubs = scrubs.unwrap();
     fixture
@@ -594,7 +594,7 @@ async fn a_failing_record_blocks_neither_later_records_nor_the_end_of_the_scrub(
     {}
     let result = fixture.store.record_scrub().await.unwrap().unwrap();
     assert_eq!((result.repaired, result.damaged), (u64::from(count) - 1, 1));
-    assert_eq!(scrubs.with_label_values(&["damaged"]).get(), 1);
+    assert_eq!(scrubs.with_label_values(&["unreadable"]).get(), 1);
 }
 
 #[tokio::test]
