@@ -238,7 +238,7 @@ impl ChainScan<'_> {
         Ok(Some(cursor))
     }
 
-    /// Records the transfers in `blocks`, and returns `false` if the node may have omitted some.
+    /// Records the transfers in `blocks`, and returns `false` if some may be missing.
     /// The node refuses a single block only if it does so twice, and answers for the `safe` block
     /// in between.
     async fn read_blocks(
@@ -265,8 +265,8 @@ impl ChainScan<'_> {
         Box::pin(self.record(found)).await
     }
 
-    /// Records the transfers that the node has shown, and returns `false` if it refused the request
-    /// or may have more.
+    /// Records the transfers that the node has shown. Returns `false` if the node refused the
+    /// request or may have more, or if a transfer cannot be recorded yet.
     async fn record(
         &self,
         found: Result<Listing<TokenTransfer>, ChainError>,
@@ -275,8 +275,8 @@ impl ChainScan<'_> {
             Err(ChainError::Failed(..)) => return Ok(false),
             found => found?,
         };
-        Box::pin(self.transfers.record(&listing.items)).await?;
-        Ok(listing.is_complete)
+        let are_recorded = Box::pin(self.transfers.record(&listing.items)).await?;
+        Ok(are_recorded && listing.is_complete)
     }
 
     /// Checks the chain id and the token, and tells the front-ends whether the node contradicts

@@ -81,22 +81,28 @@ impl Transfers<'_> {
     }
 
     /// Stores and backs up the transfers that are not known yet. `found` has transfers of some safe
-    /// blocks.
-    pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<(), WalletError> {
+    /// blocks. Returns `false` if it left out a transfer whose backup cannot be read, so that the
+    /// caller must offer that transfer again.
+    pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<bool, WalletError> {
+        let mut is_complete = true;
         for transfer in found {
             let key = WalletKey::Transfer(transfer.id());
             match self.records.latest(key).await {
                 Ok(Some(known)) => self.check_known(&known).await?,
                 Ok(None) => self.record_new(*transfer, found).await?,
-                // The transfer is not new, so its backup must not delay the later payments.
-                Err(error)
-                    if error.is_failing_object()
-                        && (self.store.wallet_record(&key.id()).await?.is_some()
-                            || self.ledger_with(transfer).await?.is_some()) => {}
+                // One failing backup must not delay the later payments.
+                Err(error) if error.is_failing_object() => {
+                    let is_known = self.store.wallet_record(&key.id()).await?.is_some()
+                        || self.ledger_with(transfer).await?.is_some();
+                    if !is_known {
+                        tracing::warn!(%error, "skipping a wallet transfer whose backup fails");
+                        is_complete = false;
+                    }
+                }
                 Err(error) => return Err(error),
             }
         }
-        Ok(())
+        Ok(is_complete)
     }
 
     /// Completes a transfer's backup. Has the transfer credited again if its ledger entry was lost.

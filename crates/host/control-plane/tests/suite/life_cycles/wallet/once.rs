@@ -12,7 +12,7 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use store::{BackupState, Middleware, Next, Operation, StoreError, StoreResult, WalletCategory};
 
 use super::*;
-use crate::life_cycles::world::DAY;
+use crate::life_cycles::world::{DAY, HOUR};
 
 /// Fails every database operation after a number of them, as if the process had died.
 struct CrashAfter(AtomicUsize);
@@ -215,6 +215,38 @@ async fn objects_in(world: &World, folder: &str) -> Vec<Path> {
         .unwrap();
     assert!(!paths.is_empty());
     paths
+}
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_lost_transfer_whose_backup_fails_delays_no_other_payment() {
+    let (mut world, node) = wallet_host().await;
+    let user = User::new(1);
+    let units = invoice(&world, &user, 10).await;
+    settle_and_scan(&world, &node).await;
+    let invoices = objects_in(&world, "host/wallet/records").await;
+    let dump = world.dump().await;
+
+    node.send(9_000_000).await;
+    settle_and_scan(&world, &node).await;
+    let mut records = objects_in(&world, "host/wallet/records").await;
+    records.retain(|path| !invoices.contains(path));
+    let [transfer] = records.try_into().unwrap();
+
+    let rollback = world.prepare_rollback(dump).await;
+    world.roll_back(&rollback).await;
+    world.objects.deny_reads(transfer.as_ref());
+    node.send(units).await;
+    settle_and_scan(&world, &node).await;
+    assert_eq!(payments(&world, user.id()).await, [units]);
+    assert!(status(&world, &node).await.skipped.is_some());
+
+    world.objects.allow_reads();
+    world.advance(4 * HOUR).await;
+    settle_and_scan(&world, &node).await;
+    let [waiting] = unmatched(&world).await.try_into().unwrap();
+    assert_eq!(waiting.amount, 9_000_000);
+    assert_eq!(status(&world, &node).await.skipped, None);
 }
 
 #[tokio::test]
