@@ -585,6 +585,35 @@ async fn a_subscription_whose_backup_fails_is_not_lapsed_notified_or_swept_and_t
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
+async fn a_deferred_subscription_keeps_its_rate_while_it_seems_to_store_less() {
+    let mut world = World::start(priced()).await;
+    let user = User::sign_up(&mut world, 1, 50, 4 * MB).await;
+    world.run_jobs().await;
+    let monthly_rate = async |world: &World| {
+        let ledger = world.store().ledger_state(&user.id()).await.unwrap();
+        ledger.terms().monthly_rate
+    };
+    let rate = monthly_rate(&world).await;
+
+    let key = store::RecordKey::subscription(&user.id());
+    let object = store::FailedObject {
+        key: "backup".to_owned(),
+        cause: "denied".to_owned(),
+    };
+    world.store().defer_record(&key, &object).await.unwrap();
+    world.resize(user.space, MB).await;
+    world.advance(2 * DAY).await;
+    world.run_jobs().await;
+    assert_eq!(monthly_rate(&world).await, rate);
+
+    world.service.merge_deferred(&key).await.unwrap();
+    world.advance(2 * DAY).await;
+    world.run_jobs().await;
+    assert!(monthly_rate(&world).await < rate);
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
 async fn a_recovery_does_not_set_the_billing_time_back() {
     let mut world = World::start(priced()).await;
     sign_up(&mut world, 1).await;

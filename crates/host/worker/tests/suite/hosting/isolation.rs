@@ -13,7 +13,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::json::{self, Object};
 use minca_sync::close::Close;
 use minca_sync::message::Message;
-use store::Resource;
+use store::{FailedObject, RecordKey, Resource};
 use testkit::signer::{self, Draft, VersionSigner, key, space, version_id};
 use testkit::{eventually, eventually_eq};
 use worker::WorkerConfig;
@@ -118,6 +118,36 @@ async fn records_stop_at_the_ceiling_and_resume_after_a_delete() {
     }
     // The deleted bodies count until they are gone from the bucket.
     eventually!(club.offer(&mut fixture, &discarded).await);
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn no_ceiling_stops_an_account_whose_payment_may_be_in_a_failing_backup() {
+    let mut fixture = start(config()).await;
+    let mut account = Account::new(1);
+    let mut club = Club::host(&mut fixture, &mut account, 2).await;
+    let (_, discarded) = club.fill(&mut fixture).await;
+    let id = id(&account);
+    let now = clock::unix_seconds();
+    let review = fixture.store.record_usage(&id, CEILING, None, None, now);
+    review.await.unwrap();
+
+    let key = RecordKey::subscription(&id);
+    let object = FailedObject {
+        key: "backup".to_owned(),
+        cause: "denied".to_owned(),
+    };
+    fixture.store.defer_record(&key, &object).await.unwrap();
+    fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+    let front = &mut fixture.host.front;
+    front.join(2, club.space.id(), account.did()).await;
+    assert!(club.offer(&mut fixture, &discarded).await);
+
+    fixture.store.end_record_deferral(&key).await.unwrap();
+    fixture = Fixture::start_with_quota(fixture.stop().await, config(), QUOTA).await;
+    let front = &mut fixture.host.front;
+    front.join(2, club.space.id(), account.did()).await;
+    assert!(club.fill(&mut fixture).await.0.is_empty());
 }
 
 #[tokio::test]

@@ -168,6 +168,26 @@ async fn a_bucket_that_accepts_nothing_counts_as_down() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_object_that_is_always_refused_fails_while_the_bucket_serves_the_others() {
+    let client = client(Limiter::FirstObject(u64::MAX), "SlowDown");
+    let other_reads = async {
+        loop {
+            let mut request = HttpRequest::new(String::new().into());
+            *request.uri_mut() = "/1".parse().unwrap();
+            assert_eq!(client.call(request).await.unwrap().status(), 200);
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+
+    let (successes, seconds) = tokio::select! {
+        result = read(&client, 1) => result,
+        () = other_reads => unreachable!(),
+    };
+    assert!(successes.is_empty());
+    assert!((120.0..140.0).contains(&seconds), "{seconds}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_without_an_answer_times_out() {
     #[derive(Debug)]
     struct Silent;
