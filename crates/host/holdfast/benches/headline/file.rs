@@ -19,6 +19,7 @@ use crate::host::{Host, Storage};
 use crate::report::Report;
 use crate::report::Target::AtLeast;
 use crate::tenant::{Tenant, enroll};
+use crate::usage::cpu_seconds;
 use crate::{Run, scaled};
 
 /// Several times the burst that the rate limits allow.
@@ -27,10 +28,16 @@ const FILE_BYTES: usize = 256 << 20;
 /// The counter of the files that a host has stored.
 pub(crate) const STORED_FILES: &str = r#"file_fetches_total{result="stored"}"#;
 
-/// The throughput of a file in MB/s.
-pub(crate) struct Speeds {
-    pub(crate) upload: f64,
-    pub(crate) download: f64,
+/// The transfers of one file.
+pub(crate) struct Transfers {
+    pub(crate) upload: Transfer,
+    pub(crate) download: Transfer,
+}
+
+/// The throughput of one transfer, and the host's CPU time for it.
+pub(crate) struct Transfer {
+    pub(crate) megabytes_per_second: f64,
+    cpu_seconds_per_gb: f64,
 }
 
 pub(crate) async fn file(run: Run, report: &mut Report) {
@@ -39,41 +46,53 @@ pub(crate) async fn file(run: Run, report: &mut Report) {
     let tenant = enroll(&host, 1).await.remove(0);
 
     let bytes = scaled(FILE_BYTES, run.scale);
-    let speeds = transfer_speeds(&host, &host.url, &tenant, bytes).await;
-    report.add("upload, MB/s", speeds.upload, AtLeast(50.0));
-    report.add("download, MB/s", speeds.download, AtLeast(50.0));
+    let Transfers { upload, download } = transfer(&host, &host.url, &tenant, bytes).await;
+    for (name, transfer) in [("upload", upload), ("download", download)] {
+        let speed = transfer.megabytes_per_second;
+        report.add(&format!("{name}, MB/s"), speed, AtLeast(50.0));
+        let measure = format!("{name}, host's CPU per GB, s");
+        report.add(&measure, transfer.cpu_seconds_per_gb, None);
+    }
 }
 
 /// Uploads the host's first file through `url`, and downloads it to another device.
-pub(crate) async fn transfer_speeds(
+pub(crate) async fn transfer(
     host: &Host,
     url: &NodeUrl,
     tenant: &Tenant,
     bytes: usize,
-) -> Speeds {
+) -> Transfers {
     let before = host.metrics().await;
 
     let mut writer = FullDevice::new(tenant);
     let (file, record) = writer.add_file(bytes);
-    let speed = |started: Instant| file.size as f64 / 1e6 / started.elapsed().as_secs_f64();
     eprintln!("  measuring: pid {}", host.pid());
-    let started = Instant::now();
     // The device itself checks only every two seconds whether the host has the file.
-    let stored = async {
+    let stored = measure(host, file, async {
         while host.metrics().await.sum(STORED_FILES) == 0.0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        speed(started)
-    };
+    });
     let served = async { writer.upload(url, file, &record).await.unwrap() };
     let (upload, ()) = tokio::join!(stored, served);
 
-    let started = Instant::now();
-    FullDevice::new(tenant).download(url, file).await.unwrap();
-    let download = speed(started);
+    let downloaded = async { FullDevice::new(tenant).download(url, file).await.unwrap() };
+    let download = measure(host, file, Box::pin(downloaded)).await;
 
     host.metrics().await.limit_hits(&before);
-    Speeds { upload, download }
+    Transfers { upload, download }
+}
+
+async fn measure(host: &Host, file: FileRef, transfer: impl Future<Output = ()>) -> Transfer {
+    let started = Instant::now();
+    let cpu_before = cpu_seconds(host.pid());
+    transfer.await;
+
+    let megabytes = file.size as f64 / 1e6;
+    Transfer {
+        megabytes_per_second: megabytes / started.elapsed().as_secs_f64(),
+        cpu_seconds_per_gb: (cpu_seconds(host.pid()) - cpu_before) * 1e3 / megabytes,
+    }
 }
 
 /// A device that runs the whole client, with its versions and files in memory.

@@ -20,6 +20,7 @@ mod disconnects;
 mod distance;
 mod file;
 mod fleet;
+mod history;
 mod host;
 mod large;
 mod library;
@@ -98,6 +99,7 @@ const HEADLINE: &[Scenario] = &[
 const EXTENDED: &[Scenario] = &[
     scenario!(capacity::capacity, Postgres),
     scenario!(large::large, Sqlite, Postgres),
+    scenario!(history::history, Postgres),
     scenario!(library::library, Sqlite),
     cluster_part!(cluster::handover),
     cluster_part!(cluster::balance),

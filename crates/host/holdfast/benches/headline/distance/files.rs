@@ -7,7 +7,7 @@ use testkit::cluster::{Cluster, Role};
 use super::compare_with_baseline;
 use super::setup::{Bucket, DistantHost, Link, Timing};
 use crate::deployment::{DEFAULT_LEASE, host_spaces, row};
-use crate::file::{FullDevice, STORED_FILES, transfer_speeds};
+use crate::file::{FullDevice, STORED_FILES, Transfers, transfer};
 use crate::host::Backend;
 use crate::report::Report;
 use crate::report::Target::AtMost;
@@ -72,10 +72,10 @@ pub(crate) async fn throughput(run: Run, report: &mut Report) {
     let url = distant.link.url(&distant.host.url);
 
     let bytes = scaled(LARGE_FILE_BYTES, run.scale);
-    let transfers = Box::pin(transfer_speeds(&distant.host, &url, &tenant, bytes));
-    let (speeds, _) = distant.link.measure(transfers).await;
-    report.add("upload, MB/s", speeds.upload, None);
-    report.add("download, MB/s", speeds.download, None);
+    let transfers = Box::pin(transfer(&distant.host, &url, &tenant, bytes));
+    let (Transfers { upload, download }, _) = distant.link.measure(transfers).await;
+    report.add("upload, MB/s", upload.megabytes_per_second, None);
+    report.add("download, MB/s", download.megabytes_per_second, None);
 }
 
 /// The CPU time that a front-end and a worker together spend on downloads.
