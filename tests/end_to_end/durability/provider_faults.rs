@@ -227,13 +227,11 @@ async fn a_throttled_object_is_waited_for_and_a_failing_one_is_named_and_kept() 
     for key in [&file_key, segment, &document] {
         deployment.proxy.fail_reads(key, 500);
     }
-    let before: Vec<_> = deployment
-        .bucket
-        .objects()
-        .list(space)
-        .try_collect()
-        .await
-        .unwrap();
+    let list_objects = async || {
+        let listing = deployment.bucket.objects().list(space);
+        listing.try_collect::<Vec<_>>().await.unwrap()
+    };
+    let before = list_objects().await;
     for command in ["verify", "verify --repair", "restore --dry-run"] {
         let text = expect_failure(&mut deployment.command(command));
         for key in [&file_key, segment, &document] {
@@ -246,14 +244,7 @@ async fn a_throttled_object_is_waited_for_and_a_failing_one_is_named_and_kept() 
     assert!(expect_failure(&mut deployment.command(&export)).contains(&file_key));
 
     deployment.proxy.heal();
-    let after: Vec<_> = deployment
-        .bucket
-        .objects()
-        .list(space)
-        .try_collect()
-        .await
-        .unwrap();
-    assert_eq!(after, before);
+    assert_eq!(list_objects().await, before);
     expect_success(&mut deployment.command("verify"));
 
     // A bucket that is down ends each command, and no object is blamed.

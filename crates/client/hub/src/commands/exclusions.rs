@@ -224,7 +224,8 @@ fn record_before_excluding(repository: &mut Repository, paths: &[String]) -> Res
         }
         refuse_new(&added_paths(scan, is_leaving))?;
 
-        let (checked_out, latest) = (base.projection(), head.projection());
+        let checked_out = base.projection();
+        let latest = head.projection();
         let is_directory = |path: &str| {
             known
                 .get(path)

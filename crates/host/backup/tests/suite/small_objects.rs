@@ -342,8 +342,10 @@ async fn a_take_over_or_another_bucket_requires_a_new_check_of_the_names() {
     assert!(!is_checked().await);
 
     check().await.unwrap();
-    let (location, last_run) = (StorageLocation::default(), LastRun::default());
-    let (bucket, store) = (bucket.clone(), Arc::clone(store));
+    let location = StorageLocation::default();
+    let last_run = LastRun::default();
+    let bucket = bucket.clone();
+    let store = Arc::clone(store);
     let guard = BucketGuard::new(bucket, store, location, last_run, Duration::ZERO);
     guard.take_over().await.unwrap();
     assert!(!is_checked().await);

@@ -104,7 +104,8 @@ async fn a_restore_requires_a_new_check() {
     assert!(fixture.sweep_deletes("first").await);
 
     fixture.put(MISNAMED).await;
-    let (secret, policy) = (secret(), Policy::paid());
+    let secret = secret();
+    let policy = Policy::paid();
     let restore = restore_records(&fixture.store, &fixture.bucket, &secret, &policy, clock());
     restore.await.unwrap();
     let store = &fixture.store;

@@ -480,7 +480,8 @@ impl Fixture {
             event: Event::Payment(Money::from_cents(1)),
         };
         let entries: Vec<_> = sequences.map(entry).collect();
-        let (id, state) = (id(0), store::BackupState::BackedUp);
+        let id = id(0);
+        let state = store::BackupState::BackedUp;
         let merge = self.store.merge_into_ledger(&id, &entries, state);
         merge.await.unwrap();
         for entry in &entries {

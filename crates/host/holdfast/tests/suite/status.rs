@@ -298,33 +298,25 @@ async fn commands_pass_only_while_their_own_host_runs() {
 #[ignore = "slow: ./test core"]
 async fn the_public_address_must_lead_to_this_host() {
     let root = tempfile::tempdir().unwrap();
-    let start = |name: &str, listen: &str, public: SocketAddr| {
+    let start = |name: &str, address: SocketAddr, public: SocketAddr| {
         let data = root.path().join(name);
-        let listen = format!("--listen={listen}");
-        let url = format!("--hosting-url=http://{public}");
-        let flags = [
-            listen.as_str(),
-            url.as_str(),
-            "--hosting-enabled=true",
-            "--hosting-free=true",
-            "--hosting-approval=true",
-        ];
-        (RunningHost::start(&data, &flags), data)
+        (start_behind(&data, address, public, &[]), data)
     };
+    let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
     let reserved = reserve_port();
     let address = reserved.address();
-    let (_host, data) = start("right", &address.to_string(), address);
+    let (_host, data) = start("right", address, address);
     let ready = async || run("health", &data, &[]).await.1;
     eventually!(ready().await.starts_with("Ready: "));
     assert!(ready().await.contains(&format!("at http://{address}")));
 
-    let (_host, data) = start("other-host", "127.0.0.1:0", address);
+    let (_host, data) = start("other-host", any_port, address);
     let health = async || run("health", &data, &[]).await.1;
     eventually!(health().await.contains("leads to another host"));
     assert_fails("health", &data, &[], "leads to another host").await;
 
     // A proxy may wait for the container's health check before it forwards any request.
-    let (_host, data) = start("other-program", "127.0.0.1:0", other_program().await);
+    let (_host, data) = start("other-program", any_port, other_program().await);
     eventually!(run("health", &data, &[]).await.0);
     assert!(run("health", &data, &[]).await.1.starts_with("Degraded: "));
     assert_fails("doctor", &data, &[], "not a host's description").await;
@@ -340,7 +332,7 @@ async fn the_public_address_must_lead_to_this_host() {
         let reserved = reserve_port();
         let address = reserved.address();
         let proxy = proxy_without(dropped, address).await;
-        let (_host, data) = start(dropped, &address.to_string(), proxy);
+        let (_host, data) = start(dropped, address, proxy);
         eventually!(run("health", &data, &[]).await.1.contains(expected));
     }
 }

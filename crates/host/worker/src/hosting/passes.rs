@@ -321,14 +321,14 @@ impl PassApplier {
     /// Marks the passes whose effect has not changed as no longer pending.
     async fn dequeue_unchanged(&self, context: &PageContext<'_>) -> Result<(), StoreError> {
         let store = self.hosting.store();
-        let (lease, carry_space) = (context.lease, context.carry_space);
         let unchanged = [
             (&context.unchanged_recorded, true),
             (&context.unchanged_unrecorded, false),
         ];
         for (passes, are_recorded) in unchanged {
             if !passes.is_empty() {
-                let dequeued = store.dequeue_passes(lease, &carry_space, passes, are_recorded);
+                let dequeued =
+                    store.dequeue_passes(context.lease, &context.carry_space, passes, are_recorded);
                 self.hosting.write(dequeued).await?;
             }
         }

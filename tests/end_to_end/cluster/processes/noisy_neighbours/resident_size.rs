@@ -112,7 +112,8 @@ impl Target<'_> {
         let size = [MIB / 2, MIB, 3 * MIB, 6 * MIB, LARGE_MESSAGE][number % 5];
         match attack {
             Attack::ReusedPages => {
-                let (mut small, mut large) = (self.dial(origin).await, self.dial(origin).await);
+                let mut small = self.dial(origin).await;
+                let mut large = self.dial(origin).await;
                 small.send_raw(&header(FINAL, LARGE_MESSAGE)).await?;
                 small.send_raw(&FILLER[..1_000_000]).await?;
                 large.send_raw(&header(FINAL, LARGE_MESSAGE)).await?;

@@ -30,7 +30,8 @@ pub(crate) fn backup(revision: u64) -> BackedUpSpace {
 }
 
 pub(crate) async fn defer_metadata(store: &Store, lease: &Lease) {
-    let (space, object) = (space(1), failed("document"));
+    let space = space(1);
+    let object = failed("document");
     let deferred = store.defer_space(lease, &space, DeferredPart::Metadata, &object);
     deferred.await.unwrap();
 }

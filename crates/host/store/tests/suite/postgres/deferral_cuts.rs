@@ -10,7 +10,8 @@ use crate::conformance::{host_space, space};
 #[ignore = "needs Postgres"]
 async fn a_space_is_deferred_and_merged_together_with_its_row() {
     let mut harness = CutHarness::start().await;
-    let (space, object) = (space(1), failed("document"));
+    let space = space(1);
+    let object = failed("document");
     harness
         .assert_atomic(
             async |store| host_space(store, 1).await.1,
