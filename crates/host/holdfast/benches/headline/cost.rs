@@ -101,11 +101,12 @@ pub(crate) async fn cost(run: Run, report: &mut Report) {
         sleep(Duration::from_millis(100)).await;
     }
     let listings = (host.metrics().await).sum(r#"bucket_operations_total{operation="list""#);
-    // This includes the listings of the start, and of the files in one scrub out of eight.
+    // A space's first scrub is a full one, which lists its segments and its files. The count also
+    // includes the listings of the start.
     report.add(
         "LISTs per full scrub",
         listings / SPACES as f64,
-        AtMost(1.3),
+        AtMost(2.1),
     );
 }
 

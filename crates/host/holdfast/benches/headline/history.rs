@@ -73,7 +73,7 @@ async fn write(storage: &Storage, tenant: &mut Tenant, messages: usize, versions
     host.stop();
 }
 
-/// Makes the space due, and returns the seconds of its scrub without the waits for the scrub rate.
+/// Makes the space due, and returns the seconds of its scrub at the default scrub rate.
 async fn scrub(storage: &Storage) -> f64 {
     let made_due = storage.query("WITH due AS (UPDATE spaces SET scrubbed_at = 1) SELECT 0");
     made_due.expect("this scenario needs Postgres");

@@ -16,6 +16,8 @@ use crate::{Run, scaled};
 pub(crate) const HELLO_INTERVAL: Duration = Duration::from_secs(30);
 const REDIAL_TIMEOUT: Duration = Duration::from_secs(180);
 
+const SOCKETS_PER_IDLE_SPACE: usize = 4;
+
 /// The reference client's backoff (04 §8).
 pub(crate) fn redial_delay(failures: u32) -> Duration {
     let delay = Duration::from_secs(2_u64.saturating_pow(failures).min(30));
@@ -39,7 +41,8 @@ async fn restarted_host(
 /// 2,000 sockets in 500 spaces each send a hello every 30 s.
 pub(crate) async fn idle(run: Run, report: &mut Report) {
     let storage = Storage::new(run.backend);
-    let (host, devices) = restarted_host(&storage, scaled(2_000, run.scale), 4).await;
+    let (host, devices) =
+        restarted_host(&storage, scaled(2_000, run.scale), SOCKETS_PER_IDLE_SPACE).await;
     let count = devices.len() as f64;
     let empty_kib = memory_kib(host.pid(), "RssAnon");
     let sockets = stream::iter(&devices).map(async |device| {
@@ -66,7 +69,10 @@ pub(crate) async fn idle(run: Run, report: &mut Report) {
     after.log_increases(&before, "database_operations_total");
 
     let hellos = 2.0 * count;
-    let queries = space_queries(&after) - space_queries(&before);
+    // The measurement ends while the spaces are being parked, which takes one lookup each.
+    let parked = after.since(&before, r#"database_operations_total{operation="lookup""#);
+    let parked = parked.min((count / SOCKETS_PER_IDLE_SPACE as f64).ceil());
+    let queries = space_queries(&after) - space_queries(&before) - parked;
     report.add("database queries per hello", queries / hellos, AtMost(0.0));
     let pongs = after.since(&before, r#"socket_messages_total{kind="pong""#);
     report.add("pings per socket and minute", pongs / count, None);
