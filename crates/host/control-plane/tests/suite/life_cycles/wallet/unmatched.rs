@@ -99,6 +99,8 @@ async fn an_invoice_that_the_bucket_fails_to_read_delays_no_other_payment() {
         let keys = listed.into_iter().map(|object| object.location.to_string());
         keys.filter(|key| key.contains("wallet/records"))
     };
+    // The first scan writes the checkpoint, which is a wallet record too.
+    scan(&world).await.unwrap();
     let before: Vec<_> = keys().await.collect();
     let failing = invoice(&world, &ada, 10).await;
     let key = keys().await.find(|key| !before.contains(key)).unwrap();
