@@ -22,13 +22,16 @@ use crate::sql::row::{self, FromRow, Row, in_request_order};
 /// oldest pass for the space comes first, because it most likely belongs to the space's owner, and
 /// later passes of other accounts must not push the owner out of the result. The others are ordered
 /// by how far ahead they are paid, furthest first.
+///
+/// The array makes Postgres find the carry spaces first. With `IN` and without statistics, it sorts
+/// all subscriptions of a large host instead.
 const PAYERS: &str = select_subscriptions!(where
-    "NOT is_ended AND carry_space IN (
+    "NOT is_ended AND carry_space /*postgres*/ = ANY (ARRAY /*sqlite IN*/ (
         SELECT p.carry_space FROM spaces s INNER JOIN passes p ON p.space = s.id
         WHERE s.id = $1 AND NOT s.by_operator AND p.is_waiting = false
         UNION ALL
         SELECT id FROM spaces WHERE id = $1 AND is_carry_space AND NOT by_operator
-    )
+    ) /*postgres*/ ) /*end*/
     ORDER BY carry_space = coalesce((
         SELECT carry_space FROM passes WHERE space = $1 AND is_waiting = false ORDER BY pass LIMIT 1
     ), $1) DESC, greatest(paid_until, depleted_at) DESC, created_at, id LIMIT 16"
