@@ -114,6 +114,7 @@ struct Cursor {
 #[derive(Default)]
 struct Key(Vec<KeyValue>);
 
+#[derive(PartialEq)]
 enum KeyValue {
     Integer(i64),
     Text(String),
@@ -251,7 +252,7 @@ async fn delete_range(
 ) -> StoreResult<u64> {
     let (table, columns) = SPACE_TABLES[cursor.table];
     let mut params: Vec<&dyn ToParam> = vec![&space];
-    let lower_bound = cursor.after.compare(columns, ">", &mut params);
+    let lower_bound = compare(columns, ">", &cursor.after.0, &mut params);
 
     // The keys of the batch are not joined with the table. For such a join, Postgres expects an
     // average space, and compares each of the space's rows with each key.
@@ -261,14 +262,13 @@ async fn delete_range(
         ORDER BY {columns} LIMIT 1 OFFSET ${}",
         params.len() + 1
     );
-    let select_params = [&params[..], &[&offset]].concat();
-    let last: Option<Key> = tx
-        .fetch_optional(Sql::generated(select), &select_params)
-        .await?;
+    params.push(&offset);
+    let last: Option<Key> = tx.fetch_optional(Sql::generated(select), &params).await?;
     let last = last.unwrap_or_default();
 
-    let upper_bound = last.compare(columns, "<=", &mut params);
-    let delete = format!("DELETE FROM {table} WHERE space = $1 {lower_bound} {upper_bound}");
+    let mut params: Vec<&dyn ToParam> = vec![&space];
+    let range = range(columns, &cursor.after.0, &last.0, &mut params);
+    let delete = format!("DELETE FROM {table} WHERE space = $1 {range}");
     let deleted = tx.execute(Sql::generated(delete), &params).await?;
 
     // Without an upper bound, the statement has deleted the rest of the table.
@@ -277,36 +277,60 @@ async fn delete_range(
     Ok(deleted)
 }
 
-impl Key {
-    /// Returns `AND` and the comparison of `columns` with this key, and appends the key to
-    /// `params`. Returns no text for an empty key.
-    fn compare<'a>(
-        &'a self,
-        columns: &str,
-        operator: &str,
-        params: &mut Vec<&'a dyn ToParam>,
-    ) -> String {
-        if self.0.is_empty() {
-            return String::new();
-        }
-        let mut placeholders = Vec::new();
-        for value in &self.0 {
-            params.push(value);
-            placeholders.push(format!("${}", params.len()));
-        }
-        let values = placeholders.join(", ");
-        let comparison = format!("AND ({columns}) {operator} ({values})");
-        if self.0.len() > 1 {
-            return comparison;
-        }
-
-        // If an average space has one row, all indexes that begin with `space` cost Postgres the
-        // same, and it may filter the whole space through the wrong one. A comparison of rows costs
-        // less in an index than in a filter, so a redundant one decides for the right index.
-        format!(
-            "{comparison} /*postgres*/ AND ({columns}, {columns}) {operator} ({values}, {values}) /*end*/"
-        )
+/// Returns the conditions for the keys after `after` and up to `last`, each with its `AND`, and
+/// appends their values to `params`. An empty key is no bound.
+fn range<'a>(
+    columns: &str,
+    after: &'a [KeyValue],
+    last: &'a [KeyValue],
+    params: &mut Vec<&'a dyn ToParam>,
+) -> String {
+    // For a comparison of rows, Postgres ends an index scan only when the first column changes. Each
+    // batch would then pass all remaining segments of its writer. A list that differs between the
+    // databases has only one column in Postgres.
+    if let ([start, after @ ..], [end, last @ ..]) = (after, last)
+        && start == end
+        && !columns.contains("/*")
+        && let Some((first, others)) = columns.split_once(", ")
+    {
+        params.push(start);
+        let equality = format!("AND {first} = ${}", params.len());
+        return format!("{equality} {}", range(others, after, last, params));
     }
+
+    let lower_bound = compare(columns, ">", after, params);
+    let upper_bound = compare(columns, "<=", last, params);
+    format!("{lower_bound} {upper_bound}")
+}
+
+/// Returns `AND` and the comparison of `columns` with `key`, and appends the key to `params`.
+/// Returns no text for an empty key.
+fn compare<'a>(
+    columns: &str,
+    operator: &str,
+    key: &'a [KeyValue],
+    params: &mut Vec<&'a dyn ToParam>,
+) -> String {
+    if key.is_empty() {
+        return String::new();
+    }
+    let mut placeholders = Vec::new();
+    for value in key {
+        params.push(value);
+        placeholders.push(format!("${}", params.len()));
+    }
+    let values = placeholders.join(", ");
+    let comparison = format!("AND ({columns}) {operator} ({values})");
+    if key.len() > 1 {
+        return comparison;
+    }
+
+    // If an average space has one row, all indexes that begin with `space` cost Postgres the same,
+    // and it may filter the whole space through the wrong one. A comparison of rows costs less in
+    // an index than in a filter, so a redundant one decides for the right index.
+    format!(
+        "{comparison} /*postgres*/ AND ({columns}, {columns}) {operator} ({values}, {values}) /*end*/"
+    )
 }
 
 impl FromRow for Key {
