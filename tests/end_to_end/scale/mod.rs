@@ -52,6 +52,22 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         "SELECT removed.id FROM spaces s INNER JOIN removed_versions",
         "Lists one space's stripped versions, once for the compaction that removes them.",
     ),
+    (
+        "(SELECT coalesce(sum(items), 0) FROM runs summed WHERE space = target.space)",
+        "Checks a space for lost rows when it opens. A run stands for about 100 versions.",
+    ),
+    (
+        "DELETE FROM notes WHERE space = $1 AND note <> ALL",
+        "Passes the dead index entries of a space's stripped versions, once after the last batch.",
+    ),
+    (
+        "SELECT id, size FROM files WHERE space = $1 ORDER BY id, size LIMIT 1 OFFSET",
+        "Passes the dead index entries of an erased space's files, once after their deletion.",
+    ),
+    (
+        "files_to_delete_since = (SELECT since FROM files WHERE space = $1 AND stage >= 3",
+        "Passes one dead index page for every few hundred deleted files, until the next vacuum.",
+    ),
 ];
 
 /// The jobs that read every account, and those that must not wait for them.
@@ -185,8 +201,10 @@ async fn exercise(host: &mut LargeHost, account: &Account, large: LargeSpaces) {
         AND (SELECT files_to_delete_since IS NULL FROM spaces WHERE space = {with_dropped_files})"
     ))
     .await;
-    let left = format!("SELECT count(*) FROM versions WHERE space = {to_erase}");
-    assert_eq!(host.select_number(&left).await, 0);
+    for table in ["versions", "runs", "segments"] {
+        let left = format!("SELECT count(*) FROM {table} WHERE space = {to_erase}");
+        assert_eq!(host.select_number(&left).await, 0, "{table}");
+    }
 
     print_job_times(&host.metrics().await);
     host.stop();
@@ -268,7 +286,7 @@ fn find_growth(small: &Statements, large: &Statements, factor: u64) -> String {
             .map_or((0, 0), |work| (work.most, work.total));
         let is_exempt = EXCEPTIONS.iter().any(|(part, _)| text.contains(part));
         let has_grown = if is_erasure(text) {
-            work.most > BATCH_WORK
+            work.most > BATCH_WORK && !is_exempt
         } else {
             (work.most > 2 * most + TOLERANCE && !is_exempt)
                 || work.total > 3 * factor * total + TOTAL_TOLERANCE
