@@ -254,6 +254,34 @@ async fn a_reader_streams_a_consistent_snapshot() {
 }
 
 #[tokio::test]
+async fn deletion_covers_batches_within_one_writer_and_across_writers() {
+    use sqlx::Connection;
+
+    let Fixture { store, folder } = setup().await;
+    let (deleted, lease) = conformance::host_space(&store, 1).await;
+    conformance::host_space(&store, 2).await;
+    let database = folder.path().join("holdfast.sqlite");
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
+    let mut connection = sqlx::SqliteConnection::connect_with(&options)
+        .await
+        .unwrap();
+    let insert = sqlx::query(
+        "WITH RECURSIVE numbers (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM numbers WHERE n < 23999)
+        INSERT INTO segments (space, writer, counter, name, bytes, versions)
+        SELECT space, unhex(printf('%032x', n / 12000)), n % 12000, '', 1, x'' FROM spaces, numbers",
+    );
+    insert.execute(&mut connection).await.unwrap();
+
+    store.unhost_space(&lease, &deleted).await.unwrap();
+    store.begin_deleting(&lease, &deleted).await.unwrap();
+    store.delete_rows(&lease, &deleted).await.unwrap();
+
+    let counts = sqlx::query_scalar("SELECT count(*) FROM segments GROUP BY space");
+    let counts: Vec<i64> = counts.fetch_all(&mut connection).await.unwrap();
+    assert_eq!(counts, [24_000]);
+}
+
+#[tokio::test]
 async fn deletion_and_stripping_leave_no_dangling_foreign_keys() {
     use crate::conformance::{deletion, strip};
     use sqlx::Connection;
