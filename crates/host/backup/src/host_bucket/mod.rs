@@ -161,7 +161,7 @@ impl HostBucket {
         self.objects.put(key, bytes).await
     }
 
-    /// Writes an object whose late arrival is harmless. `docs/design/backup.md` gives the reason
+    /// Writes an object whose late arrival is harmless. `docs/design/store.md` gives the reason
     /// for each kind of key.
     pub(crate) async fn put_hedged(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! Its sockets are anonymous, so they have a registry and a memory budget of their own, and every
 //! per-address limit applies to a whole site. Only sockets that watch are admitted. The others are
-//! evicted when the registry is full. See docs/decisions/0022-relay-mailbox.md.
+//! evicted when the registry is full. See decision 0022.
 
 pub(crate) mod config;
 pub(crate) mod metrics;

@@ -2,7 +2,7 @@
 //!
 //! No budget counts freed pages. mimalloc purges them only after thousands of allocations, whatever
 //! its purge delay, so peers with large buffers can make it keep several times the message budget
-//! (docs/decisions/0059-resident-size.md).
+//! (decision 0059).
 
 use std::time::Duration;
 
