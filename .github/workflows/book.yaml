@@ -1,4 +1,5 @@
-# Publishes the documentation site on GitHub Pages. docs/releasing.md describes the procedure.
+# Publishes the documentation site on GitHub Pages.
+# docs/contributing/development.md describes the procedure.
 name: Documentation site
 
 on:

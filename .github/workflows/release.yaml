@@ -1,4 +1,4 @@
-# docs/releasing.md describes the procedure.
+# docs/contributing/development.md describes the procedure.
 name: Release
 
 on:

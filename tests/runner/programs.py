@@ -98,7 +98,7 @@ def create_tools_folder():
 def run(*command):
     """Runs a command, and shows its standard output only if it fails."""
     if not shutil.which(command[0]):
-        sys.exit(f"{command[0]} is not on PATH: install the programs yourself, as docs/contributing/testing.md describes")
+        sys.exit(f"{command[0]} is not on PATH: install the programs yourself, as docs/contributing/development.md describes")
     result = subprocess.run(command, stdout=subprocess.PIPE, text=True, errors="replace")
     if result.returncode != 0:
         sys.exit(f"{result.stdout}failed: {' '.join(map(str, command))}")

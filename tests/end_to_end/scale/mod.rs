@@ -2,7 +2,7 @@
 //!
 //! The test fails if the work of one statement grows with the host, or if the total work of a
 //! statement grows faster than the host. The largest spaces grow with the host, so the same rules
-//! cover the loops over one space's rows. `docs/contributing/testing.md` says how to measure a
+//! cover the loops over one space's rows. `docs/contributing/development.md` says how to measure a
 //! larger host.
 //!
 //! The copied accounts have no objects, so no scrub of all spaces or of the host records runs.

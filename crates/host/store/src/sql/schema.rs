@@ -1,5 +1,5 @@
 //! The embedded migrations, and the range of schema versions that a program accepts
-//! (`docs/contributing/migrations.md`).
+//! (`docs/contributing/development.md`).
 
 use sqlx::SqlStr;
 use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};

@@ -1,4 +1,4 @@
-//! The code of "Concepts".
+//! The code of "Define a collection".
 
 use anyhow::{Context, Result};
 use minca_client::{Client, Visibility, to_body};

@@ -1,4 +1,4 @@
-//! The code of "Conflicts and history".
+//! The code of "Conflicts".
 
 use std::collections::BTreeSet;
 

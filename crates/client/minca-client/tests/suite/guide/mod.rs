@@ -1,6 +1,5 @@
-//! The code of the guide in docs/build. Each Rust block of `NAME.md` is an excerpt of the module
-//! `NAME` here, which compiles and runs it. The tutorial's code is an example program, and has its
-//! own test.
+//! The code of docs/build/guide.md. Each of its Rust blocks is an excerpt of a module here, which
+//! compiles and runs it. The tutorial's code is an example program, and has its own test.
 #![allow(clippy::print_stderr, reason = "the code of an app")]
 
 mod concepts;
@@ -20,9 +19,15 @@ fn without_whitespace(code: &str) -> String {
 }
 
 #[test]
-fn every_rust_block_is_in_its_pages_module() {
+fn every_rust_block_is_in_a_module() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let modules = package.join("tests/suite/guide");
+    let modules: Vec<String> = include_str!("mod.rs")
+        .lines()
+        .filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'))
+        .map(|name| package.join(format!("tests/suite/guide/{name}.rs")))
+        .map(|path| without_whitespace(&fs::read_to_string(path).unwrap()))
+        .collect();
+
     for page in testkit::files_below(&package.join("../../../docs/build")) {
         let name = page.file_stem().unwrap().to_str().unwrap();
         if name == "tutorial" {
@@ -30,12 +35,10 @@ fn every_rust_block_is_in_its_pages_module() {
         }
         for rest in fs::read_to_string(&page).unwrap().split("```rust").skip(1) {
             let (block, _) = rest.split_once("```").unwrap();
-            let is_declared = include_str!("mod.rs").contains(&format!("\nmod {name};"));
-            assert!(is_declared, "{name}.md needs the module guide::{name}");
-            let module = fs::read_to_string(modules.join(format!("{name}.rs"))).unwrap();
+            let code = without_whitespace(block);
             assert!(
-                without_whitespace(&module).contains(&without_whitespace(block)),
-                "guide/{name}.rs lacks this block of {name}.md:{block}"
+                modules.iter().any(|module| module.contains(&code)),
+                "no module in guide/ has this block of {name}.md:{block}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The code of "Records and queries".
+//! The code of "Records".
 
 use std::collections::BTreeMap;
 

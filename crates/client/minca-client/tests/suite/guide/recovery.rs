@@ -1,4 +1,4 @@
-//! The code of "Recovery and backups".
+//! The code of "Recovery".
 
 use std::path::Path;
 
