@@ -48,7 +48,7 @@ async fn expect_payment_required(kit: &mut Kit, device: &Path) -> String {
 /// Syncs with the host at its current address, and returns the device's record list.
 async fn sync_and_list(kit: &Kit, device: &Path) -> anyhow::Result<String> {
     let node = kit.node_url();
-    try_member(device, &["sync", "--node", &node, "--timeout", "5"]).await?;
+    try_member(device, &["sync", "--node", &node, "--timeout", "5s"]).await?;
     try_member(device, &["list"]).await
 }
 

@@ -28,7 +28,7 @@ async fn set_quota(kit: &Kit, subscription: &str, bytes: u64) {
     set.await.unwrap();
 }
 
-/// Writes a record with a file, and waits `timeout` seconds for the host to fetch it.
+/// Writes a record with a file, and waits up to `timeout` for the host to fetch it.
 async fn put(device: &Path, content: &str, timeout: &str) -> anyhow::Result<String> {
     let file = device.join("a file");
     std::fs::write(&file, content).unwrap();
@@ -37,7 +37,7 @@ async fn put(device: &Path, content: &str, timeout: &str) -> anyhow::Result<Stri
 }
 
 async fn assert_file_refused(device: &Path, content: &str) {
-    let refused = put(device, content, "2").await.unwrap_err();
+    let refused = put(device, content, "2s").await.unwrap_err();
     assert!(
         format!("{refused:#}").contains("host status"),
         "{refused:#}"
@@ -47,7 +47,7 @@ async fn assert_file_refused(device: &Path, content: &str) {
 /// Syncs while the host refuses a file. That error is reported only once the records are in sync.
 async fn sync_records_only(device: &Path) {
     let mut out = Vec::new();
-    let synced = run_member(device, &["sync", "--timeout", "3"], &mut out).await;
+    let synced = run_member(device, &["sync", "--timeout", "3s"], &mut out).await;
     let out = String::from_utf8(out).unwrap();
     assert!(synced.is_err(), "{out}");
     assert!(out.contains("did not fetch all files"), "{out}");
@@ -79,7 +79,7 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
     // A file that exceeds the remaining quota is not fetched, but a smaller one is.
     set_quota(&kit, subscription, bytes + 50_000).await;
     assert_file_refused(&device, &"a film ".repeat(10_000)).await;
-    put(&device, "a song", "20").await.unwrap();
+    put(&device, "a song", "20s").await.unwrap();
 
     set_quota(&kit, subscription, bytes * 3 / 4).await;
     let full = status(&device).await;
@@ -95,14 +95,14 @@ async fn an_account_over_quota_is_reported_full_and_recovers_by_deleting() {
     member(&device, &["delete", key]).await;
     // The delete arrives, but the sync fails: the film still does not fit, and the host asks peers
     // to redial when the space's quota state changes.
-    let sync = ["sync", "--timeout", "3"];
+    let sync = ["sync", "--timeout", "3s"];
     try_member(&device, &sync).await.unwrap_err();
 
     // Usage is measured again and is now below the quota, so files are accepted.
     set_quota(&kit, subscription, bytes / 3).await;
     let recovered = status(&device).await;
     assert_eq!(recovered["full"], false);
-    put(&device, "a picture", "20").await.unwrap();
+    put(&device, "a picture", "20s").await.unwrap();
     kit.finish().await;
 }
 
@@ -128,7 +128,7 @@ async fn an_account_at_its_ceiling_is_told_and_syncs_once_there_is_room() {
         member(&device, &["sync"]).await;
     }
     member(&device, &["write", "app.note", &note]).await;
-    try_member(&device, &["sync", "--timeout", "3"])
+    try_member(&device, &["sync", "--timeout", "3s"])
         .await
         .unwrap_err();
     assert_eq!(status(&device).await["ceiling"], 4_000_000);
@@ -142,7 +142,7 @@ async fn an_account_at_its_ceiling_is_told_and_syncs_once_there_is_room() {
     assert!(explained.contains("at or near a limit"), "{explained}");
 
     set_quota(&kit, subscription, 2_000_000).await;
-    member(&device, &["sync", "--timeout", "60"]).await;
+    member(&device, &["sync", "--timeout", "60s"]).await;
     kit.finish().await;
 }
 
@@ -211,7 +211,7 @@ async fn a_slowed_account_still_downloads_and_everyone_can_see_why() {
     kit.register_secret(subscription);
     set_quota(&kit, subscription, 10_000_000).await;
     let content = "a film ".repeat(20_000);
-    put(&device, &content, "20").await.unwrap();
+    put(&device, &content, "20s").await.unwrap();
     // The backlog leaves room for small messages, and for a chunk only after some seconds.
     let use_up = "UPDATE payer_usage SET hour = unixepoch() / 3600, personal_egress = 1000000000, \
         shared_egress = 1000000000, backlog_until = (unixepoch() + 120 * 60) * 1000";

@@ -5,13 +5,14 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use client_cli::member::{add_hint, escape_control, format_error};
+use client_cli::member::{add_hint, format_error};
 use hub_core::Frontier;
 use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::ClientError;
 use minca_client::error::WriteError;
 use rustix::io::Errno;
 use serde::Serialize;
+use terminal::escape_control;
 use units::plural;
 
 use crate::disks::Disks;

@@ -10,6 +10,7 @@ use durable_fs::{ignore_not_found, sync_parent};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
+use walkdir::{DirEntry, WalkDir};
 
 /// A failure to read or write a state file.
 #[derive(Debug, thiserror::Error)]
@@ -94,26 +95,21 @@ pub fn remove(path: &Path) -> Result<(), StateError> {
 
 /// Returns everything at or below `path` that is not a directory. Follows no symlink.
 pub fn files_below(path: &Path) -> Vec<PathBuf> {
-    match path.symlink_metadata() {
-        Ok(metadata) if metadata.is_dir() => {
-            let children = fs::read_dir(path).into_iter().flatten().flatten();
-            children
-                .flat_map(|child| files_below(&child.path()))
-                .collect()
-        }
-        Ok(_) => vec![path.to_owned()],
-        Err(_) => Vec::new(),
-    }
+    let files = entries_below(path).filter(|entry| !entry.file_type().is_dir());
+    files.map(DirEntry::into_path).collect()
 }
 
 /// Returns the total size, in bytes, of the readable files at or below `path`. Follows no symlink.
 pub fn bytes_below(path: &Path) -> u64 {
-    let mut walk = ignore::WalkBuilder::new(path);
-    let entries = walk.standard_filters(false).build().flatten();
-    entries
+    entries_below(path)
         .filter_map(|entry| entry.metadata().ok())
         .filter(|metadata| metadata.is_file())
         .fold(0, |total, metadata| total.saturating_add(metadata.len()))
+}
+
+fn entries_below(path: &Path) -> impl Iterator<Item = DirEntry> {
+    let walk = WalkDir::new(path).follow_root_links(false);
+    walk.into_iter().flatten()
 }
 
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StateError {

@@ -2,7 +2,7 @@
 
 // Each module depends only on those above it, and `tests/lint/imports` checks this list:
 //
-//   text        Lists and shell quoting for messages
+//   text        Lists and quoted paths for messages
 //   fs          The state files in `.hub`
 //   file_time   The modification times of files
 //   disks       Free space, and the advice for a full disk

@@ -1,8 +1,8 @@
 //! Formats untrusted names for messages: as a short list, or as a word of a shell command.
 
-use std::path::Path;
+use terminal::{escape_control, shell_word};
 
-use client_cli::member::escape_control;
+use std::path::Path;
 
 /// Joins the first `limit` of `items` with commas, and counts the others.
 pub(crate) fn list_some(items: &[impl ToString], limit: usize) -> String {
@@ -13,18 +13,6 @@ pub(crate) fn list_some(items: &[impl ToString], limit: usize) -> String {
     match items.len().saturating_sub(limit) {
         0 => named,
         others => format!("{named} and {others} more"),
-    }
-}
-
-/// Quotes untrusted text as one shell word that is safe to print.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,:@".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else if text.chars().any(char::is_control) {
-        format!("$'{}'", text.as_bytes().escape_ascii())
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

@@ -1,24 +1,17 @@
 //! Makes text from devices safe to print on a terminal.
 
 use minca_record::json::Text;
+use terminal::escape_control;
 
 /// Untrusted text is truncated to this many characters.
 const MAX_DISPLAY_CHARS: usize = 200;
 
 /// Truncates untrusted text and escapes the characters that a terminal would interpret.
 pub(super) fn sanitize(text: &str) -> String {
-    let mut sanitized = String::new();
-    for (index, character) in text.chars().enumerate() {
-        if index == MAX_DISPLAY_CHARS {
-            sanitized.push('…');
-            break;
-        }
-        match character {
-            '"' | '\'' | '\\' => sanitized.push(character),
-            _ => sanitized.extend(character.escape_debug()),
-        }
+    match text.char_indices().nth(MAX_DISPLAY_CHARS) {
+        Some((end, _)) => escape_control(&text[..end]) + "…",
+        None => escape_control(text),
     }
-    sanitized
 }
 
 pub(super) fn sanitize_text(text: &Text) -> String {

@@ -2,9 +2,9 @@
 //! as an argument instead.
 
 use std::fmt;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::{DateTime, SecondsFormat};
+use jiff::civil::date;
 
 /// Returns the current Unix time in seconds, or 0 if the system clock is before 1970.
 pub fn unix_seconds() -> u64 {
@@ -52,9 +52,10 @@ impl UnixTime {
 
 impl fmt::Display for UnixTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `MAX` keeps the value within both types' ranges.
-        let time = DateTime::from_timestamp_millis(self.milliseconds as i64).ok_or(fmt::Error)?;
-        f.write_str(&time.to_rfc3339_opts(SecondsFormat::Millis, true))
+        // A `jiff::Timestamp` ends a day before `MAX`.
+        let epoch = date(1970, 1, 1).at(0, 0, 0, 0);
+        let time = epoch.saturating_add(Duration::from_millis(self.milliseconds));
+        write!(f, "{time:.3}Z")
     }
 }
 

@@ -44,13 +44,17 @@ impl<K: Eq + Hash, V: Clone> Cache<K, V> {
     }
 
     /// Inserts a value and returns whether other entries were evicted. A value that weighs more
-    /// than half the capacity is not cached, so that one entry cannot flush all others.
+    /// than half the capacity only removes the key's earlier value, so that one entry cannot flush
+    /// all others.
     pub fn insert(&mut self, key: K, value: V, weight: usize) -> bool {
+        if let Some((_, replaced)) = self.entries.remove(&key) {
+            self.weight -= replaced;
+        }
         if weight > self.capacity.div_ceil(2) {
             return false;
         }
-        let replaced = self.entries.insert(key, (value, weight));
-        self.weight = self.weight + weight - replaced.map_or(0, |(_, weight)| weight);
+        self.entries.insert(key, (value, weight));
+        self.weight += weight;
         let is_full = self.weight > self.capacity;
         while self.weight > self.capacity
             && let Some((_, (_, evicted))) = self.entries.pop_front()
@@ -95,5 +99,7 @@ mod tests {
         assert_eq!(cache.get("light"), Some(1));
         cache.insert("light", 3, 10);
         assert_eq!((cache.get("light"), cache.weight()), (Some(3), 10));
+        cache.insert("light", 4, 51);
+        assert_eq!((cache.get("light"), cache.weight()), (None, 0));
     }
 }

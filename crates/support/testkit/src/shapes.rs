@@ -1,6 +1,6 @@
 //! Generates valid space histories with a configurable shape.
 
-use chrono::{DateTime, SecondsFormat};
+use clock::UnixTime;
 use minca_access::{join_body, record_keys};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
@@ -36,8 +36,8 @@ impl Clock {
             Clock::Reversed => -2 * step,
             Clock::Skewed => 2 * step + step % 2 * 86_400,
         };
-        let time = DateTime::from_timestamp(1_772_000_000 + seconds, 0).unwrap();
-        time.to_rfc3339_opts(SecondsFormat::Millis, true)
+        let seconds = 1_772_000_000_u64.saturating_add_signed(seconds);
+        UnixTime::from_milliseconds(seconds * 1000).to_string()
     }
 }
 

@@ -1,8 +1,12 @@
 //! Dates and times. All are in UTC, and are passed as Unix seconds.
 
-use std::str::FromStr;
+use std::time::Duration;
 
-use chrono::{DateTime, NaiveDate, NaiveTime};
+use jiff::civil::{Date, DateTime, date};
+use jiff::fmt::temporal::Pieces;
+
+/// Times count from here, because a `jiff::Timestamp` cannot hold 9999-12-31.
+const EPOCH: DateTime = date(1970, 1, 1).at(0, 0, 0, 0);
 
 /// Parses an RFC 3339 time or a date into Unix seconds. A date means the last second of that day in
 /// UTC.
@@ -10,15 +14,22 @@ use chrono::{DateTime, NaiveDate, NaiveTime};
 /// # Errors
 /// The text has another form, or names a time before 1970.
 pub fn parse_timestamp(text: &str) -> Result<u64, &'static str> {
-    let end_of_day = NaiveTime::from_hms_opt(23, 59, 59).unwrap_or_default();
-    let day = NaiveDate::from_str(text).map(|day| day.and_time(end_of_day).and_utc());
-    let time = day.or_else(|_| DateTime::parse_from_rfc3339(text).map(|time| time.to_utc()));
-    let seconds = time.ok().map(|time| time.timestamp());
+    let seconds = match Date::strptime("%Y-%m-%d", text) {
+        Ok(day) => Some(day.at(23, 59, 59, 0).duration_since(EPOCH).as_secs()),
+        Err(_) => parse_rfc3339(text),
+    };
     let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
     seconds.ok_or(
         "expected a date such as 2027-03-31 or a time such as 2027-03-31T12:00:00Z, not before \
          1970",
     )
+}
+
+fn parse_rfc3339(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let offset = pieces.to_numeric_offset()?.seconds();
+    Some(local.duration_since(EPOCH).as_secs() - i64::from(offset))
 }
 
 /// Formats a date as `2027-03-05`.
@@ -43,10 +54,9 @@ pub fn format_time_without_zone(timestamp: u64) -> String {
 
 /// Falls back to the raw number if the timestamp is out of range.
 fn format_timestamp(timestamp: u64, format: &str) -> String {
-    let seconds = i64::try_from(timestamp).unwrap_or(i64::MAX);
-    match DateTime::from_timestamp(seconds, 0) {
-        Some(time) => time.format(format).to_string(),
-        None => timestamp.to_string(),
+    match EPOCH.checked_add(Duration::from_secs(timestamp)) {
+        Ok(time) => time.strftime(format).to_string(),
+        Err(_) => timestamp.to_string(),
     }
 }
 
@@ -61,6 +71,11 @@ mod tests {
             ("2027-03-31", Some(1_806_537_599)),
             ("2027-03-31T12:00:00Z", Some(1_806_494_400)),
             ("2027-03-31T14:00:00+02:00", Some(1_806_494_400)),
+            ("2027-03-31 12:00:00.5Z", Some(1_806_494_400)),
+            ("2027-3-31", Some(1_806_537_599)),
+            ("9999-12-31", Some(253_402_300_799)),
+            ("9999-12-31T23:59:59Z", Some(253_402_300_799)),
+            ("2027-03-31T12:00:00", None),
             ("1969-12-31", None),
             ("2027-02-29", None),
             ("31.3.2027", None),
@@ -72,6 +87,7 @@ mod tests {
             format_date(parse_timestamp("2027-03-31").unwrap()),
             "2027-03-31"
         );
+        assert_eq!(format_date(253_402_300_799), "9999-12-31");
         assert_eq!(format_long_date(0), "1 January 1970");
         assert_eq!(format_time_without_zone(61), "1970-01-01 00:01:01");
         assert_eq!(format_time(0), "1970-01-01 00:00:00 UTC");

@@ -29,16 +29,6 @@ pub fn cpu_time(text: &str) -> Result<Duration, String> {
     parse_multiple(text, millisecond, &(millisecond..=Duration::from_secs(DAY)))
 }
 
-/// Like [`seconds`], but a number without a unit means seconds. The clients' `--timeout` has always
-/// accepted that form.
-pub fn seconds_with_optional_unit(range: RangeInclusive<u64>) -> impl Parser<Duration> {
-    let parse = seconds(range);
-    move |text: &str| match text.parse::<u64>() {
-        Ok(number) => parse(&format!("{number}s")),
-        Err(_) => parse(text),
-    }
-}
-
 /// Parses a number of days, or a duration of whole days such as `30d`. `range` is in days.
 pub fn days(range: RangeInclusive<u32>) -> impl Parser<u32> {
     let parse_count = count(range);
@@ -150,22 +140,6 @@ mod tests {
             cpu_time("1500us").unwrap_err(),
             "expected a multiple of 1ms"
         );
-    }
-
-    #[test]
-    fn a_timeout_in_seconds_also_takes_a_unit() {
-        let parse = seconds_with_optional_unit(1..=DAY);
-        for text in ["120", "+120", "120s", "2m"] {
-            assert_eq!(parse(text), Ok(Duration::from_secs(120)), "{text}");
-        }
-        assert_eq!(parse("0").unwrap_err(), "expected 1s to 1d");
-        let unlimited = seconds_with_optional_unit(0..=u64::MAX);
-        for number in [0, u64::MAX] {
-            assert_eq!(
-                unlimited(&number.to_string()),
-                Ok(Duration::from_secs(number))
-            );
-        }
     }
 
     #[test]

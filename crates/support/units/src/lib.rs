@@ -14,7 +14,7 @@ pub use date::{
 };
 pub use duration::{
     DAY, cpu_time, days, describe_duration, describe_duration_roughly, format_duration,
-    parse_duration, seconds, seconds_with_optional_unit, timeout,
+    parse_duration, seconds, timeout,
 };
 pub use size::{any_size, budget, describe_size, format_size, parse_size, size};
 

@@ -1,8 +1,9 @@
 //! Remedies for the library's errors, in terms of `holdfast member` commands.
 
 use anyhow::{Result, anyhow};
+use terminal::{escape_control, shell_word};
 
-use super::output::{Output, escape_control, format_error};
+use super::output::{Output, format_error};
 use super::program::{Advice, MEMBER};
 use minca_client::advanced::connection::ConnectError;
 use minca_client::advanced::hosts::CallError;
@@ -200,10 +201,11 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::KnownHost { known, new } => format!(
             "Only if the operator of the host at {known} has announced this move, run `holdfast member host \
              move {} {}`",
-            quote(known),
-            quote(new)
+            shell_word(known),
+            shell_word(new)
         ),
         ClientError::DifferentHost { new, .. } => {
+            let new = shell_word(new);
             format!("To add it as a separate host, run `holdfast member host use {new}`")
         }
         // The page pays one of the subscriptions that hosted the space, so a subscriber is not sent
@@ -318,17 +320,6 @@ fn obstacle_hint(obstacles: &[Obstacle]) -> String {
 
     sentences.push("Use `--force` to make the change anyway".to_owned());
     sentences.join(". ")
-}
-
-/// Quotes a URL for a shell if necessary. A stranger may have chosen its path.
-fn quote(url: &str) -> String {
-    let is_plain =
-        |character: char| character.is_ascii_alphanumeric() || ":/.-_".contains(character);
-    if url.chars().all(is_plain) {
-        url.to_owned()
-    } else {
-        format!("'{}'", url.replace('\'', "%27"))
-    }
 }
 
 fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<String> {

@@ -7,9 +7,10 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
+use terminal::escape_control;
 
 use super::hints::print_notices;
-use super::output::{Output, describe_space, display_name, escape_control, print_json};
+use super::output::{Output, describe_space, display_name, print_json};
 use super::program::Advice;
 use super::restore;
 use super::sync::{print_space_summaries, space_name};

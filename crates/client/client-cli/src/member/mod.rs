@@ -21,7 +21,7 @@ pub use access::invites::parse_lifetime;
 pub use hints::{add_hint, take_messages};
 pub use hosts::HostChange;
 pub use mirrors::MirrorCommand;
-pub use output::{escape_control, format_error};
+pub use output::format_error;
 pub use program::{set_default_space, set_program, set_working_state};
 pub use unlock::FolderArgs;
 pub use verify::{VerifyArgs, verify};

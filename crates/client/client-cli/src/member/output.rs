@@ -3,6 +3,7 @@
 use crate::member::program::Advice;
 use anyhow::{Context, Result};
 use minca_record::json::Object;
+use terminal::escape_control;
 
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::advanced::replica::Replica;
@@ -81,17 +82,4 @@ pub fn format_error(error: &anyhow::Error) -> String {
         }
     }
     text
-}
-
-/// Escapes control characters in untrusted text.
-pub fn escape_control(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            escaped.extend(character.escape_default())
-        } else {
-            escaped.push(character)
-        }
-    }
-    escaped
 }

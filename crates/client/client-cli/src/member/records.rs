@@ -5,12 +5,11 @@ use clap::Args;
 use minca_client::{Client, MemberFolder, OpenedBody, Record, SpaceHandle};
 use minca_record::json::{Object, Value};
 use minca_record::version::Version;
+use terminal::escape_control;
 
 use super::args::{CommonArgs, SpaceSelector, find_key, inspect, parse_body};
 use super::hints::print_notices;
-use super::output::{
-    Output, SAVED_LOCALLY, app_records, escape_control, print_json, print_line, save_to_folder,
-};
+use super::output::{Output, SAVED_LOCALLY, app_records, print_json, print_line, save_to_folder};
 
 /// `holdfast member write`
 #[derive(Clone, Debug, Args)]

@@ -7,10 +7,11 @@ use clap::Args;
 use clock::UnixTime;
 use minca_record::base64url;
 use minca_record::json::{Object, Value};
+use terminal::escape_control;
 
 use super::args::{SpaceSelector, inspect, parse_space_id};
 use super::output::{
-    Output, app_records, describe_space, display_name, escape_control, print_json, visibility_label,
+    Output, app_records, describe_space, display_name, print_json, visibility_label,
 };
 use crate::member::program::MEMBER;
 use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};

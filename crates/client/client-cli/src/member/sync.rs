@@ -27,7 +27,7 @@ pub(super) struct SyncArgs {
     #[arg(long)]
     node: Vec<String>,
     /// Sync timeout for each host.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(0..=u64::MAX))]
     timeout: Duration,
     /// Stay connected and report changes. If a host fails, reconnect to it or to the next host.
     #[arg(long)]

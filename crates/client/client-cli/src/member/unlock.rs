@@ -8,9 +8,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use console::Term;
 use minca_record::json::{Object, Value};
+use terminal::escape_control;
 use zeroize::Zeroizing;
 
-use super::output::{Output, escape_control, print_json};
+use super::output::{Output, print_json};
 use crate::member::program::{Advice, MEMBER};
 use minca_client::copies::ListedMirror;
 use minca_client::error::FolderError;

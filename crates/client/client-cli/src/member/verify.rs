@@ -29,7 +29,7 @@ pub struct VerifyArgs {
     #[arg(long)]
     repair: bool,
     /// Timeout for each request to a host.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(1..=86_400))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(1..=86_400))]
     timeout: Duration,
     #[command(flatten)]
     selector: SpaceSelector,

@@ -131,7 +131,7 @@ async fn upload_reconnects_after_a_dropped_connection() {
 async fn upload_times_out_with_a_hint_if_the_host_fetches_nothing() {
     let (devices, _host) = Devices::with_host(Behavior::WithoutFiles).await;
     let file = devices.file.to_str().unwrap();
-    let error_text = run_err(&devices.first, &["file", "put", file, "--timeout", "1"]).await;
+    let error_text = run_err(&devices.first, &["file", "put", file, "--timeout", "1s"]).await;
     assert!(
         error_text.contains("1 of 1 hosts") && error_text.contains("member sync"),
         "{error_text}"

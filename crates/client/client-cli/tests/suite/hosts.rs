@@ -304,7 +304,7 @@ async fn use_retries_until_the_host_applies_the_passes() {
     let films = space_id(&first, "Films");
     host.state().over_quota_space = Some(films);
     let (output, result) =
-        run_with_output(&first, &["host", "use", &host.url, "--timeout", "1"]).await;
+        run_with_output(&first, &["host", "use", &host.url, "--timeout", "1s"]).await;
     assert!(
         output.contains("failed   \"Films\": the host closed"),
         "{output}"

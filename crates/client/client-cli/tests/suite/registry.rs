@@ -195,7 +195,7 @@ async fn leaving_a_space_that_this_device_never_synced_removes_the_account() {
     fixture.host.state().over_quota_space = Some(fixture.club.parse().unwrap());
     run_err(
         &third,
-        &["host", "use", &fixture.host.url, "--timeout", "1"],
+        &["host", "use", &fixture.host.url, "--timeout", "1s"],
     )
     .await;
     let error = run_err(&third, &["leave", "--space", &fixture.club]).await;

@@ -134,7 +134,7 @@ impl Fixture {
     /// Runs `verify --all`, which must fail, and returns its output.
     async fn failed_check(&self) -> String {
         let (output, result) =
-            run_with_output(&self.folder, &["verify", "--all", "--timeout=8"]).await;
+            run_with_output(&self.folder, &["verify", "--all", "--timeout=8s"]).await;
         assert!(result.is_err() && !output.contains("intact"), "{output}");
         output
     }
@@ -147,7 +147,7 @@ impl Fixture {
     async fn repair(&self) {
         let (output, result) = run_with_output(
             &self.folder,
-            &["verify", "--all", "--repair", "--timeout=8"],
+            &["verify", "--all", "--repair", "--timeout=8s"],
         )
         .await;
         assert!(result.is_ok(), "{output}");

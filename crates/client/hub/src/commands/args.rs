@@ -67,7 +67,7 @@ pub(super) enum Command {
         #[arg(long, value_name = "DIR")]
         mirror: Option<PathBuf>,
         /// Give up on a host that makes no progress for this long.
-        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(1..=units::DAY))]
+        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(1..=units::DAY))]
         timeout: Duration,
         /// Record the deletion of most files, or of those that a changed mount hides.
         #[arg(long)]

@@ -7,9 +7,9 @@ use std::io::{self, ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, NodeId};
 use serde::Serialize;
+use terminal::{escape_control, escape_control_except};
 
 use crate::merge::text::unified_hunks;
 use crate::merge::{MAX_TEXT_BYTES, read_small};
@@ -59,9 +59,12 @@ impl fmt::Display for Diff {
                     _ => (line, ""),
                 };
                 // Escape control characters, because another member may have written this text to
-                // manipulate the terminal.
-                let columns: Vec<String> = text.split('\t').map(escape_control).collect();
-                writeln!(f, "{}{end}", columns.join("\t"))?;
+                // manipulate the terminal. A pipe gets those that belong in a text file, such as a
+                // byte order mark, so that the patch applies.
+                let is_kept = |character: char| {
+                    character == '\t' || !(self.is_for_terminal || character.is_control())
+                };
+                writeln!(f, "{}{end}", escape_control_except(text, is_kept))?;
             }
         }
         Ok(())
@@ -251,12 +254,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_final_carriage_return_is_escaped_only_on_a_terminal() {
-        for (is_for_terminal, expected) in [(true, "-a\\rb\\r\n"), (false, "-a\\rb\r\n")] {
+    fn a_final_carriage_return_and_a_byte_order_mark_are_escaped_only_on_a_terminal() {
+        for (is_for_terminal, expected) in [
+            (true, "-\\u{feff}a\\rb\\r\n"),
+            (false, "-\u{feff}a\\rb\r\n"),
+        ] {
             let files = vec![FileDiff {
                 from: Some("f".to_owned()),
                 to: None,
-                hunks: unified_hunks(b"a\rb\r\n", b""),
+                hunks: unified_hunks("\u{feff}a\rb\r\n".as_bytes(), b""),
             }];
             let text = Diff {
                 files,

@@ -4,10 +4,11 @@ use std::collections::HashSet;
 use std::fmt;
 
 use anyhow::Result;
-use client_cli::member::{FolderArgs, escape_control, take_messages};
+use client_cli::member::{FolderArgs, take_messages};
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::{Client, ClientError, SyncOutcome};
 use serde::Serialize;
+use terminal::escape_control;
 
 use super::Session;
 use crate::repository::{Location, state_from_environment};

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use client_cli::member::escape_control;
 use hub_core::{BlobId, Frontier, Kind, NodeId, Payload, ReplicaId, Tree};
 use serde::Serialize;
+use terminal::escape_control;
 
 use super::args::CatArgs;
 use crate::console::{Console, short};

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use anyhow::{Result, ensure};
-use client_cli::member::escape_control;
 use serde::Serialize;
+use terminal::escape_control;
 
 use super::args::RefArgs;
 use crate::console::short;

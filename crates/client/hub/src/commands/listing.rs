@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::{self, Display};
 
-use client_cli::member::escape_control;
+use terminal::escape_control;
 use units::{format_grouped, plural};
 
 use crate::repository::{Change, ConflictReport, UnsentFile};

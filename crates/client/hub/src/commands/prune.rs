@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::stdin;
 
 use anyhow::{Result, ensure};
-use client_cli::member::escape_control;
 use serde::Serialize;
+use terminal::{confirm, escape_control};
 use units::{describe_size, plural};
 
 use super::Session;
@@ -70,7 +69,10 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
             // The answer can take long, so let `watch` and other commands run, and then look again.
             let role = plan.role;
             drop((step, repository));
-            ask(session)?;
+            ensure!(
+                confirm()?,
+                "nothing was pruned: answer `yes`, or pass --yes"
+            );
             (repository, step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
             ensure!(
                 role == Role::Founder
@@ -98,17 +100,6 @@ pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<Pru
         // `finish_prune` has already failed for the paths that are errors.
         problems: ProblemReport::new(&repository, |_, _| false),
     })
-}
-
-fn ask(session: &Session<'_>) -> Result<()> {
-    session.console.notify("Type `yes` to continue:");
-    let mut answer = String::new();
-    stdin().read_line(&mut answer)?;
-    ensure!(
-        matches!(answer.trim(), "yes" | "y"),
-        "nothing was pruned: answer `yes`, or pass --yes"
-    );
-    Ok(())
 }
 
 /// Returns a line for each path, or for each top-level directory if there are very many paths.

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
 use anyhow::{Context, Result, bail, ensure};
-use client_cli::member::escape_control;
 use minca_client::advanced::folder::check_mirror_is_local;
 use minca_client::advanced::replica::mirrors::has_space;
 use minca_client::advanced::resolve_invite;
 use minca_client::{ClientError, Visibility};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
+use terminal::escape_control;
 use units::plural;
 
 use super::Session;

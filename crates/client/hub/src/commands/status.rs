@@ -3,8 +3,8 @@
 use std::fmt::{self, Display};
 
 use anyhow::Result;
-use client_cli::member::escape_control;
 use serde::{Serialize, Serializer};
+use terminal::escape_control;
 use units::plural;
 
 use super::Session;

@@ -8,12 +8,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use anyhow::{Context, Result, ensure};
-use client_cli::member::escape_control;
 use clock::UnixTime;
 use hub_core::{BlobId, ConflictKind, Draft, Frontier, Kind, NodeId, Projection, Tree};
 use minca_client::advanced::replica::Replica;
 use minca_record::version::Version;
 use serde::Serialize;
+use terminal::escape_control;
 
 use super::arguments::{ArgumentError, is_within};
 use super::disk::DiskSpace;

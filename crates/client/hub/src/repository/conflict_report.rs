@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use client_cli::member::escape_control;
 use serde::{Deserialize, Serialize};
+use terminal::escape_control;
 
 /// An open conflict, as shown to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

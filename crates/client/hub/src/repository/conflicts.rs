@@ -4,17 +4,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use client_cli::member::escape_control;
 use hub_core::{
     Conflict, ConflictKind, Draft, DraftError, Kind, Node, OpId, Payload, Projection, PublishedRef,
     Tree, sibling_original,
 };
+use terminal::{escape_control, shell_word};
 
 use super::conflict_report::{ConflictReport, step};
 use super::dates::format_local;
 use super::open::Repository;
 use crate::console::short_id;
-use crate::text::{list_some, path_word, shell_word};
+use crate::text::{list_some, path_word};
 use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashSet};
 
 use anyhow::{Result, bail};
-use chrono::{DateTime, FixedOffset, Local, NaiveDate, NaiveDateTime, TimeDelta, TimeZone};
 use clock::UnixTime;
 use hub_core::{Frontier, OpId};
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{AmbiguousOffset, TimeZone};
 
 use crate::space::Store;
 
@@ -19,45 +21,53 @@ const LOCAL_FORMATS: [&str; 4] = [
 /// Parses `yesterday`, `today`, `2026-12-30`, or a date with a time and an optional offset. A day
 /// means its last second. Returns `None` for any other text.
 pub(crate) fn parse_date(text: &str) -> Option<UnixTime> {
-    let seconds = match text.parse::<DateTime<FixedOffset>>() {
-        Ok(time) => time.timestamp(),
-        Err(_) => {
-            let time = parse_local(text)?;
-            // A change to summer time skips an hour, and the change back repeats one.
-            let hour_before = time.checked_sub_signed(TimeDelta::hours(1))?;
-            last_occurrence(time).or_else(|| last_occurrence(hour_before))?
-        }
-    };
-    let seconds = u64::try_from(seconds).ok()?;
-    Some(UnixTime::from_milliseconds(seconds.saturating_mul(1000)))
+    parse_in(text, &TimeZone::system())
 }
 
-fn parse_local(text: &str) -> Option<NaiveDateTime> {
+fn parse_in(text: &str, zone: &TimeZone) -> Option<UnixTime> {
+    // RFC 3339 has no space before the offset.
+    let joined = text.replace(" UTC", "Z").replace(" +", "+");
+    let time = match joined.replace(" -", "-").parse::<Timestamp>() {
+        Ok(time) => time,
+        Err(_) => last_occurrence(parse_local(text, zone)?, zone)?,
+    };
+    let seconds = u64::try_from(time.as_second()).ok()?;
+    Some(UnixTime::from_milliseconds(seconds * 1000))
+}
+
+fn parse_local(text: &str, zone: &TimeZone) -> Option<DateTime> {
+    let today = zone.to_datetime(Timestamp::now()).date();
     let day = match text {
-        "today" => Some(Local::now().date_naive()),
-        "yesterday" => Local::now().date_naive().pred_opt(),
-        _ => text.parse::<NaiveDate>().ok(),
+        "today" => Ok(today),
+        "yesterday" => today.yesterday(),
+        _ => Date::strptime("%Y-%m-%d", text),
     };
     match day {
-        Some(day) => day.and_hms_opt(23, 59, 59),
-        None => LOCAL_FORMATS
+        Ok(day) => Some(day.at(23, 59, 59, 0)),
+        Err(_) => LOCAL_FORMATS
             .iter()
-            .find_map(|format| NaiveDateTime::parse_from_str(text, format).ok()),
+            .find_map(|format| DateTime::strptime(format, text).ok()),
     }
 }
 
-/// Returns the last Unix second at which a local clock shows `time`.
-fn last_occurrence(time: NaiveDateTime) -> Option<i64> {
-    let times = Local.from_local_datetime(&time);
-    Some(times.earliest().max(times.latest())?.timestamp())
+/// Returns when a clock in `zone` last shows `time`. A time that the clock skips falls before the
+/// change, so that a day ends before the next begins.
+fn last_occurrence(time: DateTime, zone: &TimeZone) -> Option<Timestamp> {
+    let candidates = zone.to_ambiguous_timestamp(time);
+    match candidates.offset() {
+        AmbiguousOffset::Gap { .. } => candidates.earlier().ok(),
+        _ => candidates.later().ok(),
+    }
 }
 
 /// Formats an untrusted time as `2026-12-30 14:05:00 +01:00`, which [`parse_date`] accepts.
 pub(super) fn format_local(time: UnixTime) -> String {
-    let seconds = i64::try_from(time.seconds()).unwrap_or(i64::MAX);
-    match Local.timestamp_opt(seconds, 0).single() {
-        Some(time) => time.format("%Y-%m-%d %H:%M:%S %:z").to_string(),
-        None => "an invalid time".to_owned(),
+    match Timestamp::from_second(time.seconds().cast_signed()) {
+        Ok(time) => {
+            let local = time.to_zoned_datetime(TimeZone::system());
+            local.strftime("%Y-%m-%d %H:%M:%S %:z").to_string()
+        }
+        Err(_) => "an invalid time".to_owned(),
     }
 }
 
@@ -145,6 +155,29 @@ mod tests {
         let now = UnixTime::from_milliseconds(100);
         let ops = last_ops_at(stamps, UnixTime::from_milliseconds(time), now);
         ops.iter().map(|op| op.counter).collect()
+    }
+
+    #[test]
+    fn dates_are_read_in_the_local_zone_also_when_its_clocks_change() {
+        // The last hour of 28 March is skipped, and that of 24 October is repeated.
+        let zone = TimeZone::posix("<-02>2<-01>,M3.5.0/-1,M10.5.0/0").unwrap();
+        let parse = |text| parse_in(text, &zone).map(|time| time.to_string());
+        for (text, expected) in [
+            ("2026-1-5", "2026-01-06T01:59:59"),
+            ("2026-03-28", "2026-03-29T00:59:59"),
+            ("2026-10-24", "2026-10-25T01:59:59"),
+            ("2026-07-01 9:05", "2026-07-01T10:05:00"),
+            ("2026-07-01T09:05:30", "2026-07-01T10:05:30"),
+            ("2026-07-01 09:05:00 -03:00", "2026-07-01T12:05:00"),
+            ("2026-07-01 09:05:00.25 +0100", "2026-07-01T08:05:00"),
+            ("2026-07-01 09:05:00 UTC", "2026-07-01T09:05:00"),
+            ("2026-07-01T09:05:00.000Z", "2026-07-01T09:05:00"),
+        ] {
+            assert_eq!(parse(text), Some(format!("{expected}.000Z")), "{text}");
+        }
+        for text in ["20260701", "2026-02-30", "1969-01-01", "2026-07-01 x", ""] {
+            assert_eq!(parse(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -2,20 +2,27 @@
 
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
 /// Exponential backoff for one task. The delay grows with each attempt, until the caller resets it
 /// after a success.
 pub(super) struct Backoff {
-    min_delay: Duration,
-    max_delay: Duration,
+    policy: ExponentialBuilder,
+    delays: ExponentialBackoff,
     attempts: u32,
     next_at: Instant,
 }
 
 impl Backoff {
     pub(super) fn new(min_delay: Duration, max_delay: Duration) -> Backoff {
+        let policy = ExponentialBuilder::new()
+            .with_factor(1.5)
+            .with_min_delay(min_delay)
+            .with_max_delay(max_delay)
+            .without_max_times();
         Backoff {
-            min_delay,
-            max_delay,
+            policy,
+            delays: policy.build(),
             attempts: 0,
             next_at: Instant::now(),
         }
@@ -31,10 +38,7 @@ impl Backoff {
     pub(super) fn start(&mut self) -> bool {
         let is_due = self.is_due();
         if is_due {
-            let delay = self
-                .min_delay
-                .mul_f64(1.5_f64.powf(self.attempts.min(32).into()));
-            self.next_at = Instant::now() + delay.min(self.max_delay);
+            self.next_at = Instant::now() + self.delays.next().unwrap_or_default();
             self.attempts = self.attempts.saturating_add(1);
         }
         is_due
@@ -57,6 +61,8 @@ impl Backoff {
     }
 
     pub(super) fn reset(&mut self) {
-        *self = Backoff::new(self.min_delay, self.max_delay);
+        self.delays = self.policy.build();
+        self.attempts = 0;
+        self.next_at = Instant::now();
     }
 }

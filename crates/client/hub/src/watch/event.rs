@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use client_cli::member::escape_control;
 use hub_core::Frontier;
 use serde::Serialize;
+use terminal::escape_control;
 
 use crate::console::{MAX_LISTED_CONFLICTS, short};
 use crate::repository::ConflictReport;

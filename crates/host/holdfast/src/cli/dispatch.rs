@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use clap::{ArgMatches, FromArgMatches};
 use server::config::{Config, Environment, LoadedConfig, Resources, raise_descriptor_limit};
 use server::{admin_access, telemetry};
+use terminal::escape_control;
 
 use super::{Cli, Command, ConfigCommand, manuals};
 use crate::commands::failed_objects::failed_key;
@@ -29,7 +30,7 @@ pub fn main() -> ExitCode {
             if let Some(key) = failed_key(&error) {
                 eprint_line(format!(
                     "The failed request was for: {}",
-                    key.escape_debug()
+                    escape_control(key)
                 ));
             }
             ExitCode::FAILURE

@@ -4,6 +4,7 @@
 use backup::{ArchiveError, BackupError, FailedObjects, RestoreError};
 use bucket::BucketError;
 use store::FailedObject;
+use terminal::escape_control;
 
 pub(super) const REMEDY: &str = "See \"An object cannot be read\" in docs/operations/restore.md.";
 
@@ -29,7 +30,7 @@ pub(super) fn describe_deferred(objects: &[FailedObject]) -> String {
 fn describe_object(object: &FailedObject) -> String {
     format!(
         "Cannot read {}: {}",
-        object.key.escape_debug(),
+        escape_control(&object.key),
         object.cause
     )
 }

@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use backup::{FailedObjects, MigrationReport, RestoreProgress, RestoreStatus};
 use clap::Args;
+use terminal::escape_control;
 
 use super::failed_objects::{self, describe_failed};
 use super::output::{eprint_line, print_line};
@@ -197,7 +198,7 @@ fn print_failed(failed: &FailedObjects) -> Result<()> {
 fn print_migration(found: &MigrationReport, config: &Config) -> Result<()> {
     if !found.unreadable.is_empty() {
         for key in &found.unreadable {
-            print_line(format!("Unreadable: {}", key.escape_debug()))?;
+            print_line(format!("Unreadable: {}", escape_control(key)))?;
         }
         bail!(
             "cannot read {} of the reference host, so nothing was imported: repair each one or \

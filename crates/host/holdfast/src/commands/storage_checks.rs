@@ -6,6 +6,7 @@ use server::config::Config;
 use server::storage::bucket::CommandBucket;
 use server::storage::database::Database;
 use store::IntegrityCheck;
+use terminal::escape_control;
 use units::plural;
 
 /// Reads the whole SQLite file, if there is one. A host may be running.
@@ -86,7 +87,7 @@ fn list_names(sample: &NameSample) -> impl Iterator<Item = String> {
     let names = sample
         .names
         .iter()
-        .map(|name| format!("  {}", name.escape_debug()));
+        .map(|name| format!("  {}", escape_control(name)));
     let more = sample.count - sample.names.len() as u64;
     names.chain((more > 0).then(|| format!("  and {more} more")))
 }

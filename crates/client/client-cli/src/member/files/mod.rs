@@ -13,10 +13,11 @@ use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
 use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
+use terminal::escape_control;
 
 use crate::member::args::{CommonArgs, find_key};
 use crate::member::hints::{explain, print_notices};
-use crate::member::output::{Output, escape_control, print_json, print_line, save_to_folder};
+use crate::member::output::{Output, print_json, print_line, save_to_folder};
 use minca_client::advanced::replica::Replica;
 use minca_client::error::{ConnectionError, SyncStatus, TransferError};
 use minca_client::files::{SealedFile, content_length};
@@ -41,7 +42,7 @@ pub(super) struct PutArgs {
     #[arg(long, default_value = "app.file")]
     collection: String,
     /// Give up on a host after this long without progress.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(0..=u64::MAX))]
     timeout: Duration,
     #[command(flatten)]
     common: CommonArgs,
@@ -61,7 +62,7 @@ pub(super) struct GetArgs {
     #[arg(long)]
     file: Option<String>,
     /// Give up on a host after this long without progress.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(0..=u64::MAX))]
     timeout: Duration,
     #[command(flatten)]
     common: CommonArgs,

@@ -7,8 +7,9 @@ use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use minca_client::ClientError;
 use minca_client::advanced::connection::{ConnectionError, DisconnectReason, ReconnectBackoff};
 use minca_record::files::CHUNK_SIZE;
+use terminal::escape_control;
 
-use crate::member::output::{Output, escape_control};
+use crate::member::output::Output;
 
 /// Number of progress lines printed over a whole transfer.
 const PROGRESS_LINES: u64 = 10;

@@ -81,7 +81,7 @@ pub(super) struct UseArgs {
     /// The host's URL, such as `https://host.example`; `http://` is allowed for localhost.
     url: String,
     /// Sync timeout for each space.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(0..=u64::MAX))]
     timeout: Duration,
     /// Print only the subscription status, as JSON.
     #[arg(long)]
@@ -96,7 +96,7 @@ pub(super) struct MoveArgs {
     /// The host's new URL or node URL.
     new: String,
     /// Sync timeout for each space.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds_with_optional_unit(0..=u64::MAX))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(0..=u64::MAX))]
     timeout: Duration,
 }
 

@@ -5,10 +5,11 @@ use anyhow::{Context, Result, ensure};
 use minca_hosting::description::FundOffer;
 use minca_hosting::payment::PaymentMethod;
 use minca_record::content_id::ContentId;
+use terminal::escape_control;
 
 use super::{PayArgs, RemindArgs, SubscriptionArgs};
 use crate::member::args::SpaceSelector;
-use crate::member::output::{Output, escape_control};
+use crate::member::output::Output;
 use crate::member::program::MEMBER;
 use minca_client::advanced::hosts::{HostClient, SubscriptionClient};
 use minca_client::{Client, ClientError, HostInfo};

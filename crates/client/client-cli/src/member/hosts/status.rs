@@ -6,11 +6,12 @@ use minca_hosting::billing::Money;
 use minca_hosting::status::{StatedNotice, Status};
 use minca_hosting::subscription::{Plan, State};
 use minca_record::json::{Object, Value};
+use terminal::escape_control;
 use units::{describe_duration_roughly, describe_size, format_date};
 
 use super::StatusArgs;
 use crate::member::hints::{explain, explain_warning};
-use crate::member::output::{Output, escape_control, print_json, print_line};
+use crate::member::output::{Output, print_json, print_line};
 use crate::member::program::MEMBER;
 use minca_client::Client;
 use minca_client::advanced::hosts::RegisteredHost;

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use clock::UnixTime;
 use minca_hosting::subscription::SubscriptionId;
+use terminal::escape_control;
 use units::describe_size;
 
 use super::status::{ShownLimits, format_status, print_other_addresses, print_status, to_json};
 use super::{KeepSpaceArgs, LeaveArgs, MoveArgs, UseArgs};
 use crate::member::hints::print_notices;
-use crate::member::output::{Output, display_name, escape_control, print_json, print_line};
+use crate::member::output::{Output, display_name, print_json, print_line};
 use crate::member::program::MEMBER;
 use crate::member::sync::{print_space_summaries, space_name};
 use minca_client::advanced::folder::entry::is_same_node;

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use terminal::shell_word;
 
 use super::clause::Clause;
 use super::patterns::normalize;
-use crate::text::shell_word;
 use crate::worktree::{Index, is_at_or_below};
 
 /// What changed `.hubignore` since hub last read it.

@@ -1,6 +1,6 @@
 //! Dates in place of versions.
 
-use chrono::{DateTime, FixedOffset, Utc};
+use jiff::{Timestamp, tz};
 use testkit::eventually;
 
 use super::fixture::{Directory, assert_contains, column};
@@ -9,14 +9,14 @@ use super::fixture::{Directory, assert_contains, column};
 async fn a_time_names_the_version_of_that_moment_in_the_local_zone() {
     let directory = Directory::with_files(&["a"]);
     let time = column(&directory.json(&["log"])["entries"], "time").remove(0);
-    let recorded = DateTime::parse_from_rfc3339(&time).unwrap();
-    eventually!(Utc::now().timestamp() > recorded.timestamp());
+    let recorded: Timestamp = time.parse().unwrap();
+    eventually!(Timestamp::now().as_second() > recorded.as_second());
     directory.shell("echo new > a && hub record");
 
     assert_eq!(directory.run(&["cat", "a", "--at", &time]), "a");
     let read = |zone: &str, format: &str| {
-        let east = FixedOffset::east_opt(9 * 3_600).unwrap();
-        let local = recorded.with_timezone(&east).format(format);
+        let east = tz::offset(9).to_time_zone();
+        let local = recorded.to_zoned_datetime(east).strftime(format);
         directory.shell(&format!("TZ={zone} hub cat a --at \"{local}\""))
     };
     assert_eq!(read("EAST-9", "%F %T"), "a");

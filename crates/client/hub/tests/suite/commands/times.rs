@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 
-use chrono::DateTime;
+use jiff::Timestamp;
 
 use super::fixture::{Directory, column, text};
 
@@ -16,10 +16,10 @@ fn seconds(directory: &Directory, path: &str) -> i64 {
     directory.metadata(path).mtime()
 }
 
-fn set_time(directory: &Directory, path: &str, seconds: i64, nanoseconds: u32) {
-    let time = DateTime::from_timestamp(seconds, nanoseconds).unwrap();
+fn set_time(directory: &Directory, path: &str, seconds: i64, nanoseconds: i32) {
+    let time = Timestamp::new(seconds, nanoseconds).unwrap();
     let file = File::open(directory.root.join(path)).unwrap();
-    file.set_modified(time.into()).unwrap();
+    file.set_modified(time.try_into().unwrap()).unwrap();
 }
 
 #[test]

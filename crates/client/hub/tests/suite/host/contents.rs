@@ -79,10 +79,10 @@ fn an_upload_that_only_times_out_is_packed_again_on_request() {
     for name in 0..8 {
         bob.write(&name.to_string(), noise(&name.to_string(), 800_000));
     }
-    failure(&mut bob.command(&["sync", "--timeout=5"]));
+    failure(&mut bob.command(&["sync", "--timeout=5s"]));
     bob.shell("rm [1-7]");
     let before = packs(&bob.home).len();
-    let error = failure(&mut bob.command(&["sync", "--timeout=5"]));
+    let error = failure(&mut bob.command(&["sync", "--timeout=5s"]));
     assert!(error.contains("`hub sync --repair`"), "{error}");
     assert_eq!(packs(&bob.home).len(), before);
 

@@ -320,7 +320,7 @@ fn a_content_that_no_host_has_arrives_with_its_author() {
     bob.write("edited", noise("edited", 300_000));
     bob.write("added", noise("added", 300_000));
     let expected = bob.tree();
-    failure(&mut bob.command(&["sync", "--timeout=5"]));
+    failure(&mut bob.command(&["sync", "--timeout=5s"]));
 
     let plan = failure(&mut alice.command(&["prune"]));
     assert!(plan.contains("added (300 kB), edited (300 kB)"), "{plan}");
@@ -474,7 +474,7 @@ fn an_editor_cannot_name_a_successor() {
     let forged = minca_record::version::Version::from_json(signed.into()).unwrap();
     replica.insert_own(forged).unwrap();
     drop((replica, folder));
-    bob.command(&["sync", "--timeout=5"]).output().unwrap();
+    bob.command(&["sync", "--timeout=5s"]).output().unwrap();
     assert_eq!(alice.run(&["sync"])["synced"], true);
 }
 

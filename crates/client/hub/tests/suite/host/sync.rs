@@ -77,8 +77,8 @@ fn a_damaged_pack_is_reported_and_repaired_from_the_working_directory() {
     alice.run(&["record"]);
     packs(&alice.home).iter().for_each(zero);
     // The upload finds the damage. From then on the pack counts as absent.
-    failure(&mut alice.command(&["sync", "--timeout=3"]));
-    let error = failure(&mut alice.command(&["sync", "--timeout=3"]));
+    failure(&mut alice.command(&["sync", "--timeout=3s"]));
+    let error = failure(&mut alice.command(&["sync", "--timeout=3s"]));
     assert!(error.contains("lacks 1 current file: lost"), "{error}");
     alice.run(&["sync", "--repair"]);
     host.join("bob", &alice).assert_tree(&alice.tree());

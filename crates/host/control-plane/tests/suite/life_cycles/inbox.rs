@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::Offset;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -59,9 +61,9 @@ impl Mail {
     pub(super) fn dates(&self) -> impl Iterator<Item = (u64, &str)> {
         self.text.split("\n\n").filter_map(|paragraph| {
             let (_, rest) = paragraph.split_once("is kept until ")?;
-            let (date, _) = chrono::NaiveDate::parse_and_remainder(rest, "%d %B %Y").unwrap();
-            let midnight = date.and_time(chrono::NaiveTime::MIN).and_utc();
-            Some((midnight.timestamp().cast_unsigned(), paragraph))
+            let (fields, _) = BrokenDownTime::parse_prefix("%d %B %Y", rest).unwrap();
+            let midnight = Offset::UTC.to_timestamp(fields.to_date().unwrap().into());
+            Some((midnight.unwrap().as_second().cast_unsigned(), paragraph))
         })
     }
 }

@@ -1,10 +1,12 @@
 //! `holdfast admin cluster` and `holdfast admin drain`.
 
+use std::io::Write;
 use std::time::Duration;
 
 use admin::{ClusterView, WorkerView};
 use anyhow::{Context, Result, ensure};
 use hyper::Method;
+use tabwriter::TabWriter;
 
 use super::render::Render;
 use crate::admin_client::AdminClient;
@@ -65,25 +67,10 @@ impl Render for WorkerView {
 
 impl Render for ClusterView {
     fn render(&self) -> String {
-        let header = "ID NAME ADDRESS VERSION STATE SHARDS SPACES CONNECTIONS COMMITTED";
-        let mut rows = vec![header.split(' ').map(str::to_owned).collect()];
-        rows.extend(self.workers.iter().map(|worker| {
-            vec![
-                format!("{:.8}", worker.id),
-                worker.name.clone(),
-                worker.address.as_deref().unwrap_or("-").to_owned(),
-                worker.version.clone(),
-                state(worker).to_owned(),
-                worker.shards.len().to_string(),
-                worker.open_spaces.to_string(),
-                worker.connections.to_string(),
-                worker.versions_committed.to_string(),
-            ]
-        }));
         let owned: usize = self.workers.iter().map(|worker| worker.shards.len()).sum();
         let mut text = format!(
             "{}\nLeader: {:.8}\nShards: {owned} of {} owned by workers",
-            table(&rows),
+            table(&self.workers),
             self.leader.as_deref().unwrap_or("none"),
             self.shards,
         );
@@ -103,16 +90,25 @@ impl Render for ClusterView {
     }
 }
 
-/// Left-aligns rows of equal length.
-fn table(rows: &[Vec<String>]) -> String {
-    let mut text = String::new();
-    for row in rows {
-        for (column, cell) in row.iter().enumerate() {
-            let width = rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-            text += &format!("{cell:width$}  ");
-        }
-        text.truncate(text.trim_end().len());
-        text.push('\n');
+fn table(workers: &[WorkerView]) -> String {
+    let mut table = TabWriter::new(Vec::new());
+    // Writing to memory cannot fail.
+    let header = "ID\tNAME\tADDRESS\tVERSION\tSTATE\tSHARDS\tSPACES\tCONNECTIONS\tCOMMITTED";
+    let _ = writeln!(table, "{header}");
+    for worker in workers {
+        let _ = writeln!(
+            table,
+            "{:.8}\t{}\t{}\t{}\t{}\t{}\t{}\t{}\t{}",
+            worker.id,
+            worker.name,
+            worker.address.as_deref().unwrap_or("-"),
+            worker.version,
+            state(worker),
+            worker.shards.len(),
+            worker.open_spaces,
+            worker.connections,
+            worker.versions_committed,
+        );
     }
-    text
+    String::from_utf8_lossy(&table.into_inner().unwrap_or_default()).into_owned()
 }

@@ -1,6 +1,6 @@
 //! The `holdfast admin` commands that answer users' requests and manage operators.
 
-use std::io::{BufRead, IsTerminal, Write, stdin, stdout};
+use std::io::{IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
 
 use admin::{
@@ -249,12 +249,7 @@ fn confirm(effects: &str, is_confirmed: bool) -> Result<()> {
         stdin().is_terminal(),
         "nothing was changed: add --yes to confirm"
     );
-    eprint_line("Type `yes` to continue:");
-    let answer = stdin().lock().lines().next().transpose()?;
-    ensure!(
-        answer.is_some_and(|answer| answer.trim() == "yes"),
-        "nothing was changed"
-    );
+    ensure!(terminal::confirm()?, "nothing was changed");
     Ok(())
 }
 

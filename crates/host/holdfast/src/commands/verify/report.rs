@@ -7,6 +7,7 @@ use backup::{FailedObjects, Findings, ScrubReport, ScrubResult, Strays};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use store::ScrubStatus;
+use terminal::escape_control;
 
 use super::RecordReport;
 use crate::commands::failed_objects::{self, describe_failed};
@@ -204,7 +205,7 @@ impl Report {
             )?;
         }
         for key in &self.unreadable_objects {
-            writeln!(text, "Unreadable: {}", key.escape_debug())?;
+            writeln!(text, "Unreadable: {}", escape_control(key))?;
         }
         for line in describe_failed(&self.failed_objects) {
             writeln!(text, "{line}")?;

@@ -16,6 +16,7 @@ use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::segment::{SegmentName, segment_versions};
+use walkdir::WalkDir;
 
 /// A constitution and the paths of its space's segments.
 pub(crate) struct Bundle {
@@ -54,27 +55,18 @@ impl Bundle {
     }
 
     fn scan_folder(&mut self, folder: &Path) -> Result<()> {
-        let mut folders = vec![folder.to_owned()];
-        while let Some(folder) = folders.pop() {
-            let io_error = with_path(&folder);
-            let mut found = Vec::new();
-            for entry in std::fs::read_dir(&folder).map_err(io_error)? {
-                let entry = entry.map_err(io_error)?;
-                // Symlinks to folders are not followed, so the scan terminates.
-                if entry.file_type().map_err(io_error)?.is_dir()
-                    && entry.file_name() != "lost+found"
-                {
-                    folders.push(entry.path());
-                } else if segment_name(&entry.path()).is_some() {
-                    found.push(entry.path());
-                }
+        let walk = WalkDir::new(folder).min_depth(1).sort_by_file_name();
+        for entry in walk
+            .into_iter()
+            .filter_entry(|entry| entry.file_name() != "lost+found")
+        {
+            let entry = entry?;
+            if entry.file_type().is_dir() || segment_name(entry.path()).is_none() {
+                continue;
             }
-            found.sort();
-            for path in found {
-                match read_verified(&path)? {
-                    Some(_) => self.segments.push(path),
-                    None => self.skipped += 1,
-                }
+            match read_verified(entry.path())? {
+                Some(_) => self.segments.push(entry.into_path()),
+                None => self.skipped += 1,
             }
         }
         Ok(())
