@@ -128,6 +128,15 @@ async fn upload_reconnects_after_a_dropped_connection() {
 }
 
 #[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn upload_gives_up_on_a_host_that_keeps_requesting_the_same_chunks() {
+    let (devices, _host) = Devices::with_host(Behavior::ForgetsFilesEvery(30)).await;
+    let put = ["file", "put", devices.file.to_str().unwrap()];
+    let error = run_err(&devices.first, &put).await;
+    assert!(error.contains("1 of 1 hosts"), "{error}");
+}
+
+#[tokio::test]
 async fn upload_times_out_with_a_hint_if_the_host_fetches_nothing() {
     let (devices, _host) = Devices::with_host(Behavior::WithoutFiles).await;
     let file = devices.file.to_str().unwrap();

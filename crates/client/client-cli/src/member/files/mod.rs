@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use indicatif::HumanBytes;
 use minca_record::files::{CHUNK_SIZE, MAX_FILE_SIZE, sealed_size};
 use minca_record::json::{Object, Value};
 use terminal::escape_control;
+use units::describe_size;
 
 use crate::member::args::{CommonArgs, find_key};
 use crate::member::hints::{explain, print_notices};
@@ -110,13 +110,8 @@ async fn put(client: &Client, args: &PutArgs, out: Output<'_>) -> Result<()> {
     let mut failed = Vec::new();
     for node in &nodes {
         let mut progress = FileProgress::new(file.reference.size, args.common.json, &mut *out);
-        let uploaded = loop {
-            let upload = space.upload_file(file.reference, node, |chunks| progress.update(chunks));
-            match Box::pin(upload).await {
-                Err(error) if progress.wait_to_reconnect(&error, args.timeout).await? => {}
-                uploaded => break uploaded,
-            }
-        };
+        let upload = space.upload_file(file.reference, node, |chunks| progress.update(chunks));
+        let uploaded = Box::pin(upload).await;
         drop(progress);
 
         if let Err(error) = uploaded {
@@ -169,14 +164,9 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
     if missing > 0 {
         let size = file.reference.size.min(missing * CHUNK_SIZE);
         let mut progress = FileProgress::new(size, args.common.json, &mut *out);
-        while let Err(error) = space
-            .download_range(file.reference, &content, |chunks| progress.update(chunks))
-            .await
-        {
-            if !progress.wait_to_reconnect(&error, args.timeout).await? {
-                return Err(explain_download(error));
-            }
-        }
+        let download =
+            space.download_range(file.reference, &content, |chunks| progress.update(chunks));
+        download.await.map_err(explain_download)?;
     }
 
     save_to_path(&space, &file, &content, &args.out)
@@ -191,7 +181,12 @@ async fn get(client: &Client, args: &GetArgs, out: Output<'_>) -> Result<()> {
         ]);
         return print_json(out, &summary);
     }
-    writeln!(out, "Wrote {}, {}", args.out.display(), HumanBytes(length))?;
+    writeln!(
+        out,
+        "Wrote {}, {}",
+        args.out.display(),
+        describe_size(length)
+    )?;
     Ok(())
 }
 
