@@ -5,3 +5,7 @@ pub(crate) mod identity;
 pub(crate) mod memo;
 pub(crate) mod space;
 pub(crate) mod typed;
+
+/// The library's version. Each saved verdict depends on it, because another release may judge the
+/// same versions differently.
+pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -12,6 +12,7 @@ use minca_record::version::Version;
 use super::edit::elements;
 use super::forks::OwnForks;
 use super::{Record, Replica, Write, WriteError};
+use crate::model::RELEASE;
 use crate::model::space::{OpenedBody, Space};
 use crate::replica::protocol::gatekeeper::author_account;
 use crate::replica::protocol::lost_edits::{
@@ -141,7 +142,7 @@ impl Replica {
         };
 
         let account = self.device.account().did();
-        let conditions = ContentId::of(format!("{account} {reductions}").as_bytes());
+        let conditions = ContentId::of(format!("{RELEASE} {account} {reductions}").as_bytes());
         let watermark = self
             .store
             .watermark("withdrawn writes", conditions.to_string());

@@ -30,6 +30,7 @@ use minca_record::version::{
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
+use crate::model::RELEASE;
 use crate::model::memo::Memo;
 use crate::model::space::{OpenedBody, Space};
 use crate::storage::local_store::LocalStore;
@@ -164,9 +165,8 @@ impl Gatekeeper {
     /// Returns a digest of all that a verdict depends on, other than the versions of the same
     /// record.
     pub fn verdict_inputs(&self) -> ContentId {
-        let release = env!("CARGO_PKG_VERSION");
         let inputs = format!(
-            "{release} {} {}",
+            "{RELEASE} {} {}",
             self.history().len(),
             self.space.key_ids().join(" ")
         );

@@ -11,11 +11,10 @@ use rusqlite::{Result, Row, params};
 
 use super::verified_files::VerifiedFiles;
 use super::watermark::Watermark;
+use crate::model::RELEASE;
 use crate::storage::database::SpaceDatabase;
 use crate::storage::database::sql::{Sql, id_column};
 use crate::storage::directory::Stamp;
-
-const CLIENT_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Whether a segment of the mirror `?2`, other than the segment `?3`, has the version `v` in its
 /// stored form.
@@ -71,9 +70,7 @@ impl MirrorIndex {
                      AND (status, client_version) != ('partly refused', ?3)";
         let unsettled = index
             .database
-            .all(query, params![index.mirror, CLIENT_VERSION], |row| {
-                row.get(0)
-            });
+            .all(query, params![index.mirror, RELEASE], |row| row.get(0));
         unsettled.into_iter().for_each(|row| index.remove_row(row));
         index
     }
@@ -112,7 +109,7 @@ impl MirrorIndex {
             let row = sql.insert(
                 "INSERT INTO segments (space, mirror, writer, name, stamp, is_small, status, status_value, client_version)
                  VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)",
-                params![space, self.mirror, key.0, key.1, stamp.cast_signed(), is_small, status_name, status_value, CLIENT_VERSION],
+                params![space, self.mirror, key.0, key.1, stamp.cast_signed(), is_small, status_name, status_value, RELEASE],
             )?;
             for (id, is_stub) in versions {
                 sql.execute(

@@ -1,6 +1,7 @@
 //! Tests of the data folder, the state directory and mirrors.
 
 mod accounts;
+mod caches;
 mod file_cache;
 mod format;
 mod hostile;
