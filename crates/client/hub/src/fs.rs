@@ -28,6 +28,8 @@ pub enum StateError {
     Damaged {
         /// The state file.
         path: PathBuf,
+        /// Whether the file is intact, and only its tag differs.
+        has_other_format: bool,
     },
 }
 
@@ -37,13 +39,17 @@ pub fn read_state<T: DeserializeOwned>(path: &Path, format: &str) -> Result<Opti
     let Some(bytes) = ignore_not_found(fs::read(path)).map_err(io_error(path))? else {
         return Ok(None);
     };
-    bytes
+    let damaged = |has_other_format| StateError::Damaged {
+        path: path.into(),
+        has_other_format,
+    };
+    let (body, _) = bytes
         .split_last_chunk::<32>()
         .filter(|(body, checksum)| Sha256::digest(body)[..] == checksum[..])
-        .and_then(|(body, _)| body.strip_prefix(format.as_bytes())?.strip_prefix(b"\n"))
-        .and_then(|payload| postcard::from_bytes(payload).ok())
-        .map(Some)
-        .ok_or_else(|| StateError::Damaged { path: path.into() })
+        .ok_or_else(|| damaged(false))?;
+    let payload = body.strip_prefix(format!("{format}\n").as_bytes());
+    let value = postcard::from_bytes(payload.ok_or_else(|| damaged(true))?);
+    value.map(Some).map_err(|_| damaged(false))
 }
 
 /// Atomically replaces the state file at `path` with `value`. `format` is a tag such as

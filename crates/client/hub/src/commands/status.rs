@@ -148,10 +148,7 @@ impl Display for Status {
             )?;
         }
 
-        // A summary that 0.2.0 has saved has no sizes.
-        if self.sizes != Sizes::default() {
-            writeln!(f, "{}", describe_sizes(self.sizes))?;
-        }
+        writeln!(f, "{}", describe_sizes(self.sizes))?;
         if self.changes.is_empty() {
             writeln!(f, "Nothing to record.")?;
         }
@@ -218,9 +215,10 @@ pub(super) async fn status(
 
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
-    let summary = match Summary::load(&location.state_directory()) {
-        Some(summary) if !summary.is_outdated && summary.target.version == *index.base() => summary,
-        // The cached summary is outdated, but another command holds the lock and will update it.
+    let cached = Summary::load(&location.state_directory());
+    let summary = match cached.filter(|summary| !summary.is_outdated()) {
+        Some(summary) if summary.target.version == *index.base() => summary,
+        // The cached summary is behind, but another command holds the lock and will update it.
         // Use the summary instead of waiting for that command.
         Some(mut summary) if Lock::is_held(&location) => {
             if summary.head == summary.target.version && !index.is_pinned() {

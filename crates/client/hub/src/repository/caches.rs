@@ -9,7 +9,7 @@ use super::files::files_where;
 use super::mirrors::{MirrorReport, is_connected, save_reports};
 use super::open::Repository;
 use super::standing::{MOVED, REMOVED, UNFINISHED};
-use super::summary::Summary;
+use super::summary::{Summary, WRITER};
 use super::switch::has_unfinished_prune;
 use crate::console::NOT_ADMITTED;
 use crate::space::Warning;
@@ -68,7 +68,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     let last = repository.summary.clone().unwrap_or_default();
     let target = repository.target();
     let head = repository.store.head().clone();
-    let sizes = if last.head == head && !last.is_outdated {
+    let sizes = if last.head == head && !last.is_outdated() {
         last.sizes
     } else {
         let tree = repository.tree(&head)?;
@@ -78,7 +78,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     // Open conflicts are described again even in the same version, because a member's name may have
     // changed.
     let is_cached = last.target.version == target.version
-        && !last.is_outdated
+        && !last.is_outdated()
         && last.tree_conflicts.is_empty();
     let (tree_conflicts, sibling_warning) = if is_cached {
         (Vec::new(), last.sibling_warning)
@@ -181,9 +181,9 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         tree_conflicts,
         ref_conflicts,
         past_versions,
+        writer: WRITER.to_owned(),
         sizes,
         sibling_warning,
-        is_outdated: false,
     })
 }
 

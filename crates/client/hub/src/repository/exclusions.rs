@@ -28,7 +28,7 @@ pub(crate) struct Exclusions {
 impl Exclusions {
     pub(crate) fn load(location: &Location) -> Result<Exclusions> {
         match read_state(&location.state_path(FILE), FORMAT) {
-            Err(StateError::Damaged { path }) => bail!(
+            Err(StateError::Damaged { path, .. }) => bail!(
                 "{path:?} is damaged. Delete it, and run `hub exclude` with all the directories that \
                  `hub status` lists as excluded"
             ),

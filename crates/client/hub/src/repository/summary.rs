@@ -17,12 +17,12 @@ use crate::space::Sizes;
 use crate::worktree::Target;
 
 const FILE: &str = "summary";
+
+/// A new format must take over `past_versions`, which cannot be derived again.
 const FORMAT: &str = "hub/summary/1";
 
-/// The version of hub, which is stored after the summary in the same file, together with the fields
-/// that later versions added. Earlier versions ignore these values, and a file that lacks one of
-/// them is outdated.
-const WRITER: &str = env!("CARGO_PKG_VERSION");
+/// The version of hub, which each new summary names.
+pub(super) const WRITER: &str = env!("CARGO_PKG_VERSION");
 
 /// The state of the space when a command last opened it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,44 +49,30 @@ pub(crate) struct Summary {
     /// find them by id. The list has two kinds that the history cannot identify: merges, which have
     /// no operation of their own, and versions with withdrawn changes.
     pub(super) past_versions: Vec<Frontier>,
+    /// The version of hub that wrote the summary.
+    pub(super) writer: String,
     /// The sizes of `head` and of the history.
-    #[serde(skip)]
     pub(crate) sizes: Sizes,
     /// A warning if files in `target` have many siblings.
-    #[serde(skip)]
     pub(crate) sibling_warning: Option<String>,
-    /// Whether a different version of hub wrote the summary. That version may have derived a
-    /// different state from the same records.
-    #[serde(skip)]
-    pub(crate) is_outdated: bool,
 }
 
 impl Summary {
     /// Reads the cached summary from `directory`, which is `.hub`. Returns `None` if the file is
     /// missing or damaged.
     pub(crate) fn load(directory: &Path) -> Option<Summary> {
-        let path = directory.join(FILE);
-        match read_state::<(Summary, String, Sizes, Option<String>)>(&path, FORMAT) {
-            Ok(loaded) => {
-                let (summary, writer, sizes, sibling_warning) = loaded?;
-                Some(Summary {
-                    sizes,
-                    sibling_warning,
-                    is_outdated: writer != WRITER,
-                    ..summary
-                })
-            }
-            Err(_) => Some(Summary {
-                is_outdated: true,
-                ..read_state(&path, FORMAT).ok()??
-            }),
-        }
+        read_state(&directory.join(FILE), FORMAT).ok()?
     }
 
     /// Writes the summary to `directory`, which is `.hub`.
     pub(super) fn save(&self, directory: &Path) -> Result<(), StateError> {
-        let state = (self, WRITER, self.sizes, &self.sibling_warning);
-        write_state(&directory.join(FILE), FORMAT, &state)
+        write_state(&directory.join(FILE), FORMAT, self)
+    }
+
+    /// Returns whether another version of hub wrote the summary. That version may have derived a
+    /// different state from the same records.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.writer != WRITER
     }
 
     /// Returns whether the folder was known to continue in another space.

@@ -88,8 +88,7 @@ pub struct Store {
 struct State {
     /// The applied batches.
     batches: BTreeMap<RecordId, Batch>,
-    /// The invalid batches. They are validated again after this state is loaded from the cache
-    /// file, because another version of hub may have written that file.
+    /// The invalid batches.
     excluded: BTreeMap<RecordId, Defect>,
     /// The withdrawn batches that were not applied because nothing depends on them. The value is
     /// `true` if the batch has file operations, a checkpoint or a move of a ref.

@@ -137,9 +137,6 @@ impl Store {
     /// another batch now needs. Adds them to `self.pending`.
     fn load_needed(&mut self, replica: &Replica) {
         let mut queue = self.required_batches();
-        // A snapshot of 0.4.0 has skipped the batches of this account's other devices.
-        let skipped = self.state.skipped.keys();
-        queue.extend(skipped.filter(|id| is_from_account(replica, **id)));
         while let Some(id) = queue.pop() {
             if self.state.skipped.remove(&id).is_some()
                 && let Some(version) = replica.store().get(&id.version())

@@ -9,7 +9,9 @@ use minca_client::advanced::replica::Replica;
 use super::{SpaceError, State, Store};
 use crate::fs::{StateError, read_state, write_state};
 
-const FORMAT: &str = "hub/snapshot/1";
+/// The tag names the version of hub, because another version may judge the same records
+/// differently.
+const FORMAT: &str = concat!("hub/snapshot/2 ", env!("CARGO_PKG_VERSION"));
 
 /// The cache of the decoded history is saved once it lags behind by this much decoding work. One
 /// unit is the cost of replaying one file operation. If 1/16 of the number of operations in the
@@ -19,7 +21,8 @@ const MIN_UNSAVED_WORK: u64 = 4096;
 impl Store {
     /// Loads the snapshot (the cache file with the decoded history) and
     /// [refreshes](Store::refresh). A snapshot that is damaged or does not match the replica is
-    /// ignored with a warning. This function writes no snapshot.
+    /// ignored with a warning, and that of another version of hub without one. This function writes
+    /// no snapshot.
     ///
     /// The history omits the withdrawn batches of other devices, unless the folder's latest version
     /// or the file operations in `retained` depend on them. In `retained`, pass the operations that
@@ -32,18 +35,26 @@ impl Store {
         replica: &Replica,
         retained: &[OpId],
     ) -> Result<Store, SpaceError> {
-        let loaded = match read_state(&snapshot_path, FORMAT) {
+        let read = read_state(&snapshot_path, FORMAT);
+        let has_other_format = matches!(
+            read,
+            Err(StateError::Damaged {
+                has_other_format: true,
+                ..
+            })
+        );
+        let loaded = match read {
             Ok(None) => Some(Default::default()),
             Ok(Some((state, ops))) => restore(state, ops, replica),
             Err(_) => None,
         };
-        let is_snapshot_ignored = loaded.is_none();
+        let is_ignored = loaded.is_none();
         let (state, history) = loaded.unwrap_or_default();
         let mut store = Store {
             snapshot_path,
-            is_snapshot_ignored,
+            is_snapshot_ignored: is_ignored && !has_other_format,
             // A snapshot that was ignored is replaced at the first opportunity.
-            unsaved_work: if is_snapshot_ignored { u64::MAX } else { 0 },
+            unsaved_work: if is_ignored { u64::MAX } else { 0 },
             retained: retained.iter().map(|op| op.replica).collect(),
             state,
             history,
@@ -89,15 +100,12 @@ impl Store {
 
 /// Rebuilds the state and the history from the contents of the cache file. Returns `None` if the
 /// replica lacks a record that `state` refers to, or if an operation in `ops` is invalid.
-fn restore(mut state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
-    // Forget which batches were excluded as invalid, so that they are validated again. The cache
-    // file may come from hub 0.1.0, which also excluded batches of an unknown format and every
-    // batch that depends on them. This version of hub may be able to read those batches.
-    state.excluded.clear();
+fn restore(state: State, ops: Vec<Op>, replica: &Replica) -> Option<(State, History)> {
     let mut records = state
         .batches
         .keys()
         .chain(state.skipped.keys())
+        .chain(state.excluded.keys())
         .chain(&state.parts);
     if !records.all(|id| replica.store().contains(&id.version())) {
         return None;

@@ -982,19 +982,22 @@ fn a_batch_of_an_unknown_format_and_its_dependents_wait_for_an_upgrade() {
 }
 
 #[test]
-fn the_batches_that_another_version_excluded_are_decoded_again() {
-    // Version 0.1.0 gave these reasons for a later format version, and for an unknown op or field.
-    for defect in [Defect::UnknownFormat, Defect::Malformed] {
+fn the_snapshot_of_another_version_is_replaced_without_a_warning() {
+    for format in ["hub/snapshot/1", "hub/snapshot/2 0.4.0"] {
         let [mut a, mut b] = Peer::group();
-        let first = a.record(&[("first", b"1")])[0].id().into();
-        let second = a.record(&[("second", b"2")])[0].id().into();
-        b.store.state.excluded = [(first, defect), (second, Defect::ExcludedDependency)].into();
+        let refused = a.record(&[("refused", b"1")])[0].id().into();
+        b.store.state.excluded = [(refused, Defect::Malformed)].into();
         b.pull(&mut a);
-        assert!(b.names().is_empty());
         b.save();
         b.reopen();
-        assert_eq!(b.names(), ["first", "second"]);
+        assert!(b.names().is_empty(), "this version trusts its own snapshot");
+
+        let saved = (&b.store.state, b.store.history.ops());
+        crate::fs::write_state(&b.store.snapshot_path, format, &saved).unwrap();
+        b.reopen();
+        assert_eq!(b.names(), ["refused"]);
         assert_eq!(b.store.warnings(), []);
+        assert!(b.store.save_snapshot().unwrap());
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use super::fixture::{Directory, assert_contains, column, quoted_command};
+use super::fixture::{Directory, assert_contains, column, quoted_command, text};
 
 /// Returns a working directory that is behind head and has an unrecorded edit, and its clone.
 fn with_damaged(name: &str) -> (Directory, Directory) {
@@ -130,17 +130,46 @@ fn status_does_not_trust_the_summary_of_an_earlier_release() {
     second.record();
     assert_eq!(first.status()["behind"], false);
 
-    // Version 0.1.0 wrote the same file, without the string that names the writer and what follows
-    // it.
-    let path = first.root.join(".hub/summary");
-    let current = fs::read(&path).unwrap();
-    let writer = env!("CARGO_PKG_VERSION").as_bytes();
-    let find_writer = |file: &[u8]| file.windows(writer.len()).rposition(|part| part == writer);
-    // One byte gives the length of the string.
-    let body = &current[..find_writer(&current).unwrap() - 1];
-    fs::write(&path, [body, &Sha256::digest(body)[..]].concat()).unwrap();
+    mark_summary_as_earlier(&first);
     assert_eq!(first.status()["behind"], true);
-    assert!(find_writer(&fs::read(&path).unwrap()).is_some());
+    assert!(find_writer(&fs::read(first.root.join(".hub/summary")).unwrap()).is_some());
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_id_of_a_merge_outlasts_an_upgrade() {
+    let (first, second) = Directory::pair(&["a", "b"]);
+    first.shell("echo first > a && hub record");
+    second.shell("echo second > b && hub record");
+    first.sync();
+    let merge = text(&first.status()["version"]);
+    // No change builds on the merge, so only the summary knows it.
+    second.shell("echo later > b && hub record");
+    first.sync();
+
+    mark_summary_as_earlier(&first);
+    first.status();
+    assert_eq!(first.run(&["cat", "a", "--at", &merge]), "first\n");
+    fs::remove_file(first.root.join(".hub/summary")).unwrap();
+    assert_contains(&first.error(&["cat", "a", "--at", &merge]), "is not a ref");
+}
+
+/// Returns the position of hub's version in a summary.
+fn find_writer(summary: &[u8]) -> Option<usize> {
+    let writer = env!("CARGO_PKG_VERSION").as_bytes();
+    let mut parts = summary.windows(writer.len());
+    parts.rposition(|part| part == writer)
+}
+
+fn mark_summary_as_earlier(directory: &Directory) {
+    let path = directory.root.join(".hub/summary");
+    let mut body = fs::read(&path).unwrap();
+    body.truncate(body.len() - 32);
+    // One byte gives the length of the string.
+    let start = find_writer(&body).unwrap();
+    let end = start + usize::from(body[start - 1]);
+    body.splice(start - 1..end, *b"\x050.4.0");
+    fs::write(&path, [&body[..], &Sha256::digest(&body)[..]].concat()).unwrap();
 }
 
 #[test]
