@@ -9,12 +9,11 @@ use minca_record::definition::{DEFINITIONS, DefinitionStatus};
 use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::json::{Text, Value};
-use minca_record::note::Note;
+use minca_record::note::{Note, NoteError};
 use minca_record::requirement::is_access_collection;
 use minca_record::signature::PublicKey;
 use minca_record::version::{
-    VerifiedVersion, Version, VersionError, author_key, check_body, check_id, check_owner,
-    check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
+    CheckContext, VerifiedVersion, Version, VersionError, author_key, check_with,
 };
 
 use limits::Cache;
@@ -136,7 +135,11 @@ impl Validator {
         space: ContentId,
         is_carry_space: bool,
     ) -> Result<ValidatedVersion, VersionError> {
-        let checked = self.check(version, space, is_carry_space)?;
+        let mut context = CachedContext {
+            validator: self,
+            is_carry_space,
+        };
+        let checked = check_with(version, space, &mut context)?;
         let collection = Text::from(checked.version.collection());
         let is_change = is_access_collection(&collection);
         self.notes_checked += u64::from(is_change);
@@ -148,67 +151,44 @@ impl Validator {
             definition,
         })
     }
+}
 
-    fn check(
-        &mut self,
-        version: Value,
-        space: ContentId,
-        is_carry_space: bool,
-    ) -> Result<VerifiedVersion, VersionError> {
-        let version = Version::from_json(version)?;
-        check_space_and_form(&version, space)?;
-        check_id(&version)?;
-        let key = self.author_key(&version)?;
-        check_signature(&version, &key)?;
-        check_body(&version)?;
-        let author = key.did();
-        let root = self.check_note(&version, &author, space, is_carry_space)?;
-        check_owner(&version)?;
-        Ok(VerifiedVersion {
-            version,
-            author,
-            root,
-        })
-    }
+/// A validator's caches, and the kind of space that a version was sent to.
+struct CachedContext<'a> {
+    validator: &'a mut Validator,
+    is_carry_space: bool,
+}
 
+impl CheckContext for CachedContext<'_> {
     fn author_key(&mut self, version: &Version) -> Result<PublicKey, VersionError> {
+        let keys = &mut self.validator.keys;
         let author = version.author().as_str();
-        if let Some(cached) = author.and_then(|author| self.keys.get(author)) {
+        if let Some(cached) = author.and_then(|author| keys.get(author)) {
             return Ok(cached);
         }
         let key = author_key(version)?;
         if let Some(author) = author {
-            self.keys.insert(author.into(), key.clone(), 1);
+            keys.insert(author.into(), key.clone(), 1);
         }
         Ok(key)
     }
 
-    fn check_note(
-        &mut self,
-        version: &Version,
-        author: &Did,
-        space: ContentId,
-        is_carry_space: bool,
-    ) -> Result<Did, VersionError> {
-        let Some(proof) = version.proof() else {
-            return Ok(*author);
-        };
+    fn note(&mut self, proof: &Value, author: &Did) -> Result<Arc<Note>, NoteError> {
+        let validator = &mut *self.validator;
         let canonical = proof.canonical();
         let cache_key = (sha256(&canonical), *author);
-        let note = match self.notes.get(&cache_key) {
-            Some(cached) => cached,
-            None => {
-                self.notes_checked += 1;
-                let note = Arc::new(Note::check(proof, author)?);
-                let weight = 3 * canonical.len() + NOTE_OVERHEAD;
-                self.notes.insert(cache_key, Arc::clone(&note), weight);
-                note
-            }
-        };
-        check_scope(version, &note, space)?;
-        if is_carry_space {
-            check_scope_in_own_space(version, &note)?;
+        if let Some(cached) = validator.notes.get(&cache_key) {
+            return Ok(cached);
         }
-        Ok(note.root())
+
+        validator.notes_checked += 1;
+        let note = Arc::new(Note::check(proof, author)?);
+        let weight = 3 * canonical.len() + NOTE_OVERHEAD;
+        validator.notes.insert(cache_key, Arc::clone(&note), weight);
+        Ok(note)
+    }
+
+    fn is_own_space(&self) -> bool {
+        self.is_carry_space
     }
 }

@@ -19,8 +19,9 @@ pub use chain::{Chain, ChainEntry, ChainError, ChainStatus, check_chain_links};
 pub use parts::{VersionParts, join, write_joined};
 pub use shape::{MAX_DEPTH, MAX_SEEN, MAX_VERSION_BYTES, ShapeError};
 pub use verify::{
-    VerifiedVersion, VersionError, author_key, check, check_body, check_id, check_note,
-    check_owner, check_scope, check_scope_in_own_space, check_signature, check_space_and_form,
+    CheckContext, VerifiedVersion, VersionError, author_key, check, check_body, check_id,
+    check_note, check_owner, check_scope, check_scope_in_own_space, check_signature,
+    check_space_and_form, check_with,
 };
 
 use std::borrow::Cow;

@@ -1,6 +1,8 @@
 //! Stateless validation of a version: steps 1 to 6 of 02 §9. These depend only on the version and
 //! the space id, so they can run on any thread and their result never changes.
 
+use std::sync::Arc;
+
 use super::record_key::{derive_owner_part, is_shared_key, owner_part};
 use super::requirement::{is_access_collection, required_for_account, required_for_version};
 use super::{ShapeError, Version};
@@ -128,23 +130,64 @@ impl VersionError {
     }
 }
 
+/// What a caller of [`check_with`] may cache or knows about the space. The default methods cache
+/// nothing.
+pub trait CheckContext {
+    /// Returns the result of [`author_key`].
+    ///
+    /// # Errors
+    /// [`VersionError::AuthorNotAKey`].
+    fn author_key(&mut self, version: &Version) -> Result<PublicKey, VersionError> {
+        author_key(version)
+    }
+
+    /// Returns the result of [`Note::check`].
+    ///
+    /// # Errors
+    /// The note is invalid.
+    fn note(&mut self, proof: &Value, author: &Did) -> Result<Arc<Note>, NoteError> {
+        Note::check(proof, author).map(Arc::new)
+    }
+
+    /// Whether the space is known to be the account's own, so that [`check_scope_in_own_space`]
+    /// applies.
+    fn is_own_space(&self) -> bool {
+        false
+    }
+}
+
+struct NoContext;
+
+impl CheckContext for NoContext {}
+
 /// Validates one copy of a version received for `space`, running steps 1 to 6 of 02 §9 in order.
 ///
-/// The steps are also exposed individually, for callers that cache keys, notes or results. A
-/// successful result may be cached by (id, signature), but never by id alone, and [`check_body`]
+/// A successful result may be cached by (id, signature), but never by id alone, and [`check_body`]
 /// must still run on every copy (02 §3.2, §3.3).
 ///
 /// # Errors
 /// [`VersionError`] for the first step that fails.
 pub fn check(value: Value, space: ContentId) -> Result<VerifiedVersion, VersionError> {
+    check_with(value, space, &mut NoContext)
+}
+
+/// Like [`check`], for a caller that caches keys and notes. This is the only list of the steps.
+///
+/// # Errors
+/// [`VersionError`] for the first step that fails.
+pub fn check_with(
+    value: Value,
+    space: ContentId,
+    context: &mut impl CheckContext,
+) -> Result<VerifiedVersion, VersionError> {
     let version = Version::from_json(value)?;
     check_space_and_form(&version, space)?;
     check_id(&version)?;
-    let key = author_key(&version)?;
+    let key = context.author_key(&version)?;
     check_signature(&version, &key)?;
     check_body(&version)?;
     let author = key.did();
-    let root = check_note(&version, &author, space)?;
+    let root = check_note_with(&version, &author, space, context)?;
     check_owner(&version)?;
     Ok(VerifiedVersion {
         version,
@@ -225,11 +268,23 @@ pub fn check_body(version: &Version) -> Result<(), VersionError> {
 /// # Errors
 /// [`VersionError::Note`], [`VersionError::NoteTime`], [`VersionError::NoteScope`].
 pub fn check_note(version: &Version, author: &Did, space: ContentId) -> Result<Did, VersionError> {
+    check_note_with(version, author, space, &mut NoContext)
+}
+
+fn check_note_with(
+    version: &Version,
+    author: &Did,
+    space: ContentId,
+    context: &mut impl CheckContext,
+) -> Result<Did, VersionError> {
     let Some(proof) = version.proof() else {
         return Ok(*author);
     };
-    let note = Note::check(proof, author)?;
+    let note = context.note(proof, author)?;
     check_scope(version, &note, space)?;
+    if context.is_own_space() {
+        check_scope_in_own_space(version, &note)?;
+    }
     Ok(note.root())
 }
 
