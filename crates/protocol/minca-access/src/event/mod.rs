@@ -127,7 +127,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The access collection that stores events of this kind (03 §3.1).
+    /// The access collection that stores events of this kind (03 §3.1). A version in any other
+    /// collection never parses into this kind.
     pub fn collection(&self) -> &'static str {
         match self {
             Kind::Role(_) => "sys.role",
@@ -148,18 +149,8 @@ impl Kind {
     /// The kind's name (03 §3.1).
     pub fn name(&self) -> &'static str {
         match self {
-            Kind::Role(_) => "role",
-            Kind::Assign { .. } => "assign",
-            Kind::Remove { .. } => "remove",
-            Kind::Invite { .. } => "invite",
-            Kind::Revoke { .. } => "revoke",
             Kind::Definition { .. } => "definition",
-            Kind::Key { .. } => "key",
-            Kind::Relays { .. } => "relays",
-            Kind::Keepers { .. } => "keepers",
-            Kind::Fork { .. } => "fork",
-            Kind::StepDown { .. } => "stepdown",
-            Kind::Succeed { .. } => "succeed",
+            _ => self.collection().trim_start_matches("sys."),
         }
     }
 }

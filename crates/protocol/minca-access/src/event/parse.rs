@@ -4,7 +4,7 @@ use minca_record::content_id::ContentId;
 use minca_record::definition::is_sealed_body;
 use minca_record::fork::judge_pair;
 use minca_record::json::{Object, Value};
-use minca_record::requirement::DEFINITIONS;
+use minca_record::requirement::{ACCESS_COLLECTIONS, DEFINITIONS};
 use minca_record::version::VerifiedVersion;
 
 use super::cutoff::Cutoff;
@@ -46,10 +46,7 @@ fn parse_version(
     signature_check: SignatureCheck,
 ) -> Result<Event, EventError> {
     let version = &verified.version;
-    let prefix = record_key_prefix(version.collection()).ok_or(EventError::WrongPrefix)?;
-    let Some(name) = version.key().strip_prefix(prefix) else {
-        return Err(EventError::WrongPrefix);
-    };
+    let name = record_name(version.collection(), version.key()).ok_or(EventError::WrongPrefix)?;
     if !version.retain() {
         return Err(EventError::NotRetained);
     }
@@ -63,6 +60,10 @@ fn parse_version(
     } else {
         parse_change(verified, space, signature_check)?
     };
+    // The replay takes an event's collection from its kind, so the two must never differ.
+    if kind.collection() != version.collection() {
+        return Err(EventError::WrongPrefix);
+    }
 
     Ok(Event {
         id: version.id(),
@@ -76,23 +77,11 @@ fn parse_version(
     })
 }
 
-/// The record key prefix of an access collection.
-fn record_key_prefix(collection: &str) -> Option<&'static str> {
-    Some(match collection {
-        "sys.role" => "role:",
-        "sys.assign" => "assign:",
-        "sys.remove" => "remove:",
-        "sys.invite" => "invite:",
-        "sys.revoke" => "revoke:",
-        DEFINITIONS => minca_record::definition::DEFINITION_KEY_PREFIX,
-        "sys.key" => "key:",
-        "sys.relays" => "relays:",
-        "sys.keepers" => "keepers:",
-        "sys.fork" => "fork:",
-        "sys.stepdown" => "stepdown:",
-        "sys.succeed" => "succeed:",
-        _ => return None,
-    })
+/// The part of `key` after its prefix, which is `name:` in the access collection `sys.name`.
+fn record_name<'a>(collection: &str, key: &'a str) -> Option<&'a str> {
+    let (prefix, name) = key.split_once(':')?;
+    let has_prefix = collection.strip_prefix("sys.") == Some(prefix);
+    (has_prefix && ACCESS_COLLECTIONS.contains(&collection)).then_some(name)
 }
 
 /// Parses the body of any access version other than a collection definition.
