@@ -89,6 +89,9 @@ pub struct Lifecycle {
     pub collection: Option<Collection>,
     /// When a notice last came due and ended the retention of data, or 0.
     pub deleted_at: u64,
+    /// The members that a later release has written, which this one writes back.
+    #[serde(flatten)]
+    pub unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 /// Passes that had hosted their spaces, and were deleted within a day of each other.

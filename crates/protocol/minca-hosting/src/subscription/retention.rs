@@ -95,6 +95,9 @@ pub struct Retention {
     /// When a carry space was replaced whose data already had its dates.
     #[serde(default)]
     replaced_at: u64,
+    /// The members that a later release has written, which this one writes back.
+    #[serde(flatten)]
+    unknown: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

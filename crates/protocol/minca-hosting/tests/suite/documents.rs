@@ -71,6 +71,28 @@ fn document_round_trips_with_unknown_members() {
 }
 
 #[test]
+fn a_changed_lifecycle_keeps_its_unknown_members() {
+    let document = serde_json::json!({
+        "id": full().id.to_string(),
+        "paidUntil": NOW,
+        "since": NOW,
+        "lifecycle": {
+            "later": {"until": u64::MAX},
+            "retention": {"keptUntil": 5, "notices": [], "later": [1]},
+        },
+    });
+    let mut subscription = decode(&name(), document.to_string().as_bytes(), &secret(1)).unwrap();
+    subscription.lifecycle.resume(NOW);
+
+    let written = encode(&subscription, None).unwrap();
+    let written: serde_json::Value = serde_json::from_slice(&written).unwrap();
+    assert_eq!(written["lifecycle"]["resumedAt"], NOW);
+    for pointer in ["/lifecycle/later", "/lifecycle/retention/later"] {
+        assert_eq!(written.pointer(pointer), document.pointer(pointer));
+    }
+}
+
+#[test]
 fn document_without_secrets_has_no_sealed_part() {
     let subscription = Subscription::new(full().id, NOW);
     let sealed = encode(&subscription, Some((&secret(1), [3; 12]))).unwrap();
