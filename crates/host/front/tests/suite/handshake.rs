@@ -37,6 +37,22 @@ async fn a_public_space_needs_no_read_key() {
 }
 
 #[tokio::test]
+async fn a_recorded_hello_is_refused_on_another_socket() {
+    let host = Host::start(|_| {}).await;
+    let space = private_space().to_string();
+    let mut first = host.dial(&space).await;
+    let (node, nonce) = first.challenge().await;
+    let recorded = hello(&space, &key(2), Some(&read_key()), &node, &nonce);
+    first.send(FIN | TEXT, recorded.as_bytes()).await;
+    assert_eq!(first.read_text().await["type"], "welcome");
+
+    let mut second = host.dial(&space).await;
+    second.challenge().await;
+    second.send(FIN | TEXT, recorded.as_bytes()).await;
+    assert_eq!(second.read_frame().await.unwrap().0, FIN | CLOSE);
+}
+
+#[tokio::test]
 async fn without_exactly_one_space_there_is_no_challenge() {
     let host = Host::start(|_| {}).await;
     for target in [
