@@ -125,26 +125,36 @@ impl Sql {
 
     pub(crate) fn for_sqlite(self) -> SqlStr {
         match self {
-            Sql::Portable(Cow::Borrowed(text)) => {
-                let key = (text.as_ptr().addr(), text.len());
-                let cached = SQLITE_TEXTS.read().get(&key).copied();
-                let insert = || {
-                    let mut rewritten = SQLITE_TEXTS.write();
-                    *rewritten.entry(key).or_insert_with(|| rewrite(text).leak())
-                };
-                cached.unwrap_or_else(insert).into_sql_str()
-            }
+            Sql::Portable(Cow::Borrowed(text)) => translate_once(text, rewrite),
             Sql::Portable(text) => to_sql_str(rewrite(&text).into()),
             Sql::Standard(text) => to_sql_str(text.into()),
-            Sql::PerDatabase { sqlite, .. } => sqlite.into_sql_str(),
+            Sql::PerDatabase { sqlite, .. } => translate_once(sqlite, hide_limits),
         }
     }
+}
+
+fn translate_once(text: &'static str, translate: fn(&str) -> String) -> SqlStr {
+    let key = (text.as_ptr().addr(), text.len());
+    let cached = SQLITE_TEXTS.read().get(&key).copied();
+    let insert = || {
+        let mut translated = SQLITE_TEXTS.write();
+        *translated
+            .entry(key)
+            .or_insert_with(|| translate(text).leak())
+    };
+    cached.unwrap_or_else(insert).into_sql_str()
+}
+
+/// Hides the value of each `LIMIT` parameter from SQLite's planner. The planner reads a bare
+/// parameter, and then plans the statement again on each execution.
+fn hide_limits(text: &str) -> String {
+    text.replace("LIMIT $", "LIMIT +$")
 }
 
 fn rewrite(text: &str) -> String {
     let replace = |text: String, (postgres, sqlite): &(&str, &str)| text.replace(postgres, sqlite);
     let text = expand_same_id(&remove_postgres_sections(text));
-    SQLITE_REWRITES.iter().fold(text, replace)
+    hide_limits(&SQLITE_REWRITES.iter().fold(text, replace))
 }
 
 /// Removes each `/*postgres*/` and the text that follows it, up to the next SQL comment.

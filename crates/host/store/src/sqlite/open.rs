@@ -338,16 +338,6 @@ mod tests {
         }
     }
 
-    /// `.cargo/config.toml` sets the option. Without it, each statement with `LIMIT $1` is planned
-    /// again.
-    #[tokio::test]
-    async fn sqlite_keeps_a_plan_when_the_parameters_change() {
-        let mut connection = SqliteConnection::connect("sqlite::memory:").await.unwrap();
-        let query = sqlx::query_scalar("SELECT sqlite_compileoption_used('ENABLE_QPSG')");
-        let is_enabled: bool = query.fetch_one(&mut connection).await.unwrap();
-        assert!(is_enabled);
-    }
-
     #[tokio::test]
     async fn a_connection_with_unsafe_settings_is_refused() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,9 +1,11 @@
 //! Tests of SQLite's query plans: every table is searched by its key or an index, and nothing is
 //! scanned or sorted.
 
+use rusqlite::StatementStatus;
+use rusqlite::config::DbConfig;
 use sqlx::{AssertSqlSafe, Row, SqlitePool};
 
-use super::{SqliteBackend, list, read, transaction};
+use super::{DATABASE_FILE, SqliteBackend, list, read, transaction};
 use crate::model::RecordKind;
 use crate::sql::commit;
 use crate::sql::dialect::Sql;
@@ -91,10 +93,8 @@ fn is_unbounded(step: &str) -> bool {
         || step.contains("AUTOMATIC")
 }
 
-#[tokio::test]
-async fn statements_read_only_the_requested_rows() {
-    let folder = tempfile::tempdir().unwrap();
-    let backend = SqliteBackend::open(folder.path()).await.unwrap();
+/// The statements whose plans need no exception.
+fn statements() -> Vec<Sql> {
     let single_text = [
         audit::FINISH,
         audit::PAGE,
@@ -213,6 +213,7 @@ async fn statements_read_only_the_requested_rows() {
         attachments::PENDING_SUSPENSIONS,
         passes::UNCLAIMED_BY_KEY,
         passes::SHARED_SPACE,
+        passes::CURRENT_TARGET,
         transaction::BEGIN_COMMIT,
         transaction::SPACES,
         versions::ACCESS_IDS,
@@ -261,12 +262,53 @@ async fn statements_read_only_the_requested_rows() {
     // refer to the inserted row, but SQLite runs that search only while a foreign key is violated.
     lists.retain(|sql| !(sql.starts_with("INSERT") && sql.ends_with("AS requested")));
 
-    for sql in single_text
+    single_text
         .map(Sql::from)
         .into_iter()
         .chain(per_database)
         .chain(lists.into_iter().map(Sql::generated))
-    {
+        .collect()
+}
+
+/// How often SQLite has planned `statement` again after running it with new parameters.
+fn count_new_plans(connection: &rusqlite::Connection, statement: &str) -> i32 {
+    let mut prepared = connection.prepare(statement).unwrap();
+    for index in 1..=prepared.parameter_count() {
+        prepared.raw_bind_parameter(index, 1).unwrap();
+    }
+    // The parameters may violate a constraint, but SQLite plans before it checks them.
+    let _ = prepared.raw_query().next();
+    prepared.get_status(StatementStatus::RePrepare)
+}
+
+#[tokio::test]
+async fn statements_keep_their_plans_when_the_parameters_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let _backend = SqliteBackend::open(folder.path()).await.unwrap();
+    let connection = rusqlite::Connection::open(folder.path().join(DATABASE_FILE)).unwrap();
+    // The build may have turned this on, and it would hide every new plan.
+    let stable_plans = DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG;
+    connection.set_db_config(stable_plans, false).unwrap();
+    assert_eq!(
+        count_new_plans(&connection, "SELECT id FROM spaces LIMIT $1"),
+        1
+    );
+
+    let mut planned_again = Vec::new();
+    for sql in statements() {
+        let text = sql.for_sqlite();
+        let parts = text.as_str().split(';');
+        let parts = parts.filter(|part| count_new_plans(&connection, part) > 0);
+        planned_again.extend(parts.map(str::to_owned));
+    }
+    assert_eq!(planned_again, [""; 0]);
+}
+
+#[tokio::test]
+async fn statements_read_only_the_requested_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let backend = SqliteBackend::open(folder.path()).await.unwrap();
+    for sql in statements() {
         assert_eq!(
             unbounded_steps(&backend.writer, sql.clone()).await,
             [""; 0],

@@ -134,9 +134,12 @@ pub(crate) const UNCLAIMED_BY_KEY: &str =
     WHERE pass_key = $1 AND is_unclaimed AND deleting_since IS NULL AND quarantine_of IS NULL";
 
 /// Selects the space that the pass `$2` references, which is NULL if the pass has no row, and
-/// whether the pass was deleted. Selects no row unless the carry space `$1` is attached.
-const CURRENT_TARGET: &str = "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
-    LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = $2 WHERE c.carry_space = $1";
+/// whether the pass was deleted. Selects no row unless the carry space `$1` is attached. The `+`
+/// is explained at [`SHARED_SPACE`].
+pub(crate) const CURRENT_TARGET: &str =
+    "SELECT p.space, coalesce(p.is_withdrawn, false) FROM carry_spaces c
+    LEFT JOIN passes p ON p.carry_space = c.carry_space AND p.key = /*sqlite +*/$2
+    WHERE c.carry_space = $1";
 
 /// Marks the pass `$2` of the carry space `$1` as deleted at the time `$3`. Applies only if the
 /// pass hosts or retains its space, and no other pass hosts that space. The pass's row then stays,
@@ -158,8 +161,10 @@ const WITHDRAW_PASS: &str = concat!(
 /// Selects the space of the pass `$2` in the carry space `$1`, if that pass has hosted the space
 /// and another carry space's pass hosts it now. When such a pass is deleted, [`WITHDRAW_PASS`] may
 /// not apply, and then no row remains to show that the pass existed.
+///
+/// Without the `+`, SQLite would plan each execution again, in case `passes_self_funded` applies.
 pub(crate) const SHARED_SPACE: &str = "SELECT space FROM passes
-    WHERE carry_space = $1 AND key = $2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
+    WHERE carry_space = $1 AND key = /*sqlite +*/$2 AND NOT is_withdrawn AND coalesce(end_cause, '') <> 'removed'
         AND (NOT is_waiting OR ended_at IS NOT NULL OR end_cause <> 'passDeleted')
         AND EXISTS (
             SELECT 1 FROM passes other
