@@ -1,6 +1,7 @@
 //! Verifies the `Stripe-Signature` header: `t=<Unix seconds>,v1=<hex of HMAC-SHA256>`.
 
 use aws_lc_rs::{constant_time, hmac};
+use minca_record::hex;
 
 use crate::payments::{Webhook, WebhookError};
 
@@ -21,12 +22,7 @@ pub(super) fn verify(webhook: &Webhook<'_>, secret: &str) -> Result<(), WebhookE
     let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
     mac.update(format!("{signed_at}.").as_bytes());
     mac.update(webhook.body);
-    let tag = mac.sign();
-    let expected: String = tag
-        .as_ref()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let expected = hex::encode(mac.sign().as_ref());
     let is_valid = |signature: &str| {
         constant_time::verify_slices_are_equal(signature.as_bytes(), expected.as_bytes()).is_ok()
     };
