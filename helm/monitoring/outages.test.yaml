@@ -304,23 +304,6 @@ tests:
       - {expr: *serving, eval_time: 6m, exp_samples: [{labels: '{}', value: 1}]}
       - {expr: *pages, eval_time: 6m, exp_samples: []}
 
-  - name: the first new worker beside processes of 0.4.0 cannot use the database
-    interval: 15s
-    input_series: [
-      *f_up, *f_role, *f_ready, *f_unreachable, *a_up, *a_role, *a_shards, *a_owned, *a_unowned, *b_up, *b_role,
-      *b_ready, *b_shards, *b_owned, *b_unowned,
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="f", part="database"}', values: _},
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="f", part="bucket"}', values: _},
-      {series: 'minca_host_ready{job="holdfast", instance="a"}', values: 0x30},
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="a", part="database"}', values: 0x30},
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="a", part="bucket"}', values: _},
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="b", part="database"}', values: _},
-      {series: 'minca_host_storage_healthy{job="holdfast", instance="b", part="bucket"}', values: _},
-    ]
-    promql_expr_test:
-      - {expr: *serving, eval_time: 6m, exp_samples: [{labels: '{}', value: 1}]}
-      - {expr: *pages, eval_time: 6m, exp_samples: []}
-
   - name: a slow first start is no downtime
     interval: 15s
     input_series: [

@@ -37,8 +37,7 @@ groups:
           or 0 * holdfast:process_up{job=~"holdfast.*"}
 
       # 1 if no front-end or no worker can use the database or the bucket. A majority of all processes would
-      # miss a full disk, which only the workers notice. A ready process of 0.4.0, which exports no checks,
-      # counts as passing them.
+      # miss a full disk, which only the workers notice.
       - record: holdfast:storage_outage
         expr: |
           group by (job, part) (
@@ -50,9 +49,6 @@ groups:
               minca_host_storage_healthy{job=~"holdfast.*"}
                 and on (job, instance) holdfast:process_up{job=~"holdfast.*", role="front"}
             ) == 0
-          ) unless on (job) (
-            minca_host_ready{job=~"holdfast.*"} == 1
-              unless on (job, instance) minca_host_storage_healthy{job=~"holdfast.*"}
           )
           or 0 * group by (job, part) (minca_host_storage_healthy{job=~"holdfast.*"})
 

@@ -70,7 +70,8 @@ async fn upgrade(client: &Client, url: &str, did: &Did) -> Result<(), UpgradeErr
         .header(SEC_WEBSOCKET_VERSION, "13");
     let response = request.send().await?;
 
-    // Release 0.4.0 names no DID. Nor does a host that refuses a connection without reading it.
+    // A host names no DID if it refuses a connection without reading it, or if a proxy has removed
+    // the check's user agent.
     let headers = response.headers();
     let named_did = headers.get(HOST_DID_HEADER);
     if named_did.is_some_and(|named| *named != did.to_string()) {

@@ -326,7 +326,7 @@ async fn the_public_address_must_lead_to_this_host() {
     for (dropped, expected) in [
         ("upgrade", "does not forward WebSockets"),
         ("connection", "does not forward WebSockets"),
-        // The host then answers as release 0.4.0 does.
+        // The host then takes the check for an ordinary client.
         ("user-agent", "Ready: "),
     ] {
         let reserved = reserve_port();
@@ -432,7 +432,7 @@ async fn the_hosts_refusal_of_a_further_socket_passes_and_counts_as_no_handshake
     assert!(metric(&host, refusals).await > Some(0));
     assert_eq!(metric(&host, limited).await, Some(0));
 
-    // Without the user agent, the host answers as release 0.4.0 does.
+    // Without the user agent, the host takes the check for an ordinary client.
     let proxy = proxy_without("user-agent", address).await;
     check_through(proxy, data).await.unwrap();
     assert_eq!(metric(&host, limited).await, Some(1));
