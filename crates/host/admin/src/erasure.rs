@@ -8,7 +8,7 @@ use control_plane::web::{FormatMoney, FormatNumber};
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::{ErasurePlan, KeepReason, PlannedSpace, Scope};
+use store::{Deletion, DeletionPermit, ErasurePlan, KeepReason, PlannedSpace, Scope, may_delete};
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -67,7 +67,8 @@ pub(super) async fn preview_erasure(
     Extension(admin): Extension<Arc<Admin>>,
     Path(id): Path<String>,
 ) -> Result<Json<ErasureView>, AdminError> {
-    Ok(Json(admin.plan_erasure(&id).await?.1))
+    let (_, _, view) = admin.plan_erasure(&id).await?;
+    Ok(Json(view))
 }
 
 /// Erases a subscription for good, unless it has changed since the preview. Its spaces are deleted
@@ -82,7 +83,7 @@ pub(super) async fn erase(
     Path(id): Path<String>,
     Json(request): Json<ErasureRequest>,
 ) -> Result<Json<ErasureView>, AdminError> {
-    let (plan, view) = admin.plan_erasure(&id).await?;
+    let (permit, plan, view) = admin.plan_erasure(&id).await?;
     if request.confirmation != view.confirmation {
         return Err(AdminError::conflict(OUT_OF_DATE));
     }
@@ -93,7 +94,10 @@ pub(super) async fn erase(
     let event = event.detail(format!("{spaces}, {}", bytes.size()));
     let caller = Arc::clone(&admin);
     let erased = admin.audited(event, async move {
-        let erased = caller.service()?.erase(&plan, &caller.operator.name).await;
+        let erased = caller
+            .service()?
+            .erase(permit, &plan, &caller.operator.name)
+            .await;
         if !erased.map_err(AdminError::unavailable)? {
             return Err(AdminError::conflict(OUT_OF_DATE));
         }
@@ -108,15 +112,18 @@ pub(super) async fn erase(
 }
 
 impl Admin {
-    async fn plan_erasure(&self, text: &str) -> Result<(ErasurePlan, ErasureView), AdminError> {
+    async fn plan_erasure(
+        &self,
+        text: &str,
+    ) -> Result<(DeletionPermit, ErasurePlan, ErasureView), AdminError> {
         let service = self.service()?;
         let id = self.resolve(text).await?;
-        if self.store.is_restoring().await? {
+        let Some(permit) = may_delete(&self.store, Deletion::Erasure).await? else {
             return Err(AdminError::unavailable(
                 "a restore is running, so the other subscribers of a space are not known yet: try \
                  again when it has finished",
             ));
-        }
+        };
 
         let mut plan = self.store.plan_erasure(&[id]).await?;
         self.ensure_not_deferred(&plan).await?;
@@ -150,7 +157,7 @@ impl Admin {
             view.addresses.extend(service.addresses_of(id).await?);
         }
         view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
-        Ok((plan, view))
+        Ok((permit, plan, view))
     }
 
     /// Fails if a restore has deferred anything that `plan` names, because the plan may then be

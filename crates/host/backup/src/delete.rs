@@ -8,7 +8,7 @@
 //! lost.
 
 use minca_record::content_id::ContentId;
-use store::{Lease, PendingDeletion, SegmentKey, Store, StoreError};
+use store::{DeletionPermit, Lease, PendingDeletion, SegmentKey, Store, StoreError};
 
 use crate::error::{BackupError, BucketError};
 use crate::files::delete_recorded_files;
@@ -30,6 +30,7 @@ const MAX_LISTINGS: usize = 3;
 ///
 /// Returns false if the space was already deleted or is hosted again.
 pub async fn delete_space(
+    _permit: DeletionPermit,
     store: &Store,
     bucket: &HostBucket,
     lease: &Lease,

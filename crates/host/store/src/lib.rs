@@ -10,12 +10,13 @@
 //! | `model` | the data types of the API |
 //! | `sql` | [`Store`] and its operations by subject, shared by both databases |
 //! | `postgres`, `sqlite` | connections, locks, leases, group commit and bulk reads |
-//! | `control`, `quota`, `retention_clock` | services built on the operations |
+//! | `control`, `deletion_permit`, `quota`, `retention_clock` | services built on the operations |
 //!
 //! See `docs/design/store.md` for the schema and for how to add a table or an operation.
 
 mod codec;
 mod control;
+mod deletion_permit;
 mod error;
 mod metrics;
 mod middleware;
@@ -30,6 +31,7 @@ mod sqlite;
 mod version_codec;
 
 pub use control::{Control, ControlError};
+pub use deletion_permit::{Deletion, DeletionPermit, are_references_known, may_delete};
 pub use error::{BatchError, StoreError, StoreFuture, StoreResult};
 pub use metrics::{PoolMetrics, StoreMetrics};
 pub use middleware::{ConcurrencyLimit, Middleware, Next, Operation, OperationKind};
@@ -37,9 +39,7 @@ pub use model::*;
 pub use postgres::PostgresReader;
 pub use quota::{limits_report, quota_usage, remaining_quota};
 pub use reader::SpaceReader;
-pub use retention_clock::{
-    ClockProblem, ClockStatus, RetentionClock, are_references_known, check_clock,
-};
+pub use retention_clock::{ClockProblem, ClockStatus, RetentionClock, check_clock};
 pub use sql::Store;
 pub use sql::operations::hosting::recipients::RecipientClaim;
 pub use sqlite::{

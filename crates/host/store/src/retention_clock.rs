@@ -17,12 +17,6 @@ use crate::codec::to_integer;
 use crate::error::StoreResult;
 use crate::model::ClockState;
 
-/// The longest time for which a backlog of unprocessed passes delays the deletion of spaces, in
-/// seconds. Passes are processed in order, so the passes that began the backlog are expected to be
-/// done after this time. Without the limit, one account that keeps writing passes could block all
-/// deletions.
-const MAX_BACKLOG_SECONDS: u64 = 60 * 60;
-
 /// The retention clock is reported as a problem once it is this many seconds behind the system
 /// clock. A smaller difference is treated as ordinary downtime.
 const REPORTED_LAG: u64 = 3_600;
@@ -80,6 +74,11 @@ impl ClockStatus {
     /// How long deletions are delayed, in seconds.
     pub fn lag(&self) -> u64 {
         self.latest().saturating_sub(self.trusted())
+    }
+
+    /// The difference between the clocks of the host and the database, in seconds.
+    pub(crate) fn skew(&self) -> u64 {
+        self.skew
     }
 
     /// The problem to report to the operator, if any.
@@ -202,17 +201,6 @@ impl RetentionClock {
         self.high_water.store(high_water, Ordering::Relaxed);
         Ok(status)
     }
-}
-
-/// Whether the references to spaces are known well enough to delete unreferenced spaces. Two
-/// conditions must hold. Neither a restore nor its backstop may be pending. Also, either no pass
-/// waits to be processed, or passes have been waiting without a break for at least an hour. `now`
-/// is the retention clock's reading.
-pub async fn are_references_known(store: &Store, now: u64) -> StoreResult<bool> {
-    let is_restored = store.is_restore_complete().await? && !store.is_backstop_pending().await?;
-    let has_backlog = is_restored && !store.are_references_current().await?;
-    let since = store.track_pass_backlog(has_backlog.then_some(now)).await?;
-    Ok(is_restored && since.is_none_or(|since| now.saturating_sub(since) >= MAX_BACKLOG_SECONDS))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use minca_record::content_id::ContentId;
 use minca_record::files::FileRef;
-use store::{DroppedFile, Lease, Store};
+use store::{DeletionPermit, DroppedFile, Lease, Store};
 
 use super::FileLocation;
 use crate::error::BackupError;
@@ -19,6 +19,7 @@ const DELETE_BATCH_SIZE: usize = 500;
 /// # Errors
 /// The store or the bucket failed, or the lease has expired.
 pub async fn delete_dropped_files(
+    permit: DeletionPermit,
     store: &Store,
     bucket: &HostBucket,
     lease: &Lease,
@@ -26,7 +27,7 @@ pub async fn delete_dropped_files(
     cutoff: u64,
 ) -> Result<bool, BackupError> {
     let dropped = store
-        .begin_deleting_files(lease, space, cutoff, DELETE_BATCH_SIZE)
+        .begin_deleting_files(permit, lease, space, cutoff, DELETE_BATCH_SIZE)
         .await?;
     if dropped.is_empty() {
         return Ok(false);

@@ -17,7 +17,7 @@ use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::throttle::{ThrottleConfig, ThrottledStore};
 use serde_json::Value;
-use store::{NewSpace, RecordKey, Store, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, NewSpace, RecordKey, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 
 struct Setup {
@@ -206,7 +206,12 @@ impl Setup {
         let change = SubscriptionChange::new(&row, store.subscription_revision(id).await.unwrap());
         store.write_subscription(&change).await.unwrap();
         if deletes {
-            assert!(store.delete_subscription(id, revision, 0).await.unwrap());
+            assert!(
+                store
+                    .delete_subscription(DeletionPermit::FOR_TESTS, id, revision, 0)
+                    .await
+                    .unwrap()
+            );
         }
     }
 

@@ -19,7 +19,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use serde_json::json;
 use store::postgres::{PostgresOptions, migrate};
-use store::{LeaderLease, RecipientRow, Store, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, LeaderLease, RecipientRow, Store, SubscriptionChange, WriteOutcome};
 use tempfile::TempDir;
 use testkit::raw_client::{HttpResponse, http};
 use testkit::smtp_server::{ReceivedMail, Security, SmtpServer};
@@ -293,7 +293,7 @@ async fn each_stage_is_mailed_once_and_the_address_outlives_the_subscription() {
         .revision;
     assert!(
         node.store
-            .delete_subscription(&id, revision, now())
+            .delete_subscription(DeletionPermit::FOR_TESTS, &id, revision, now())
             .await
             .unwrap()
     );

@@ -99,6 +99,24 @@ async fn a_sweep_lists_no_more_beside_large_ledgers() {
 }
 
 #[tokio::test]
+async fn nothing_is_checked_or_swept_while_references_are_unknown() {
+    let fixture = Fixture::new().await;
+    let store = &fixture.store;
+    let id = SubscriptionId::Space(ContentId::of(b"due"));
+    let lapsed = Subscription::new(id, 1);
+    let change = SubscriptionChange::new(&lapsed, None);
+    store.write_subscription(&change).await.unwrap();
+
+    for (backstop, is_swept) in [(Some(""), false), (None, true)] {
+        let set = store.set_host_property(store::BACKSTOP_PROGRESS, backstop);
+        set.await.unwrap();
+        let report = Sweep::new(&fixture.service).run().await.unwrap();
+        let is_deleted = store.subscription(&id).await.unwrap().is_none();
+        assert_eq!((report.ran, is_deleted), (is_swept, is_swept));
+    }
+}
+
+#[tokio::test]
 async fn a_restore_requires_a_new_check() {
     let fixture = Fixture::new().await;
     assert!(fixture.sweep_deletes("first").await);

@@ -18,7 +18,8 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions};
 use store::{
-    Milestone, RecipientLimits, RecipientRow, RecordKey, Store, SubscriptionChange, WriteOutcome,
+    DeletionPermit, Milestone, RecipientLimits, RecipientRow, RecordKey, Store, SubscriptionChange,
+    WriteOutcome,
 };
 use tempfile::TempDir;
 use testkit::eventually;
@@ -122,7 +123,7 @@ impl Fixture {
             .unwrap();
         assert!(
             self.store
-                .delete_subscription(&id(0), revision, 0)
+                .delete_subscription(DeletionPermit::FOR_TESTS, &id(0), revision, 0)
                 .await
                 .unwrap()
         );

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{Policy, SharedPolicy};
-use store::{OperationKind, RetentionClock, Store, StoreError, are_references_known};
+use store::{
+    Deletion, DeletionPermit, OperationKind, RetentionClock, Store, StoreError, may_delete,
+};
 
 use crate::database::StoreMonitor;
 
@@ -62,13 +64,14 @@ impl HostingContext {
         self.policy.get().deletion_date(self.now())
     }
 
-    /// Returns the time with which to compare retention deadlines, in Unix seconds. Returns `None`
-    /// while the references to spaces may be incomplete, in which case nothing may expire.
-    pub(super) async fn expiry_cutoff(&self) -> Result<Option<u64>, StoreError> {
-        let now = self.retention.read().await?.trusted();
-        let are_known = self.read(are_references_known(&self.store, now)).await?;
-        let may_be_hidden = self.read(self.store.may_deferrals_hide_references());
-        Ok((are_known && !may_be_hidden.await?).then_some(now))
+    /// Returns a permit to delete expired data, and the time with which to compare retention
+    /// deadlines, in Unix seconds. Returns `None` while nothing may expire.
+    pub(super) async fn expiry_permit(&self) -> Result<Option<(DeletionPermit, u64)>, StoreError> {
+        let clock = self.retention.read().await?;
+        let permit = self
+            .read(may_delete(&self.store, Deletion::Expiry(clock)))
+            .await?;
+        Ok(permit.map(|permit| (permit, clock.trusted())))
     }
 
     /// Awaits `operation` and reports its result to the outage monitor. The hosting store has no

@@ -7,21 +7,21 @@ use store::{Lease, StoreError};
 use super::context::HostingContext;
 
 /// Marks at most `limit` of a shard's orphaned spaces for deletion, if their retention period is
-/// over. Returns how many were marked, or `None` while the references to spaces may be incomplete.
+/// over. Returns how many were marked, or `None` while nothing may expire.
 pub(crate) async fn expire_orphans(
     hosting: &HostingContext,
     lease: &Lease,
     limit: usize,
 ) -> Result<Option<usize>, StoreError> {
     let store = hosting.store();
-    let Some(now) = hosting.expiry_cutoff().await? else {
+    let Some((permit, now)) = hosting.expiry_permit().await? else {
         return Ok(None);
     };
     let orphans = store.orphaned_spaces(lease.shard, now, limit);
     let orphans = hosting.read(orphans).await?;
     let mut count = 0;
     for space in &orphans {
-        let marking = store.begin_deleting_orphan(lease, space, now);
+        let marking = store.begin_deleting_orphan(permit, lease, space, now);
         // A failure must not block the other spaces. The next scan retries it.
         let is_marked = hosting.write(marking).await;
         count += usize::from(is_marked.unwrap_or(false));
@@ -36,7 +36,7 @@ pub(crate) async fn expire_waiting(
     lease: &Lease,
     limit: usize,
 ) -> Result<usize, StoreError> {
-    let Some(now) = hosting.expiry_cutoff().await? else {
+    let Some((permit, now)) = hosting.expiry_permit().await? else {
         return Ok(0);
     };
     let before = now.saturating_sub(hosting.policy().deletion_date(now) - now);
@@ -44,7 +44,7 @@ pub(crate) async fn expire_waiting(
     let spaces = store.spaces_waiting_since(lease.shard, before, limit);
     let mut count = 0;
     for space in &hosting.read(spaces).await? {
-        let deleted = hosting.write(store.expire_waiting(lease, space, before));
+        let deleted = hosting.write(store.expire_waiting(permit, lease, space, before));
         count += usize::from(deleted.await.is_ok());
     }
     Ok(count)
@@ -52,13 +52,13 @@ pub(crate) async fn expire_waiting(
 
 /// Returns at most `limit` spaces of a shard that are now hosted only for their `sys.*`
 /// collections, and still have application records whose retention period is over. Returns
-/// `None` while the references to spaces may be incomplete.
+/// `None` while nothing may expire.
 pub(crate) async fn spaces_to_strip(
     hosting: &HostingContext,
     lease: &Lease,
     limit: usize,
 ) -> Result<Option<Vec<ContentId>>, StoreError> {
-    let Some(now) = hosting.expiry_cutoff().await? else {
+    let Some((_, now)) = hosting.expiry_permit().await? else {
         return Ok(None);
     };
     let store = hosting.store();
@@ -67,17 +67,18 @@ pub(crate) async fn spaces_to_strip(
 }
 
 /// Removes one batch of the records outside `sys.*` from a space that is now hosted only as a carry
-/// space. Returns whether nothing is left to remove, or `None` while the references to spaces may
-/// be incomplete.
+/// space. Returns whether nothing is left to remove, or `None` while nothing may expire.
 pub(crate) async fn strip(
     hosting: &HostingContext,
     lease: &Lease,
     space: &ContentId,
 ) -> Result<Option<bool>, StoreError> {
-    let Some(now) = hosting.expiry_cutoff().await? else {
+    let Some((permit, now)) = hosting.expiry_permit().await? else {
         return Ok(None);
     };
     let store = hosting.store();
-    let is_finished = hosting.write(store.strip(lease, space, now)).await?;
+    let is_finished = hosting
+        .write(store.strip(permit, lease, space, now))
+        .await?;
     Ok(Some(is_finished))
 }

@@ -7,7 +7,9 @@ use backup::{HostBucket, delete_dropped_files, delete_space};
 use clock::unix_seconds;
 use jobs::{Error, Job, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
-use store::{Lease, RetentionClock, Shard, Store, StoreError};
+use store::{
+    Deletion, DeletionPermit, Lease, RetentionClock, Shard, Store, StoreError, may_delete,
+};
 
 use super::metadata::MetadataRepair;
 use super::pause::Pause;
@@ -82,17 +84,14 @@ impl GarbageCollector {
         Ok(now.saturating_sub(self.compact_after.as_secs()))
     }
 
-    /// Returns whether deletions in the shard must wait because one of its spaces needs a restore
-    /// (08 §15). They must wait because a version that is not yet restored may reference a file
-    /// that looks unreferenced now. If the result is true, this method has also scheduled later
-    /// scans for spaces and files to delete.
-    async fn defer_for_restore(&self, shard: Shard) -> Result<bool, StoreError> {
-        let is_restoring = !self.store.spaces_to_restore(shard, 1).await?.is_empty();
-        if is_restoring {
+    /// Returns a permit to delete in the shard, or schedules later scans if deletions must wait.
+    async fn permit_or_defer(&self, shard: Shard) -> Result<Option<DeletionPermit>, StoreError> {
+        let permit = may_delete(&self.store, Deletion::Garbage(shard)).await?;
+        if permit.is_none() {
             self.spaces.scan_after(shard, BLOCKED_INTERVAL);
             self.files.scan_after(shard, BLOCKED_INTERVAL);
         }
-        Ok(is_restoring)
+        Ok(permit)
     }
 }
 
@@ -115,7 +114,7 @@ impl SpaceJob for SpaceDeletion {
     }
 
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
-        if self.0.defer_for_restore(lease.shard).await? {
+        if self.0.permit_or_defer(lease.shard).await?.is_none() {
             Ok(Vec::new())
         } else {
             self.0.store.spaces_to_delete(lease.shard, limit).await
@@ -129,11 +128,14 @@ impl SpaceJob for SpaceDeletion {
             .disconnect(space, DisconnectCause::HostingState(None))
             .await;
         let _lock = gc.locks.lock(space).await;
-        let Some(_permit) = gc.pause.try_permit().await? else {
+        let Some(_unpaused) = gc.pause.try_permit().await? else {
             return Ok(Next::Continue);
         };
+        let Some(permit) = gc.permit_or_defer(lease.shard).await? else {
+            return Ok(Next::Done);
+        };
         let _repair = gc.repairs.guard(lease, space);
-        let deletion = delete_space(&gc.store, &gc.bucket, lease, &space, unix_seconds());
+        let deletion = delete_space(permit, &gc.store, &gc.bucket, lease, &space, unix_seconds());
         // An operator's `bucket pause` cancels the deletion rather than waiting for it to finish.
         // Deleting a large space takes too long to wait for, and a deletion can resume from any
         // point.
@@ -169,7 +171,7 @@ impl SpaceJob for FileDeletion {
     async fn find(&self, lease: &Lease, limit: usize) -> ScanResult {
         let gc = &self.0;
         let shard = lease.shard;
-        if gc.defer_for_restore(shard).await? {
+        if gc.permit_or_defer(shard).await?.is_none() {
             return Ok(Vec::new());
         }
         let cutoff = gc.file_cutoff().await?;
@@ -183,9 +185,13 @@ impl SpaceJob for FileDeletion {
         let mut are_counts_checked = false;
         loop {
             let _lock = gc.locks.lock(space).await;
-            let Some(_permit) = gc.pause.try_permit().await? else {
+            let Some(_unpaused) = gc.pause.try_permit().await? else {
                 return Ok(Next::Continue);
             };
+            let Some(permit) = gc.permit_or_defer(lease.shard).await? else {
+                return Ok(Next::Done);
+            };
+
             // If the reference counts are wrong, a file that looks unreferenced may be in use.
             // Delete nothing, and have the space repaired. The check reads all of the space's
             // files, so it is not repeated for each batch.
@@ -196,7 +202,8 @@ impl SpaceJob for FileDeletion {
             are_counts_checked = true;
 
             let cutoff = gc.file_cutoff().await?;
-            let has_more = delete_dropped_files(&gc.store, &gc.bucket, lease, &space, cutoff).await;
+            let has_more =
+                delete_dropped_files(permit, &gc.store, &gc.bucket, lease, &space, cutoff).await;
             // A new version may have referenced one of the files while it was being deleted. The
             // host must then fetch that file again, so make the open space reload its list of files
             // to fetch.

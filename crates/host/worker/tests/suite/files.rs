@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::repair::world::run_sql;
 use crate::support::file_source::{FileSource, file_contents, named_file, version_with_files};
 use crate::support::{TestWorker, files, objects};
 use minca_record::constitution::Constitution;
@@ -124,6 +125,21 @@ impl Fixture {
             bytes.div_ceil(CHUNK_SIZE as usize)
         };
         parts.map(chunks_in_part).sum()
+    }
+
+    /// Restarts the worker, which then looks for dropped files, and waits for their deletion.
+    async fn collect_garbage(self) -> Fixture {
+        let (_, store, folder) = self.host.stop().await;
+        store.close().await;
+        let host = TestWorker::restart(folder, config(), "db").await;
+        eventually!(host.metrics.jobs.runs("delete_files", "ok") > 0);
+        Fixture { host, ..self }
+    }
+
+    fn is_in_bucket(&self, contents: &[u8]) -> bool {
+        let (objects, _) = self.in_bucket();
+        let has_contents = |path| std::fs::read(path).is_ok_and(|bytes| bytes == contents);
+        objects.iter().any(has_contents)
     }
 
     /// The bucket's file objects, and the number of objects of unfinished uploads.
@@ -549,6 +565,40 @@ async fn dropped_files_are_deleted_in_the_background() {
     assert_eq!(fixture.in_bucket().0.len(), 2);
     fixture.write(&Draft::after(&first, Some("two"))).await;
     eventually!(fixture.in_bucket().0.is_empty());
+}
+
+#[tokio::test]
+async fn a_dropped_file_is_kept_until_its_delay_has_passed() {
+    let contents = [file_contents(1_000, 1), file_contents(1_000, 2)];
+    let [old, recent] = [&contents[0], &contents[1]].map(|file| named_file(file));
+    let mut fixture = Fixture::start(config(), &contents).await;
+    let first = fixture.reference("a", &[old]).await;
+    let second = fixture.reference("b", &[recent]).await;
+    fixture.wait_until_stored(&[old, recent]).await;
+    fixture.write(&Draft::after(&first, Some("two"))).await;
+    let backdate = "UPDATE files SET since = 1 WHERE ref_count = 0;
+        UPDATE spaces SET files_to_delete_since = 1";
+    run_sql(fixture.host.folder.path(), backdate).await;
+    fixture.write(&Draft::after(&second, Some("two"))).await;
+
+    let fixture = fixture.collect_garbage().await;
+    assert!(!fixture.is_in_bucket(&contents[0]));
+    assert!(fixture.is_in_bucket(&contents[1]));
+}
+
+#[tokio::test]
+async fn a_file_in_use_is_kept_although_its_reference_count_is_zero() {
+    let contents = [file_contents(1_000, 1)];
+    let file = named_file(&contents[0]);
+    let mut fixture = Fixture::start(config(), &contents).await;
+    fixture.reference("a", &[file]).await;
+    fixture.wait_until_stored(&[file]).await;
+    let damage = "UPDATE files SET ref_count = 0, stage = 3, since = 1;
+        UPDATE spaces SET files_to_delete_since = 1";
+    run_sql(fixture.host.folder.path(), damage).await;
+
+    let fixture = fixture.collect_garbage().await;
+    assert!(fixture.is_in_bucket(&contents[0]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -217,7 +217,7 @@ async fn a_space_that_panics_closes_its_own_peers_and_no_others() {
 }
 
 #[tokio::test]
-async fn a_commit_that_panics_is_retried() {
+async fn a_commit_that_panics_is_acknowledged_only_once_a_retry_has_stored_it() {
     let (mut host, space, mut signer) = start(config()).await;
     host.front.join(1, space.id(), key(1).did()).await;
     host.store
@@ -227,6 +227,8 @@ async fn a_commit_that_panics_is_retried() {
     let version = note(&mut signer, "a");
     host.front.push(1, &version).await;
     assert_eq!(host.front.next_stored(1).await, [version_id(&version)]);
+    let stored = host.store.version_ids(&space.id(), None, 9).await.unwrap();
+    assert_eq!(stored, [version_id(&version)]);
 }
 
 #[tokio::test]

@@ -17,7 +17,8 @@ use minca_record::hex;
 use minca_record::version::join;
 use rows::{Batch, RecordRow, VersionRow};
 use store::{
-    AcquireOutcome, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow, SpaceBatch, Store,
+    AcquireOutcome, DeletionPermit, Holder, Lease, NewSpace, SegmentReplacement, SegmentRow,
+    SpaceBatch, Store,
 };
 
 use testkit::flaky_bucket::{FlakyBucket, RequestCounts};
@@ -210,7 +211,9 @@ pub(crate) async fn space_deletion_requests() -> u64 {
     assert!(store.begin_deleting(lease, space).await.unwrap());
 
     let before = server.requests();
-    delete_space(store, &bucket, lease, space, 1).await.unwrap();
+    delete_space(DeletionPermit::FOR_TESTS, store, &bucket, lease, space, 1)
+        .await
+        .unwrap();
     let requests = server.requests() - before;
     assert!(std::fs::read_dir(&folder).map_or(0, Iterator::count) == 0);
     requests

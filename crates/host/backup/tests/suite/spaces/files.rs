@@ -8,7 +8,7 @@ use bucket::BucketError;
 use bytes::Bytes;
 use minca_record::files::{ChunkList, FileRef};
 use rows::{Batch, RecordRow, VersionFiles};
-use store::{SpaceBatch, StoredFile};
+use store::{DeletionPermit, SpaceBatch, StoredFile};
 
 use super::faults::FaultTiming;
 use super::fixture::{Backend, Host, version};
@@ -158,8 +158,14 @@ async fn interrupted_file_gc_resumes(backend: Backend) {
             let lease = host.lease;
             let space = host.space;
             let delete = async || {
-                let deleted =
-                    delete_dropped_files(&host.store, &host.bucket, &lease, &space, u64::MAX);
+                let deleted = delete_dropped_files(
+                    DeletionPermit::FOR_TESTS,
+                    &host.store,
+                    &host.bucket,
+                    &lease,
+                    &space,
+                    u64::MAX,
+                );
                 deleted.await
             };
             host.faults.fail_at(step, timing);
@@ -169,7 +175,7 @@ async fn interrupted_file_gc_resumes(backend: Backend) {
             let context = format!("step {step}, {timing:?}");
             let remaining = host
                 .store
-                .begin_deleting_files(&lease, &space, u64::MAX, 9)
+                .begin_deleting_files(DeletionPermit::FOR_TESTS, &lease, &space, u64::MAX, 9)
                 .await;
             assert_eq!(remaining.unwrap(), [], "{context}");
             let listed = host.bucket.list_files(&space).await.unwrap();
@@ -280,9 +286,16 @@ async fn file_faults_are_detected_and_repaired(backend: Backend) {
     };
     assert!(repair.apply(&report).await.unwrap().is_attempted);
     repair.drop_orphans(&report.orphaned_files).await.unwrap();
-    while delete_dropped_files(&host.store, &host.bucket, lease, space, u64::MAX)
-        .await
-        .unwrap()
+    while delete_dropped_files(
+        DeletionPermit::FOR_TESTS,
+        &host.store,
+        &host.bucket,
+        lease,
+        space,
+        u64::MAX,
+    )
+    .await
+    .unwrap()
     {}
     let report = scrub().await;
     assert_eq!((report.files, report.inconsistencies.len()), (5, 2));

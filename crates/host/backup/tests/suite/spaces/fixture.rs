@@ -20,8 +20,8 @@ use rows::{Batch, RecordRow, VersionRow};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions};
 use store::{
-    AcquireOutcome, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow, SpaceBatch,
-    Store, StoreError,
+    AcquireOutcome, DeletionPermit, Holder, HostedSpace, Lease, NewSpace, SegmentKey, SegmentRow,
+    SpaceBatch, Store, StoreError,
 };
 
 use super::faults::{FaultInjector, FaultMiddleware, FaultyBackend};
@@ -213,7 +213,15 @@ impl Host {
     }
 
     pub(crate) async fn delete(&self) -> Result<bool, BackupError> {
-        delete_space(&self.store, &self.bucket, &self.lease, &self.space, NOW).await
+        delete_space(
+            DeletionPermit::FOR_TESTS,
+            &self.store,
+            &self.bucket,
+            &self.lease,
+            &self.space,
+            NOW,
+        )
+        .await
     }
 
     pub(crate) async fn execute(&self, statement: &str) {

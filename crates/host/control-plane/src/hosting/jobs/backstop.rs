@@ -129,11 +129,6 @@ impl SubscriptionService {
         }
 
         store.set_host_property(BACKSTOP_PROGRESS, None).await?;
-        if !store.is_restoring().await? {
-            // A leader of 0.4.0 has ended the restore, so request the reviews that have waited
-            // since.
-            store.finish_restoring().await?;
-        }
         tracing::info!(
             merged,
             "compared all administrative records with their backups after the restore"

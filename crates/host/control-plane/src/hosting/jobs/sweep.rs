@@ -10,14 +10,14 @@ use backup::{DeletionKind, HostBucket, StrayScope, are_names_checked, check_name
 use futures::StreamExt;
 use jobs::Error;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::lifecycle::MAX_CLOCK_SKEW_SECONDS;
 use minca_hosting::policy::SharedPolicy;
 use minca_hosting::retention::{Cause, Clocks, Notice};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{State, Subscription, SubscriptionId};
 use serde::{Deserialize, Serialize};
 use store::{
-    Control, Store, StoreError, SubscriptionChange, Topic, WriteOutcome, are_references_known,
+    Control, Deletion, DeletionPermit, Store, StoreError, SubscriptionChange, Topic, WriteOutcome,
+    check_clock, may_delete,
 };
 use utoipa::ToSchema;
 
@@ -93,21 +93,14 @@ impl Sweep<'_> {
 
         let store = self.store;
         let clocks = self.time.read_clocks().await?;
-        let skew = (self.clock)().abs_diff(store.database_clock().await?);
+        let deletion = Deletion::Sweep(check_clock(store, (self.clock)()).await?);
+        let Some(permit) = may_delete(store, deletion).await? else {
+            return Ok(SweepReport::default());
+        };
         let mut report = SweepReport {
-            ran: are_references_known(store, clocks.trusted).await?
-                && skew <= MAX_CLOCK_SKEW_SECONDS
-                && !store.is_restoring().await?
-                && store
-                    .cluster_snapshot()
-                    .await?
-                    .differing_settings()
-                    .is_empty(),
+            ran: true,
             ..SweepReport::default()
         };
-        if !report.ran {
-            return Ok(report);
-        }
 
         let mut has_unclaimed = store.has_unclaimed_spaces().await?;
         let scope = if has_unclaimed {
@@ -134,12 +127,14 @@ impl Sweep<'_> {
         }
         while has_unclaimed {
             let delete_at = self.time.delete_at().await?;
-            let released = store.orphan_unclaimed_spaces(delete_at, PAGE_SIZE).await?;
+            let released = store
+                .orphan_unclaimed_spaces(permit, delete_at, PAGE_SIZE)
+                .await?;
             report.released_spaces += released;
             has_unclaimed = released == PAGE_SIZE as u64;
         }
 
-        let result = self.sweep_due(clocks.passed(), &mut report).await;
+        let result = self.sweep_due(permit, clocks.passed(), &mut report).await;
         if report.deleted_subscriptions + report.detached_subscriptions + report.released_spaces > 0
         {
             self.control.notify().await;
@@ -197,7 +192,12 @@ impl Sweep<'_> {
         Ok(true)
     }
 
-    async fn sweep_due(&self, now: u64, report: &mut SweepReport) -> Result<(), Error> {
+    async fn sweep_due(
+        &self,
+        permit: DeletionPermit,
+        now: u64,
+        report: &mut SweepReport,
+    ) -> Result<(), Error> {
         let mut page = self
             .store
             .subscriptions_to_sweep(now, None, PAGE_SIZE)
@@ -211,7 +211,7 @@ impl Sweep<'_> {
         let mut result = Ok(());
         while !page.is_empty() {
             for (_, id) in &page {
-                match Box::pin(self.sweep_one(id, &pending, report)).await {
+                match Box::pin(self.sweep_one(permit, id, &pending, report)).await {
                     Err(error) if is_fatal(&error) => return Err(error),
                     swept => result = result.and(swept),
                 }
@@ -228,6 +228,7 @@ impl Sweep<'_> {
     /// spaces. A subscription that changes concurrently is left to the next sweep.
     async fn sweep_one(
         &self,
+        permit: DeletionPermit,
         id: &SubscriptionId,
         pending: &PendingPayments,
         report: &mut SweepReport,
@@ -290,7 +291,8 @@ impl Sweep<'_> {
         let is_expired = reviewed.expires_at.is_some_and(|at| at <= clocks.passed());
 
         if is_expired || is_idle || (has_ended && is_lapsed) {
-            report.deleted_subscriptions += u64::from(self.delete(subscription, clocks).await?);
+            report.deleted_subscriptions +=
+                u64::from(self.delete(permit, subscription, clocks).await?);
         } else if has_ended {
             self.payments.cancel_all_renewals(subscription).await?;
             let replaces = Some(subscription.revision);
@@ -326,12 +328,17 @@ impl Sweep<'_> {
 
     /// Cancels a subscription's monthly payments and deletes the subscription. Returns `false`,
     /// without deleting it, if the subscription has changed since it was read.
-    async fn delete(&self, subscription: &Subscription, clocks: Clocks) -> Result<bool, Error> {
+    async fn delete(
+        &self,
+        permit: DeletionPermit,
+        subscription: &Subscription,
+        clocks: Clocks,
+    ) -> Result<bool, Error> {
         let Subscription { id, revision, .. } = subscription;
         self.payments.cancel_all_renewals(subscription).await?;
         let deleted = self
             .store
-            .delete_subscription(id, *revision, clocks.passed());
+            .delete_subscription(permit, id, *revision, clocks.passed());
         let is_deleted = deleted.await?;
         self.bucket
             .deletions()

@@ -5,7 +5,7 @@ use jobs::Error;
 use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Hash;
-use store::{ErasurePlan, StoreError};
+use store::{DeletionPermit, ErasurePlan, StoreError};
 
 use super::{PAGE_SIZE, SubscriptionService};
 
@@ -61,7 +61,12 @@ impl SubscriptionService {
     ///
     /// # Errors
     /// The payment provider, the bucket or the database failed. Repeating the call is safe.
-    pub async fn erase(&self, plan: &ErasurePlan, by: &str) -> Result<bool, Error> {
+    pub async fn erase(
+        &self,
+        permit: DeletionPermit,
+        plan: &ErasurePlan,
+        by: &str,
+    ) -> Result<bool, Error> {
         for subscription in &plan.subscriptions {
             if !subscription.lifecycle.renewals.is_empty() && self.provider().is_none() {
                 return Err(
@@ -82,7 +87,7 @@ impl SubscriptionService {
         }
         let Some(key) = self
             .store
-            .erase_subscriptions(plan, by, (self.clock)())
+            .erase_subscriptions(permit, plan, by, (self.clock)())
             .await?
         else {
             return Ok(false);

@@ -18,7 +18,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use store::{
-    BackupState, Middleware, Milestone, Next, Operation, StoreError, StoreResult, SuspensionTarget,
+    BackupState, DeletionPermit, Middleware, Milestone, Next, Operation, StoreError, StoreResult,
+    SuspensionTarget,
 };
 
 use super::model::setting;
@@ -157,7 +158,9 @@ impl History {
             10 if !account.is_suspended => {
                 let store = world.store();
                 let plan = store.plan_erasure(&[account.user.id()]).await.unwrap();
-                let erased = store.erase_subscriptions(&plan, "operator", now()).await;
+                let erased = store
+                    .erase_subscriptions(DeletionPermit::FOR_TESTS, &plan, "operator", now())
+                    .await;
                 assert!(erased.unwrap().is_some());
                 account.is_erased = true;
                 "erasure"
@@ -481,7 +484,7 @@ async fn a_lost_usage_entry_stops_no_service_and_the_sweep_waits_for_the_backsto
 
 #[tokio::test]
 #[ignore = "slow: ./test core"]
-async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
+async fn the_backstop_lists_ledgers_one_by_one() {
     let mut world = World::start(priced()).await;
     let user = sign_up(&mut world, 1).await;
     world.run_jobs().await;
@@ -490,13 +493,8 @@ async fn the_backstop_lists_ledgers_one_by_one_and_outlasts_the_flag() {
     let recovery = world.recover(OfChangedSubscriptions, Fault::None);
     recovery.await.unwrap();
 
-    // A leader of 0.4.0 does this without a backstop.
-    world.store().finish_restoring().await.unwrap();
-    assert!(world.store().is_restoring().await.unwrap());
-
     world.objects.take_listings();
     while world.service.backstop_page().await.unwrap() {}
-    assert!(!world.store().is_restoring().await.unwrap());
     let listings = world.objects.take_listings();
     let is_listed = |suffix: &str| listings.iter().any(|prefix| prefix.ends_with(suffix));
     let id = user.id().to_string();

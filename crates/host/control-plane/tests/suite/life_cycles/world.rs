@@ -33,8 +33,8 @@ use object_store::{ObjectStore, ObjectStoreExt};
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use store::{
-    BackedUpSpace, ChangedPass, Holder, Lease, Middleware, Milestone, NewSpace, PassTarget, Shard,
-    Store, are_references_known, check_clock,
+    BackedUpSpace, ChangedPass, Deletion, Holder, Lease, Middleware, Milestone, NewSpace,
+    PassTarget, Shard, Store, check_clock, may_delete,
 };
 use tempfile::TempDir;
 use testkit::flaky_bucket::FlakyBucket;
@@ -483,15 +483,16 @@ impl World {
 
     async fn delete_orphans(&mut self) {
         let Database { store, lease, .. } = &self.database;
-        let trusted = check_clock(store, host_time()).await.unwrap().trusted();
+        let clock = check_clock(store, host_time()).await.unwrap();
+        let trusted = clock.trusted();
         for space in store
             .orphaned_spaces(lease.shard, trusted, 999)
             .await
             .unwrap()
         {
-            if are_references_known(store, trusted).await.unwrap()
+            if let Some(permit) = may_delete(store, Deletion::Expiry(clock)).await.unwrap()
                 && store
-                    .begin_deleting_orphan(lease, &space, trusted)
+                    .begin_deleting_orphan(permit, lease, &space, trusted)
                     .await
                     .unwrap()
             {

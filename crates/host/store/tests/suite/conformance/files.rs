@@ -8,7 +8,10 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rows::Batch;
-use store::{DroppedFile, FileUpload, Lease, Shard, SpaceBatch, Store, StoreError, StoredFile};
+use store::{
+    DeletionPermit, DroppedFile, FileUpload, Lease, Shard, SpaceBatch, Store, StoreError,
+    StoredFile,
+};
 
 use super::files_model::{file, version_files, with_wrong_size};
 use super::model::{Model, commit, insert_batch, version};
@@ -130,7 +133,7 @@ impl<'store> ModeledSpace<'store> {
         let lease = &self.lease;
         let space = &self.space;
         let started = store
-            .begin_deleting_files(lease, space, u64::MAX, limit)
+            .begin_deleting_files(DeletionPermit::FOR_TESTS, lease, space, u64::MAX, limit)
             .await;
         let mut started = started.unwrap();
         started.sort();
@@ -569,7 +572,13 @@ pub(crate) async fn a_dropped_file_waits_for_its_cutoff(store: &Store) {
     for due in [0, 1] {
         let spaces = store.spaces_with_dropped_files(subject.lease.shard, cutoff, 9);
         assert_eq!(spaces.await.unwrap().len(), due);
-        let files = store.begin_deleting_files(&subject.lease, &subject.space, cutoff, 9);
+        let files = store.begin_deleting_files(
+            DeletionPermit::FOR_TESTS,
+            &subject.lease,
+            &subject.space,
+            cutoff,
+            9,
+        );
         assert_eq!(files.await.unwrap().len(), due);
         // As if the clock had been ahead and was corrected.
         store.clamp_timestamps(1_000).await.unwrap();

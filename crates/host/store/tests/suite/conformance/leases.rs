@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use store::{AcquireOutcome, Holder, Lease, SegmentRow, Shard, SpaceBatch, Store, StoreError};
+use store::{
+    AcquireOutcome, DeletionPermit, Holder, Lease, SegmentRow, Shard, SpaceBatch, Store, StoreError,
+};
 
 use super::files::batch_with_files;
 use super::files_model::file;
@@ -119,7 +121,7 @@ async fn assert_writes_are_fenced(store: &Store, stale: &Lease) {
     ));
     assert!(is_fenced(
         store
-            .begin_deleting_files(stale, &space_id, u64::MAX, 9)
+            .begin_deleting_files(DeletionPermit::FOR_TESTS, stale, &space_id, u64::MAX, 9)
             .await
     ));
     let finished = store.finish_deleting_files(stale, &space_id, &[one]).await;
@@ -139,11 +141,9 @@ pub(crate) async fn writes_under_an_old_term_are_fenced(store: &Store) {
     let new = lease_for_holder(store, space_id, holder(2)).await;
     assert_writes_are_fenced(store, &old).await;
     // The right holder with another term, and the right term with another holder.
-    let wrong_term = Lease {
-        term: new.term + 1,
-        ..new
-    };
-    assert_writes_are_fenced(store, &wrong_term).await;
+    for term in [old.term, new.term + 1] {
+        assert_writes_are_fenced(store, &Lease { term, ..new }).await;
+    }
     let wrong_holder = Lease {
         holder: holder(1),
         ..new

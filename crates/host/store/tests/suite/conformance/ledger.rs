@@ -4,7 +4,9 @@ use futures::future::join_all;
 use minca_hosting::billing::{Entry, Event, LedgerState, Money, Posting, Terms};
 use minca_hosting::policy::{FreeTier, Policy};
 use minca_hosting::subscription::SubscriptionId;
-use store::{BackupFilter, BackupKind, BackupState, Milestone, RecordKey, Store, StoreResult};
+use store::{
+    BackupFilter, BackupKind, BackupState, DeletionPermit, Milestone, RecordKey, Store, StoreResult,
+};
 
 use super::subscriptions::{at_revision, id, write};
 
@@ -91,7 +93,8 @@ pub(crate) async fn a_payment_survives_a_concurrent_sweep(store: &Store) {
     for number in 1..=20 {
         let unpaid = at_revision(number, NOW + 5);
         write(store, &unpaid, None, None).await.unwrap();
-        let sweep = store.delete_subscription(&unpaid.id, unpaid.revision, 0);
+        let sweep =
+            store.delete_subscription(DeletionPermit::FOR_TESTS, &unpaid.id, unpaid.revision, 0);
         let payment = pay(store, number, "a", 100, NOW);
         match number {
             1 => assert!(payment.await.is_ok() && !sweep.await.unwrap()),
@@ -110,7 +113,9 @@ pub(crate) async fn a_debt_and_its_payments_outlive_the_subscription(store: &Sto
     pay(store, 1, "a", 20, NOW).await.unwrap();
     let later = NOW + 100 * DAY;
     let revision = revision(store, 1).await;
-    let deleted = store.delete_subscription(&id(1), revision, 0).await;
+    let deleted = store
+        .delete_subscription(DeletionPermit::FOR_TESTS, &id(1), revision, 0)
+        .await;
     assert!(deleted.unwrap());
     assert_eq!(pay(store, 1, "a", 20, later).await.unwrap(), []);
     assert_eq!(store.subscription(&id(1)).await.unwrap(), None);

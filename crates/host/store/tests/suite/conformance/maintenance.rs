@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use store::{
-    BackupKind, BackupState, LeaderLease, RateLimit, Shard, Store, StoreError, SubscriptionChange,
-    are_references_known,
+    BACKSTOP_PROGRESS, BackupKind, BackupState, Deletion, DeletionPermit, LeaderLease, RateLimit,
+    Shard, Store, StoreError, SubscriptionChange, are_references_known, check_clock, may_delete,
 };
 
 use super::hosting_helpers::{apply_pass, attach_and_lease, changed_pass, pass_version};
@@ -50,7 +50,10 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
                     BackupKind::Revision,
                 )
                 .await,
-            leader.delete_subscription(&id(2), 1, NOW).await.map(drop),
+            leader
+                .delete_subscription(DeletionPermit::FOR_TESTS, &id(2), 1, NOW)
+                .await
+                .map(drop),
             leader
                 .mark_backed_up(
                     &store::RecordKey::subscription(&id(2)),
@@ -74,7 +77,10 @@ pub(crate) async fn every_write_of_a_stale_leader_is_fenced(store: &Store) {
                 .merge_into_ledger(&id(3), &[], BackupState::BackedUp)
                 .await
                 .map(drop),
-            leader.orphan_unclaimed_spaces(NOW, 1).await.map(drop),
+            leader
+                .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, NOW, 1)
+                .await
+                .map(drop),
             leader.track_pass_backlog(Some(NOW)).await.map(drop),
             leader.prune_rate_limits(NOW).await.map(drop),
             leader.prune_payer_usage().await,
@@ -120,6 +126,45 @@ pub(crate) async fn pending_passes_delay_deletions_for_an_hour(store: &Store) {
         assert!(are_known(now + 3_600).await);
         apply_pass(store, &lease, &changed_pass(2, number, number.into()), None).await;
     }
+}
+
+pub(crate) async fn each_deletion_waits_for_what_it_depends_on(store: &Store) {
+    let lease = attach_and_lease(store, 1, 2).await;
+    // Whether the sweep, expiry, an erasure and garbage collection may run.
+    let allowed = async |skew: u64| {
+        let now = store.database_clock().await.unwrap();
+        let clock = check_clock(store, now + skew).await.unwrap();
+        let mut allowed = Vec::new();
+        for deletion in [
+            Deletion::Sweep(clock),
+            Deletion::Expiry(clock),
+            Deletion::Erasure,
+            Deletion::Garbage(lease.shard),
+        ] {
+            allowed.push(may_delete(store, deletion).await.unwrap().is_some());
+        }
+        allowed
+    };
+    assert_eq!(allowed(0).await, [true; 4]);
+    assert_eq!(allowed(3_600).await, [false, false, true, true]);
+
+    store.reset_reviews().await.unwrap();
+    assert_eq!(allowed(0).await, [false, false, false, true]);
+    store.finish_restoring().await.unwrap();
+
+    store
+        .set_host_property(BACKSTOP_PROGRESS, Some(""))
+        .await
+        .unwrap();
+    assert_eq!(allowed(0).await, [false, false, false, true]);
+    store
+        .set_host_property(BACKSTOP_PROGRESS, None)
+        .await
+        .unwrap();
+    assert_eq!(allowed(0).await, [true; 4]);
+
+    store.schedule_restore(&lease, &space(2)).await.unwrap();
+    assert_eq!(allowed(0).await, [false, false, true, false]);
 }
 
 pub(crate) async fn a_rate_limit_is_atomic_refills_and_expires(store: &Store) {

@@ -161,6 +161,7 @@ macro_rules! conformance_tests {
             mailbox::expired_links_make_room_and_unchanged_ones_are_not_rewritten,
             mailbox::the_newest_links_of_a_hosted_carry_space_are_served,
             maintenance::every_write_of_a_stale_leader_is_fenced,
+            maintenance::each_deletion_waits_for_what_it_depends_on,
             maintenance::pending_passes_delay_deletions_for_an_hour,
             maintenance::a_rate_limit_is_atomic_refills_and_expires,
             metadata_backup::every_row_change_requires_a_metadata_backup,

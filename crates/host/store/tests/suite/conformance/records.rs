@@ -2,8 +2,8 @@
 
 use minca_record::content_id::ContentId;
 use store::{
-    BackupKind, BackupState, DecisionContent, RecordKey, RecordKind, RecordRow, RecordState, Store,
-    SuspensionTarget, WalletRecord,
+    BackupKind, BackupState, DecisionContent, DeletionPermit, RecordKey, RecordKind, RecordRow,
+    RecordState, Store, SuspensionTarget, WalletRecord,
 };
 
 use super::hosting_helpers::{account_of, attach};
@@ -88,7 +88,8 @@ pub(crate) async fn decisions_are_applied_to_a_page_of_restored_subscriptions(st
         pay(store, number, "card:1", 500, 1).await.unwrap();
         attach(store, number, number, 0).await;
         let mut backup = store.subscription(&id(number)).await.unwrap().unwrap();
-        let deleted = store.delete_subscription(&backup.id, backup.revision, 0);
+        let deleted =
+            store.delete_subscription(DeletionPermit::FOR_TESTS, &backup.id, backup.revision, 0);
         assert!(deleted.await.unwrap());
         backup.revision += 1;
         backup.lifecycle.is_admitted = number == 2;

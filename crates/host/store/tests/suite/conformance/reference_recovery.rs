@@ -2,8 +2,8 @@
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::{
-    BackedUpSpace, DecisionKey, NewSpace, PassTarget, SpacesToRestore, Store, SubscriptionChange,
-    SuspensionTarget, WriteOutcome,
+    BackedUpSpace, DecisionKey, DeletionPermit, NewSpace, PassTarget, SpacesToRestore, Store,
+    SubscriptionChange, SuspensionTarget, WriteOutcome,
 };
 
 use super::hosting_helpers::{
@@ -69,7 +69,13 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
             .unwrap();
     }
     assert!(!store.are_references_current().await.unwrap());
-    assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 0);
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+            .await
+            .unwrap(),
+        0
+    );
     // The space was within quota before the restore, so it stays hosted.
     let waiting_target = PassTarget {
         is_waiting: true,
@@ -79,10 +85,28 @@ pub(crate) async fn restored_spaces_stay_hosted_until_all_references_are_known(s
     assert!(store.are_references_current().await.unwrap());
 
     assert_eq!(hosted_numbers(store).await, [1, 6, 7, 8]);
-    assert_eq!(store.orphan_unclaimed_spaces(9, 1).await.unwrap(), 1);
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 1)
+            .await
+            .unwrap(),
+        1
+    );
     assert_eq!(hosted_numbers(store).await.len(), 3);
-    assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 1);
-    assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 0);
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+            .await
+            .unwrap(),
+        1
+    );
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+            .await
+            .unwrap(),
+        0
+    );
     assert_eq!(hosted_numbers(store).await, [1, 7]);
     let orphaned = store.orphaned_spaces(lease.shard, 9, 9).await.unwrap();
     assert_eq!(orphaned.len(), 2);
@@ -106,11 +130,23 @@ pub(crate) async fn nothing_is_orphaned_while_a_suspended_account_may_reference_
     let account = SuspensionTarget::Account(account_of(&space(1)));
     store.set_suspended(&account, true).await.unwrap();
     assert_eq!(store.pending_suspensions().await.unwrap().len(), 1);
-    assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 0);
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+            .await
+            .unwrap(),
+        0
+    );
     assert_eq!(hosted_numbers(store).await, [1, 7]);
     store.set_suspended(&account, false).await.unwrap();
     store.mark_restored(&lease, &space(1), &[]).await.unwrap();
-    assert_eq!(store.orphan_unclaimed_spaces(9, 9).await.unwrap(), 1);
+    assert_eq!(
+        store
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+            .await
+            .unwrap(),
+        1
+    );
 }
 
 /// Starts a restore of two subscriptions, their carry spaces 1 and 2, and the space 7.
@@ -195,7 +231,7 @@ pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_resto
     let to_delete = store.subscription(&id(3)).await.unwrap().unwrap();
     deleted_backup.0.revision = to_delete.revision;
     let deleted = store
-        .delete_subscription(&id(3), to_delete.revision, 9)
+        .delete_subscription(DeletionPermit::FOR_TESTS, &id(3), to_delete.revision, 9)
         .await;
     assert!(deleted.unwrap());
 
@@ -256,5 +292,10 @@ pub(crate) async fn a_carry_space_known_only_from_a_subscription_backup_is_resto
     // A backup newer than the swept revision is restored, and can be swept again.
     let renewed = [subscription_backup(3, 3)];
     assert_eq!(store.restore_subscriptions(&renewed).await.unwrap(), 1);
-    assert!(store.delete_subscription(&id(3), 7, 9).await.unwrap());
+    assert!(
+        store
+            .delete_subscription(DeletionPermit::FOR_TESTS, &id(3), 7, 9)
+            .await
+            .unwrap()
+    );
 }

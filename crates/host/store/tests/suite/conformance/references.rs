@@ -4,7 +4,7 @@
 use minca_hosting::pass::pass_key;
 use minca_hosting::subscription::{Carry, Subscription};
 use rows::{Batch, IngestMode, IngestPolicy};
-use store::{HostingState, SpacesToRestore, Store, StoreError, SubscriptionChange};
+use store::{DeletionPermit, HostingState, SpacesToRestore, Store, StoreError, SubscriptionChange};
 
 use super::hosting_helpers::{
     add_pass, attach, attach_and_lease, detach, hosted_numbers, pass_target, record_key,
@@ -50,7 +50,9 @@ pub(crate) async fn a_shared_space_is_retained_until_the_latest_deletion_time(st
     // A space that is referenced again before its deletion is hosted as before, and the old
     // deletion time no longer applies.
     let begin = async |now| {
-        let started = store.begin_deleting_orphan(&lease, &space(7), now).await;
+        let started = store
+            .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &space(7), now)
+            .await;
         started.unwrap()
     };
     assert!(!begin(899).await);
@@ -78,7 +80,9 @@ pub(crate) async fn a_carry_space_is_hosted_until_its_last_subscription_detaches
     }
     let existing = store.subscription(&id(2)).await.unwrap().unwrap();
     let delete = async |revision| {
-        let deleted = store.delete_subscription(&existing.id, revision, 300).await;
+        let deleted = store
+            .delete_subscription(DeletionPermit::FOR_TESTS, &existing.id, revision, 300)
+            .await;
         deleted.unwrap()
     };
     assert!(!delete(existing.revision - 1).await);
@@ -141,7 +145,9 @@ pub(crate) async fn a_space_referenced_during_its_deletion_is_hosted_again_empty
     commit(store, &lease, space(7), insert_batch(vec![version(1)])).await;
     remove_pass(store, &lease, 1, 7, 5).await;
     for _ in 0..2 {
-        let started = store.begin_deleting_orphan(&lease, &space(7), 5).await;
+        let started = store
+            .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &space(7), 5)
+            .await;
         assert!(started.unwrap(), "the deletion is in progress");
     }
     assert_eq!(store.orphaned_spaces(lease.shard, 9, 9).await.unwrap(), []);

@@ -8,7 +8,7 @@ use minca_record::did::Did;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
-use store::{Lease, PassTarget, SpaceReferences, Store, SuspensionTarget};
+use store::{DeletionPermit, Lease, PassTarget, SpaceReferences, Store, SuspensionTarget};
 
 use super::hosting_helpers::{
     account_of, add_pass, attach, detach, hosted_numbers, pass_target, remove_pass, withhold,
@@ -261,7 +261,12 @@ async fn random_change(
         3 => {
             let existing = store.subscription(&id(subscription)).await.unwrap();
             let Some(existing) = existing else { return };
-            let deleted = store.delete_subscription(&existing.id, existing.revision, delete_at);
+            let deleted = store.delete_subscription(
+                DeletionPermit::FOR_TESTS,
+                &existing.id,
+                existing.revision,
+                delete_at,
+            );
             assert!(deleted.await.unwrap());
             model.attach(subscription, None, delete_at);
         }
@@ -397,7 +402,7 @@ async fn random_deletion(
         return;
     };
     let started = store
-        .begin_deleting_orphan(lease, &space(number), now)
+        .begin_deleting_orphan(DeletionPermit::FOR_TESTS, lease, &space(number), now)
         .await;
     let is_due = model
         .delete_at(number)

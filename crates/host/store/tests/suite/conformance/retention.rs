@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minca_hosting::retention::{Cause, Ending};
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::Subscription;
-use store::{PassTarget, Store, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, PassTarget, Store, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, account_of, add_pass, apply_pass, attach, attach_and_lease, changed_pass,
@@ -201,7 +201,12 @@ pub(crate) async fn readers_are_deleted_with_the_last_row_or_pass(store: &Store)
 
     let id = super::subscriptions::id(1);
     let revision = store.subscription_revision(&id).await.unwrap().unwrap();
-    assert!(store.delete_subscription(&id, revision, 0).await.unwrap());
+    assert!(
+        store
+            .delete_subscription(DeletionPermit::FOR_TESTS, &id, revision, 0)
+            .await
+            .unwrap()
+    );
     assert!(!has_readers(7).await);
 }
 

@@ -5,7 +5,7 @@ use minca_hosting::quota::PassState;
 use minca_hosting::review::PassChange;
 use minca_hosting::status::QuotaNotice;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{BackupState, Store, SubscriptionChange};
+use store::{BackupState, DeletionPermit, Store, SubscriptionChange};
 
 use super::hosting_helpers::{
     WITHHELD, account_of, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
@@ -48,7 +48,12 @@ async fn expect_due(store: &Store, now: u64, expected: &[SubscriptionId]) {
 
 async fn delete(store: &Store, id: &SubscriptionId) -> u64 {
     let revision = store.subscription(id).await.unwrap().unwrap().revision;
-    assert!(store.delete_subscription(id, revision, 0).await.unwrap());
+    assert!(
+        store
+            .delete_subscription(DeletionPermit::FOR_TESTS, id, revision, 0)
+            .await
+            .unwrap()
+    );
     revision
 }
 
@@ -236,7 +241,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
     assert_eq!(hosted_numbers(store).await, [1]);
     assert!(
         !store
-            .begin_deleting_orphan(&lease, &passed, 99)
+            .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &passed, 99)
             .await
             .unwrap()
     );
@@ -249,7 +254,7 @@ pub(crate) async fn a_withheld_space_keeps_its_size_after_its_deletion(store: &S
     assert_eq!(change(PassChange::Release).await, withheld(None));
     assert!(
         store
-            .begin_deleting_orphan(&lease, &passed, 60)
+            .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &passed, 60)
             .await
             .unwrap()
     );

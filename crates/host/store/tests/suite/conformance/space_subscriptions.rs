@@ -4,7 +4,7 @@ use minca_hosting::quota::PassState;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::{JsonText, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
-use store::{NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
+use store::{DeletionPermit, NewSpace, Store, StoreError, SubscriptionChange, WriteOutcome};
 
 use super::hosting_helpers::{
     DEFAULT_DELETE_AT, add_pass, attach_and_lease, detach, hosted_numbers, pass_target,
@@ -96,7 +96,12 @@ pub(crate) async fn a_space_subscription_coexists_with_other_references(store: &
         .await
         .unwrap()
         .unwrap();
-    let deleted = store.delete_subscription(&existing.id, existing.revision, 900);
+    let deleted = store.delete_subscription(
+        DeletionPermit::FOR_TESTS,
+        &existing.id,
+        existing.revision,
+        900,
+    );
     assert!(deleted.await.unwrap());
     assert_eq!(hosted_numbers(store).await, [0; 0]);
     assert_eq!(references_of(7).await, (Vec::new(), Some(900)));
@@ -159,7 +164,7 @@ pub(crate) async fn a_space_known_only_from_its_subscription_backup_is_restored(
     assert!(store.are_references_current().await.unwrap());
     assert_eq!(
         store
-            .orphan_unclaimed_spaces(DEFAULT_DELETE_AT, 9)
+            .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, DEFAULT_DELETE_AT, 9)
             .await
             .unwrap(),
         0

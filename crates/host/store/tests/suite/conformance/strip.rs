@@ -7,7 +7,7 @@ use std::time::Duration;
 use minca_record::content_id::ContentId;
 use minca_sync::shallow::Depth;
 use rows::{Batch, VersionRow};
-use store::{Lease, SegmentReplacement, Store, SuspensionTarget};
+use store::{DeletionPermit, Lease, SegmentReplacement, Store, SuspensionTarget};
 
 use super::files::batch_with_files;
 use super::files_model::file;
@@ -80,13 +80,20 @@ pub(crate) async fn unreferenced_collections_are_stripped_after_their_retention(
 
     let to_strip = async |now| store.spaces_to_strip(lease.shard, now, 9).await.unwrap();
     assert_eq!(to_strip(299).await, []);
-    assert!(store.strip(&lease, &space_id, 299).await.unwrap());
+    assert!(
+        store
+            .strip(DeletionPermit::FOR_TESTS, &lease, &space_id, 299)
+            .await
+            .unwrap()
+    );
     model.check(store, space_id).await;
     assert_eq!(to_strip(300).await, [space_id]);
     // The space is still hosted, so it is not deleted as a whole.
     let orphaned = store.orphaned_spaces(lease.shard, 300, 9).await;
     assert_eq!(orphaned.unwrap(), []);
-    let started = store.begin_deleting_orphan(&lease, &space_id, 300).await;
+    let started = store
+        .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &space_id, 300)
+        .await;
     assert!(!started.unwrap());
     assert_eq!(
         store
@@ -99,7 +106,11 @@ pub(crate) async fn unreferenced_collections_are_stripped_after_their_retention(
     );
 
     let mut steps = 1;
-    while !store.strip(&lease, &space_id, 300).await.unwrap() {
+    while !store
+        .strip(DeletionPermit::FOR_TESTS, &lease, &space_id, 300)
+        .await
+        .unwrap()
+    {
         steps += 1;
         let sums = store
             .open_space(&space_id)
@@ -165,7 +176,12 @@ pub(crate) async fn stripping_stops_when_the_space_is_referenced_again(store: &S
     let (lease, model) = strippable_carry_space(store, 300).await;
     let space_id = space(1);
     let all = model.versions.len() as u64;
-    assert!(!store.strip(&lease, &space_id, 300).await.unwrap());
+    assert!(
+        !store
+            .strip(DeletionPermit::FOR_TESTS, &lease, &space_id, 300)
+            .await
+            .unwrap()
+    );
     let version_count = async || {
         let rows = store.hosted_spaces(None, 9).await.unwrap();
         let row = rows.into_iter().find(|row| row.space == space_id);
@@ -174,7 +190,12 @@ pub(crate) async fn stripping_stops_when_the_space_is_referenced_again(store: &S
     let remaining = version_count().await;
     assert!(remaining < all, "{remaining} of {all}");
     add_pass(store, &lease, 2, &pass_target(1)).await;
-    assert!(store.strip(&lease, &space_id, 300).await.unwrap());
+    assert!(
+        store
+            .strip(DeletionPermit::FOR_TESTS, &lease, &space_id, 300)
+            .await
+            .unwrap()
+    );
     assert_eq!(version_count().await, remaining);
 
     // A stripped version can be inserted again like any other.

@@ -12,8 +12,8 @@ use minca_record::hash::sha256;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
-    AcceptedRequest, BackupFilter, BackupKind, NewSpace, Store, StoreError, SubscriptionChange,
-    WriteOutcome,
+    AcceptedRequest, BackupFilter, BackupKind, DeletionPermit, NewSpace, Store, StoreError,
+    SubscriptionChange, WriteOutcome,
 };
 
 use super::model::did;
@@ -253,7 +253,9 @@ pub(crate) async fn a_deleted_subscriptions_backup_is_deleted_unless_it_is_recre
     store: &Store,
 ) {
     let delete = async |number, revision| {
-        let deleted = store.delete_subscription(&id(number), revision, NOW).await;
+        let deleted = store
+            .delete_subscription(DeletionPermit::FOR_TESTS, &id(number), revision, NOW)
+            .await;
         deleted.unwrap()
     };
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rows::Batch;
 use store::postgres::PostgresOptions;
-use store::{FileUpload, Lease, Store};
+use store::{DeletionPermit, FileUpload, Lease, Store};
 
 use super::cuts::CutHarness;
 use super::{migrate_and_open, open_store};
@@ -154,7 +154,7 @@ async fn file_deletion_steps_are_atomic_when_cut() {
             dropped,
             async |store, (lease, _)| {
                 let started = store
-                    .begin_deleting_files(lease, &space(1), u64::MAX, 9)
+                    .begin_deleting_files(DeletionPermit::FOR_TESTS, lease, &space(1), u64::MAX, 9)
                     .await;
                 started.map(|files| assert_eq!(files.len(), 1))
             },
@@ -171,7 +171,7 @@ async fn file_deletion_steps_are_atomic_when_cut() {
             async |store| {
                 let (lease, mut model) = dropped(store).await;
                 let started = store
-                    .begin_deleting_files(&lease, &space(1), u64::MAX, 9)
+                    .begin_deleting_files(DeletionPermit::FOR_TESTS, &lease, &space(1), u64::MAX, 9)
                     .await;
                 model.files.begin_deleting(&started.unwrap());
                 (lease, model)

@@ -17,9 +17,9 @@ use rows::{Batch, RowQuery};
 use sqlx::Row;
 use store::postgres::{PostgresOptions, migrate};
 use store::{
-    AUDIT_RETENTION_SECONDS, BackedUpSpace, BackupFilter, BackupKind, BackupState, Lease,
-    PassTarget, PolicyLookup, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore, Store,
-    SuspensionTarget, WriteOutcome,
+    AUDIT_RETENTION_SECONDS, BackedUpSpace, BackupFilter, BackupKind, BackupState, DeletionPermit,
+    Lease, PassTarget, PolicyLookup, SegmentKey, SegmentReplacement, SegmentRow, SpacesToRestore,
+    Store, SuspensionTarget, WriteOutcome,
 };
 
 use super::{SqlSession, migrate_and_open, open_store};
@@ -272,7 +272,7 @@ async fn exercise_files(store: &Store, space_id: ContentId, lease: &Lease, from:
         .await;
     assert_eq!(spaces.unwrap(), [space_id]);
     let started = store
-        .begin_deleting_files(lease, &space_id, u64::MAX, 1_000)
+        .begin_deleting_files(DeletionPermit::FOR_TESTS, lease, &space_id, u64::MAX, 1_000)
         .await;
     let deleted: Vec<_> = started.unwrap().iter().map(|file| file.file_ref).collect();
     assert_eq!(deleted.len() as u64, count);
@@ -563,7 +563,10 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
         .unwrap();
     store.has_unclaimed_spaces().await.unwrap();
     store.are_references_current().await.unwrap();
-    store.orphan_unclaimed_spaces(0, 3).await.unwrap();
+    store
+        .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 0, 3)
+        .await
+        .unwrap();
     let limit = store::RateLimit::per_day(9);
     store.charge_rate_limit(&[1; 32], limit, 0).await.unwrap();
 
@@ -580,10 +583,17 @@ async fn exercise_hosting(store: &Store, from: u32, count: u32) {
 
     remove_pass(store, &lease, from, from + 1, 0).await;
     let existing = store.subscription(&id(from)).await.unwrap().unwrap();
-    let deleted = store.delete_subscription(&existing.id, existing.revision, 0);
+    let deleted = store.delete_subscription(
+        DeletionPermit::FOR_TESTS,
+        &existing.id,
+        existing.revision,
+        0,
+    );
     assert!(deleted.await.unwrap());
     for space in store.orphaned_spaces(lease.shard, 0, 1_000).await.unwrap() {
-        let started = store.begin_deleting_orphan(&lease, &space, 0).await;
+        let started = store
+            .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &space, 0)
+            .await;
         assert!(started.unwrap());
         store.delete_rows(&lease, &space).await.unwrap();
         store.finish_deleting(&lease, &space).await.unwrap();
@@ -621,7 +631,10 @@ async fn exercise_payers(store: &Store, lease: &Lease, from: u32, passed: Conten
     store.access_ids(&carry_space).await.unwrap();
     store.queue_unrecorded_passes(&carry_space).await.unwrap();
     store.spaces_waiting_since(lease.shard, 0, 3).await.unwrap();
-    store.expire_waiting(lease, &carry_space, 0).await.unwrap();
+    store
+        .expire_waiting(DeletionPermit::FOR_TESTS, lease, &carry_space, 0)
+        .await
+        .unwrap();
     let unchanged = [changed_pass(from, from + 1, 0)];
     store
         .dequeue_passes(lease, &carry_space, &unchanged, true)
@@ -675,7 +688,11 @@ async fn exercise_stripping(store: &Store, lease: &Lease, from: u32, count: u32)
     let found = store.spaces_to_strip(lease.shard, 0, 9).await;
     assert_eq!(found.unwrap(), [space_id]);
     store.bytes_used(&space_id).await.unwrap();
-    while !store.strip(lease, &space_id, 0).await.unwrap() {}
+    while !store
+        .strip(DeletionPermit::FOR_TESTS, lease, &space_id, 0)
+        .await
+        .unwrap()
+    {}
     assert_eq!(store.removed_versions(&space_id).await.unwrap().len(), 5);
 }
 

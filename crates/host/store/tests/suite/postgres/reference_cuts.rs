@@ -2,8 +2,8 @@
 
 use minca_hosting::subscription::Subscription;
 use store::{
-    BackedUpSpace, BackupFilter, Lease, SpacesToRestore, Store, StoreError, SubscriptionChange,
-    SuspensionTarget,
+    BackedUpSpace, BackupFilter, DeletionPermit, Lease, SpacesToRestore, Store, StoreError,
+    SubscriptionChange, SuspensionTarget,
 };
 
 use super::cuts::CutHarness;
@@ -96,7 +96,7 @@ async fn replacing_or_detaching_a_carry_space_is_atomic_when_cut() {
             with_passes,
             async |store, _| {
                 store
-                    .delete_subscription(&id(1), 1, DEFAULT_DELETE_AT)
+                    .delete_subscription(DeletionPermit::FOR_TESTS, &id(1), 1, DEFAULT_DELETE_AT)
                     .await
                     .map(drop)
             },
@@ -258,7 +258,9 @@ async fn deleting_and_rehosting_an_orphan_are_atomic_when_cut() {
                 lease
             },
             async |store, lease| {
-                let started = store.begin_deleting_orphan(lease, &space(7), 0).await?;
+                let started = store
+                    .begin_deleting_orphan(DeletionPermit::FOR_TESTS, lease, &space(7), 0)
+                    .await?;
                 assert!(started);
                 Ok(())
             },
@@ -273,7 +275,9 @@ async fn deleting_and_rehosting_an_orphan_are_atomic_when_cut() {
             async |store| {
                 let lease = with_passes(store).await;
                 remove_pass(store, &lease, 1, 7, 0).await;
-                let started = store.begin_deleting_orphan(&lease, &space(7), 0).await;
+                let started = store
+                    .begin_deleting_orphan(DeletionPermit::FOR_TESTS, &lease, &space(7), 0)
+                    .await;
                 assert!(started.unwrap());
                 store.delete_rows(&lease, &space(7)).await.unwrap();
                 add_pass(store, &lease, 1, &pass_target(7)).await;
@@ -330,7 +334,12 @@ async fn restoring_references_is_atomic_when_cut() {
                 );
                 assert_eq!(written.await.unwrap(), 1);
             },
-            async |store, ()| store.orphan_unclaimed_spaces(9, 9).await.map(drop),
+            async |store, ()| {
+                store
+                    .orphan_unclaimed_spaces(DeletionPermit::FOR_TESTS, 9, 9)
+                    .await
+                    .map(drop)
+            },
             async |store, ()| assert_eq!(hosted_numbers(store).await, [0; 0]),
         )
         .await;
@@ -402,7 +411,12 @@ async fn an_erasure_is_atomic_when_cut() {
                 let lease = with_passes(store).await;
                 (lease, store.plan_erasure(&[id(1)]).await.unwrap())
             },
-            async |store, (_, plan)| store.erase_subscriptions(plan, "ann", 5).await.map(drop),
+            async |store, (_, plan)| {
+                store
+                    .erase_subscriptions(DeletionPermit::FOR_TESTS, plan, "ann", 5)
+                    .await
+                    .map(drop)
+            },
             async |store, (lease, _)| {
                 assert_eq!(store.subscription(&id(1)).await.unwrap(), None);
                 let mut deleting = store.spaces_to_delete(lease.shard, 9).await.unwrap();

@@ -7,8 +7,8 @@ use minca_hosting::subscription::Subscription;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use store::{
-    Lease, PassTarget, SpaceBatch, Store, StoreError, SubscriptionChange, SuspensionTarget,
-    WriteOutcome,
+    DeletionPermit, Lease, PassTarget, SpaceBatch, Store, StoreError, SubscriptionChange,
+    SuspensionTarget, WriteOutcome,
 };
 
 use super::{migrate_and_open, open_store, options};
@@ -56,7 +56,12 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
         3 => {
             if let Some(existing) = store.subscription(&subscription).await? {
                 store
-                    .delete_subscription(&subscription, existing.revision, 0)
+                    .delete_subscription(
+                        DeletionPermit::FOR_TESTS,
+                        &subscription,
+                        existing.revision,
+                        0,
+                    )
                     .await?;
             }
         }
@@ -101,7 +106,11 @@ async fn random_operation(store: &Store, lease: &Lease, seed: u64) -> Result<(),
         10 => {
             // A concurrent operation may already have deleted or quarantined the space.
             for space in store.orphaned_spaces(lease.shard, 0, 1).await? {
-                ignore_not_hosted(store.begin_deleting_orphan(lease, &space, 0).await)?;
+                ignore_not_hosted(
+                    store
+                        .begin_deleting_orphan(DeletionPermit::FOR_TESTS, lease, &space, 0)
+                        .await,
+                )?;
             }
             for space in store.spaces_to_delete(lease.shard, 1).await? {
                 ignore_not_hosted(store.delete_rows(lease, &space).await)?;

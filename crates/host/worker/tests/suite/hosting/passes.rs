@@ -12,8 +12,8 @@ use minca_record::json::{Object, Value};
 use minca_sync::close::Close;
 
 use super::fixture::{Account, Fixture, new_record, seal};
-use testkit::accounts;
 use testkit::signer::{Draft, VersionSigner, key, note, private_space, space, version_id};
+use testkit::{accounts, eventually};
 
 #[tokio::test]
 async fn a_space_is_served_while_its_pass_exists() {
@@ -289,6 +289,20 @@ async fn account_with_ordinary_carry_space(fixture: &Fixture) -> Account {
     let host = &fixture.host;
     host.host_space_with_key(&account.carry, read_key).await;
     account
+}
+
+#[tokio::test]
+async fn a_carry_space_refuses_a_version_under_a_narrow_note() {
+    let mut fixture = Fixture::start().await;
+    let account = Account::new(1);
+    fixture.attach(&account).await;
+    let forged = pass_by_app(5, &account, &space(&[&key(3)], &[]), None);
+    fixture.push(1, &account, &forged).await;
+
+    let verifications = &fixture.host.metrics.verifications;
+    let count = |result| verifications.with_label_values(&[result]).get();
+    eventually!(count("valid") + count("invalid") > 0);
+    assert_eq!((count("valid"), count("invalid")), (0, 1));
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 mod crashes;
 mod random;
-mod world;
+pub(crate) mod world;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -95,7 +95,7 @@ async fn a_refused_write_blocks_no_other_repair_and_is_not_called_repaired() {
         ["missing-metadata/store"]
     );
     assert_eq!(world.backed_up(), BTreeSet::from([id]));
-    assert_eq!((world.scrubs("damaged"), world.scrubs("repaired")), (1, 0));
+    eventually_eq!((world.scrubs("damaged"), world.scrubs("repaired")), (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,7 +189,7 @@ async fn a_rebuild_that_loses_a_version_is_damage_and_keeps_what_depends_on_it()
     world.sql("DELETE FROM versions WHERE seq = 0").await;
     let remaining = kinds(&world.repair().await.remaining);
     assert_eq!(remaining, ["lost-versions/devices", "quarantined/devices"]);
-    assert_eq!((world.scrubs("damaged"), world.scrubs("repaired")), (1, 0));
+    eventually_eq!((world.scrubs("damaged"), world.scrubs("repaired")), (1, 0));
 
     let mut reader = store::SqliteReader::open(&world.root().join("db"))
         .await

@@ -19,6 +19,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::hosting_state;
+use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{HostingState, Lease, Shard, SpaceReferences};
@@ -156,7 +157,12 @@ impl Store {
     /// The spaces are retained until `delete_at` (seconds since 1970), or until the latest deletion
     /// date that any subscription was given, if that is later. The dates of all subscriptions are
     /// considered, because the host does not know which subscriptions used to host these spaces.
-    pub fn orphan_unclaimed_spaces(&self, delete_at: u64, limit: usize) -> StoreFuture<'_, u64> {
+    pub fn orphan_unclaimed_spaces(
+        &self,
+        _permit: DeletionPermit,
+        delete_at: u64,
+        limit: usize,
+    ) -> StoreFuture<'_, u64> {
         let op = Operation::new("orphan_unclaimed_spaces", "subscriptions");
         self.run(op, async move {
             let mut tx = self.begin_hosting().await?;
@@ -190,6 +196,7 @@ impl Store {
     /// again or its retention has not ended.
     pub fn begin_deleting_orphan<'a>(
         &'a self,
+        _permit: DeletionPermit,
         lease: &'a Lease,
         space: &'a ContentId,
         now: u64,
@@ -229,6 +236,7 @@ impl Store {
     /// kept after all.
     pub fn strip<'a>(
         &'a self,
+        _permit: DeletionPermit,
         lease: &'a Lease,
         space: &'a ContentId,
         now: u64,

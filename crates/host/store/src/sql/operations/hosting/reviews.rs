@@ -295,11 +295,8 @@ impl Store {
     pub fn is_restoring(&self) -> StoreFuture<'_, bool> {
         let op = Operation::new("is_restoring", "maintenance");
         self.run(op, async move {
-            // Release 0.4.0 knows no backstop, and may clear the flag while one is pending.
-            let sql =
-                "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name IN ('restoring', $1))";
-            self.read_one(sql, &[&crate::model::BACKSTOP_PROGRESS])
-                .await
+            let sql = "SELECT EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring')";
+            self.read_one(sql, &[]).await
         })
     }
 

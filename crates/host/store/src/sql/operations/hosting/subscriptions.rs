@@ -15,6 +15,7 @@ use super::attachments::{
 use super::hosting_state::InitialContents;
 use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions};
 use super::{ledger, reviews};
+use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
@@ -295,6 +296,7 @@ impl Store {
     /// false if the subscription is not at `revision`.
     pub fn delete_subscription<'a>(
         &'a self,
+        _permit: DeletionPermit,
         id: &'a SubscriptionId,
         revision: u64,
         delete_at: u64,

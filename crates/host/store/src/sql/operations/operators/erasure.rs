@@ -10,6 +10,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 
 use super::decisions;
+use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
@@ -100,6 +101,7 @@ impl Store {
     /// of date or a subscription has a monthly payment.
     pub fn erase_subscriptions<'a>(
         &'a self,
+        _permit: DeletionPermit,
         expected: &'a ErasurePlan,
         by: &'a str,
         at: u64,

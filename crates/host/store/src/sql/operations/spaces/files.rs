@@ -8,6 +8,7 @@ use minca_record::files::{FileId, FileRef};
 use rows::{PendingFile, PendingFiles, part_bytes};
 
 use crate::codec;
+use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Backup, Read};
@@ -655,6 +656,7 @@ impl Store {
     /// deletion was begun but not finished are returned again.
     pub fn begin_deleting_files<'a>(
         &'a self,
+        _permit: DeletionPermit,
         lease: &'a Lease,
         space: &'a ContentId,
         cutoff: u64,

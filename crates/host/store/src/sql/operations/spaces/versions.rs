@@ -12,6 +12,7 @@ use minca_sync::shallow::Depth;
 use rows::{Extent, LoadSize, OpenedSpace, RecordRow, RowQuery, RowSet, StoredVersion};
 
 use crate::codec;
+use crate::deletion_permit::DeletionPermit;
 use crate::error::{BatchError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
 use crate::middleware::OperationKind::{Commit, Read};
@@ -523,6 +524,7 @@ impl Store {
     /// Deletes a space's versions that have waited since before `before` (seconds since 1970).
     pub fn expire_waiting<'a>(
         &'a self,
+        _permit: DeletionPermit,
         lease: &'a Lease,
         space: &'a ContentId,
         before: u64,

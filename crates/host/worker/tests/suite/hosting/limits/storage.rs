@@ -48,6 +48,23 @@ async fn offline_writes_are_not_confirmed_when_a_ceiling_appears_in_an_idle_spac
 }
 
 #[tokio::test]
+async fn small_writes_stop_at_the_ceiling() {
+    let mut fixture = start().await;
+    let mut account = Account::new(1);
+    let (space, _) = fixture.personal_space(&mut account, 2).await;
+    let mut device = Device::new(&account.key, &space);
+    device.connect(&mut fixture, 2).await;
+    // A personal space may grow to 3,750,000 bytes, and by 976 bytes between two reservations.
+    assert!(device.write(&mut fixture, 100, 3_740_000).await);
+    let mut written = 0;
+    while device.write(&mut fixture, 1, 0).await {
+        written += 1;
+        assert!(written < 50, "the space has outgrown the ceiling");
+    }
+    assert!(written > 0);
+}
+
+#[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn a_version_whose_file_does_not_fit_stays_pending_and_holds_back_no_other() {
     for kind in CopyKind::ALL {
