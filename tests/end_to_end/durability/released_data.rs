@@ -1,12 +1,12 @@
-//! Every release's data must still be served: a database, its bucket, a member's folders and a hub
-//! folder.
+//! Every fixture's data must still be served: a database, its bucket, an export, a member's folders
+//! and hub folders. `tests/upgrade/README.md` says how to add a fixture.
 //!
-//! `tests/upgrade/fixtures` has one archive per release and database. With `WRITE_FIXTURES=1`,
-//! these tests add those of the current version. The clients remember their host's URL and their
-//! own paths, so each database's test has a fixed port and a fixed folder. Writing an archive needs
-//! `tests/evm/install`.
+//! The clients remember their host's URL and their own paths, so each database's test has a fixed
+//! port and a fixed folder.
 
+mod backups;
 mod devices;
+mod hub_state;
 mod wallet;
 
 use std::fs::File;
@@ -15,13 +15,10 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use testkit::postgres_server::Server;
+use testkit::stored_formats;
 
 use crate::support::{BINARY, LOG, Process, RunningHost, expect_failure, expect_success};
 
-const FIXTURES: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../../../tests/upgrade/fixtures"
-);
 const SUSPENDED_ADDRESS: &str = "192.0.2.7";
 const ADMITTED_ACCOUNT: &str = "did:key:zDnaehFyiTT3e8PesbbZ7fFQapqMZ58BALHck7LpHUEGyXtA9";
 const PRIVATE_HOST: &str = "--hosting-approval=true";
@@ -38,11 +35,12 @@ struct Site {
 }
 
 impl Site {
-    fn new(database: &str, port: u16) -> Site {
-        let root = PathBuf::from(format!("/tmp/holdfast-released-data-{database}"));
+    /// `name` begins with the kind of database.
+    fn new(name: &str, port: u16) -> Site {
+        let root = PathBuf::from(format!("/tmp/holdfast-released-data-{name}"));
         let _ = std::fs::remove_dir_all(&root);
         std::fs::create_dir(&root).unwrap();
-        let postgres = (database == "postgres").then(Server::start);
+        let postgres = name.starts_with("postgres").then(Server::start);
         Site {
             root,
             port,
@@ -175,6 +173,8 @@ impl Site {
         self.populate_accounts();
         self.populate_pruned_folder();
         self.populate_devices();
+        self.populate_imported_edit();
+        self.populate_hub_state();
 
         self.run(
             "host",
@@ -190,6 +190,11 @@ impl Site {
         );
         assert!(host.stop());
         self.populate_wallet(&flags);
+        self.populate_backups(&flags);
+        self.pack(archive);
+    }
+
+    fn pack(&self, archive: &Path) {
         std::fs::remove_file(self.root.join(LOG)).unwrap();
         if let Some(server) = &self.postgres {
             server.dump_to(&self.root.join("dump.sql"));
@@ -198,6 +203,12 @@ impl Site {
         tar.args(["--numeric-owner", "--exclude=*.sock", "-czf"])
             .arg(archive);
         expect_success(tar.arg(".").current_dir(&self.root));
+    }
+
+    fn unpack(&self, archive: &Path) {
+        let mut tar = Command::new("tar");
+        tar.args(["--no-same-owner", "-xzf"]).arg(archive);
+        expect_success(tar.current_dir(&self.root));
     }
 
     /// Since 0.2.0: a public body in member order, a subscription with two addresses, and the
@@ -308,15 +319,11 @@ impl Site {
 
     /// Serves an archive from its database, or else from its bucket alone.
     fn check(&self, archive: &Path, keeps_database: bool) {
-        expect_success(
-            Command::new("tar")
-                .args(["--no-same-owner", "-xzf"])
-                .arg(archive)
-                .current_dir(&self.root),
-        );
+        self.unpack(archive);
         let name = archive.file_name().unwrap().to_string_lossy();
         let is_after_first_release = !name.starts_with("0.1.0-");
         let has_journals = !is_after_first_release || name.starts_with("0.2.0-");
+        let has_export = self.root.join(backups::EXPORT).exists();
         if has_journals {
             self.check_refusal_and_delete_journals();
         }
@@ -386,6 +393,10 @@ impl Site {
             self.check_devices();
             self.check_wallet();
         }
+        if has_export {
+            self.check_imported_edit();
+            self.check_hub_state();
+        }
         if is_after_first_release {
             self.check_accounts();
             self.check_pruned_folder();
@@ -394,6 +405,9 @@ impl Site {
         self.run("host", "holdfast verify");
         if is_after_first_release {
             self.check_admission();
+        }
+        if has_export && keeps_database {
+            self.check_backups();
         }
     }
 }
@@ -422,11 +436,17 @@ enum Releases {
 
 fn check_releases(releases: Releases, database: &str, port: u16) {
     let suffix = format!("-{database}.tar.gz");
-    let current = Path::new(FIXTURES).join(format!("{}{suffix}", env!("CARGO_PKG_VERSION")));
-    if std::env::var_os("WRITE_FIXTURES").is_some() && !current.exists() {
-        Site::new(database, port).populate(&current);
+    let folder = stored_formats::fixtures();
+    if let Ok(name) = std::env::var("WRITE_FIXTURES")
+        && let archive = folder.join(format!("{name}{suffix}"))
+        && !archive.exists()
+    {
+        let site = Site::new(database, port);
+        site.populate(&archive);
+        stored_formats::record(&name, &site.root);
     }
-    let files = std::fs::read_dir(FIXTURES)
+
+    let files = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let mut archives: Vec<_> = files

@@ -10,7 +10,7 @@
 //! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for
 //!   invalid traffic.
 //! - Devices: [`sync_client`], the model of upstream's client.
-//! - Assertions: [`poll`].
+//! - Assertions: [`poll`], and [`stored_formats`] for the fixtures of stored data.
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
@@ -41,6 +41,7 @@ pub mod signal;
 pub mod signer;
 pub mod small_disk;
 pub mod smtp_server;
+pub mod stored_formats;
 pub mod strace;
 pub mod stripe_server;
 pub mod sync_client;

@@ -1,9 +1,12 @@
 //! What devices store since 0.3.0: restorable mirrors, lost edits and ignore rules that stay in
 //! force.
 
+use std::process::Command;
+
 use minca_client::{Client, MemberFolder};
 
 use super::{Site, word_after};
+use crate::support::expect_success;
 
 const COMPETING_EDITS: [(&str, &str); 2] = [("ivy", "from-desk"), ("ivy-phone", "from-phone")];
 
@@ -62,7 +65,6 @@ impl Site {
         }
     }
 
-    /// No command shows a lost edit, so this check uses the library.
     fn check_lost_edit(&self) {
         let mut losers = 0;
         for (device, text) in COMPETING_EDITS {
@@ -81,6 +83,30 @@ impl Site {
             }
         }
         assert_eq!(losers, 1);
+    }
+
+    /// Deletes a record with a file, and imports it from an earlier copy as a lost edit.
+    pub(super) fn populate_imported_edit(&self) {
+        let max = |line: &str| self.run("max", &format!("holdfast member {line}"));
+        max("init");
+        max("found album");
+        let key = word_after(&max("file put attachment"), "Wrote");
+        self.write("max-file-key", &key);
+        max("mirror add max-mirror");
+        let mut copy = Command::new("cp");
+        copy.args(["-R", "max-mirror", "max-copy"]);
+        expect_success(copy.current_dir(&self.root));
+        max(&format!("delete {key}"));
+        max("lost import max-copy");
+        std::fs::remove_dir_all(self.root.join("max-copy")).unwrap();
+    }
+
+    pub(super) fn check_imported_edit(&self) {
+        let max = |line: &str| self.run("max", &format!("holdfast member {line}"));
+        let key = self.read("max-file-key");
+        max(&format!("lost restore {key}"));
+        max(&format!("file get {key} imported"));
+        assert_eq!(self.read("imported"), self.read("attachment"));
     }
 
     fn populate_hub_drive(&self) {

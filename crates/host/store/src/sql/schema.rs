@@ -68,12 +68,12 @@ mod tests {
 
     use super::*;
 
-    /// The output of `sha256sum` for each released migration.
+    /// The output of `sha256sum` for each migration.
     const RELEASED: &str = include_str!("../../../../../migrations/released.sha256");
 
     /// A database refuses a program whose copy of an applied migration differs in any byte.
     #[test]
-    fn no_released_migration_is_edited_or_removed() {
+    fn every_migration_is_frozen_and_unchanged() {
         let folders = [("postgres", POSTGRES), ("sqlite", SQLITE)];
         let lines = folders.iter().flat_map(|(folder, files)| {
             files.iter().map(move |(version, description, sql)| {
@@ -83,10 +83,13 @@ mod tests {
             })
         });
         let lines: Vec<_> = lines.collect();
-        assert!(RELEASED.lines().count() >= folders.len());
         for released in RELEASED.lines() {
             let is_kept = lines.iter().any(|line| line == released);
             assert!(is_kept, "add a migration instead of changing {released}");
+        }
+        for line in lines {
+            let is_frozen = RELEASED.lines().any(|released| released == line);
+            assert!(is_frozen, "add `{line}` to migrations/released.sha256");
         }
     }
 

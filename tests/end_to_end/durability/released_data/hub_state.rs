@@ -1,0 +1,76 @@
+//! What a hub folder keeps in `.hub` and cannot rebuild: exclusions, private labels, and the
+//! journals of an interrupted adoption, checkout and prune.
+
+use std::process::Command;
+
+use super::Site;
+
+impl Site {
+    pub(super) fn populate_hub_state(&self) {
+        let nora = |line: &str| self.run("nora", &format!("hub {line}"));
+        nora(&format!("init partial --host {}", self.url()));
+        std::fs::create_dir(self.root.join("partial/videos")).unwrap();
+        self.write("partial/videos/clip.txt", "clip\n");
+        self.write("partial/plan.txt", "draft\n");
+        nora("-C partial sync");
+        nora("-C partial commit --message milestone");
+        self.share("nora", "partial", "nora", "checking-out");
+        self.write("partial/plan.txt", "final\n");
+        nora("-C partial sync");
+        nora("-C partial exclude videos");
+        self.interrupt(
+            "-C checking-out sync",
+            "checking-out/.hub/checkout-in-progress",
+        );
+
+        std::fs::create_dir(self.root.join("adopting")).unwrap();
+        self.write("adopting/own.txt", "own\n");
+        self.interrupt("clone partial adopting", "adopting/.hub/adoption");
+
+        nora(&format!("init switching --host {}", self.url()));
+        self.write("switching/kept.txt", "kept\n");
+        nora("-C switching sync");
+        self.interrupt("-C switching prune --yes", "switching/.hub/next-space");
+    }
+
+    /// Runs hub, and kills it just before it deletes `journal`.
+    fn interrupt(&self, line: &str, journal: &str) {
+        let journal = self.root.join(journal);
+        let hub = self.command("nora", &format!("hub {line}"));
+        // A command may first try to delete the journal of an earlier run.
+        for call in 1..=3 {
+            let mut strace = Command::new("strace");
+            let inject = format!("--inject=?unlink,unlinkat:signal=KILL:when={call}");
+            strace.args(["-f", &inject, "-P"]).arg(&journal);
+            strace.arg(hub.get_program()).args(hub.get_args());
+            strace.envs(hub.get_envs().map(|(name, value)| (name, value.unwrap())));
+            let output = strace.current_dir(&self.root).output().unwrap();
+            assert_eq!(output.status.code(), None, "{output:?}");
+            if journal.exists() {
+                return;
+            }
+        }
+        panic!("`hub {line}` left no journal");
+    }
+
+    pub(super) fn check_hub_state(&self) {
+        let nora = |line: &str| self.run("nora", &format!("hub {line}"));
+        nora("-C adopting sync");
+        assert_eq!(self.read("adopting/plan.txt"), "final\n");
+
+        nora("-C checking-out sync");
+        assert_eq!(self.read("checking-out/plan.txt"), "final\n");
+        assert_eq!(self.read("checking-out/own.txt"), "own\n");
+
+        nora("-C partial sync");
+        assert!(!self.root.join("partial/videos").exists());
+        nora("-C partial include videos");
+        assert_eq!(self.read("partial/videos/clip.txt"), "clip\n");
+        nora("-C partial checkout milestone");
+        assert_eq!(self.read("partial/plan.txt"), "draft\n");
+
+        nora("-C switching prune --yes");
+        self.share("nora", "switching", "otto", "switched");
+        assert_eq!(self.read("switched/kept.txt"), "kept\n");
+    }
+}
