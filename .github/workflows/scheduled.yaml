@@ -58,7 +58,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The group `upgrade` builds release 0.4.0 from the history.
+          # The group `upgrade` builds the previous release from the history.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:

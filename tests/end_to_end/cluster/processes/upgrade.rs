@@ -35,11 +35,10 @@ fn next_release() -> PathBuf {
     built_binary("next-release/debug/holdfast", "build-next-release")
 }
 
-/// Release 0.4.0.
 fn previous_release() -> PathBuf {
     match std::env::var_os("PREVIOUS_RELEASE_BINARY") {
         Some(path) => PathBuf::from(path),
-        None => built_binary("release-0.4.0/holdfast", "build-previous-release"),
+        None => built_binary("release-6868713f/holdfast", "build-previous-release"),
     }
 }
 
@@ -77,7 +76,7 @@ async fn a_rolling_upgrade_and_its_rollback_refuse_no_handshake_and_lose_no_writ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn release_0_4_0_is_upgraded_in_either_order_and_rolled_back() {
+async fn the_previous_release_is_upgraded_in_either_order_and_rolled_back() {
     Box::pin(mix_with_previous_release()).await;
 }
 

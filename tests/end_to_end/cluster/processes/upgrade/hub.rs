@@ -1,4 +1,4 @@
-//! hub 0.4.0 and the current hub share a folder through a current host.
+//! The previous hub and the current hub share a folder through a current host.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -87,7 +87,7 @@ fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn hub_0_4_0_shares_a_folder_with_this_release_and_is_upgraded() {
+fn the_previous_hub_shares_a_folder_with_this_release_and_is_upgraded() {
     let root = tempfile::tempdir().unwrap();
     let host = RunningHost::start(&root.path().join("host"), &[]);
     let old_hub = previous_release().with_file_name("hub");
@@ -118,7 +118,7 @@ fn hub_0_4_0_shares_a_folder_with_this_release_and_is_upgraded() {
     assert_eq!(sides(&files, "added"), ["new", "old"]);
     assert!(sides(&files, "deleted").is_empty(), "{files:?}");
 
-    // hub 0.4.0 sees this conflict first.
+    // The previous hub sees this conflict first.
     old.write("second.txt", "old\n");
     new.write("second.txt", "new\n");
     let mut expected = exchange(&new, &old);

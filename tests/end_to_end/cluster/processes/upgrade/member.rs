@@ -1,12 +1,12 @@
-//! `holdfast member` of this release takes over a device of 0.4.0, and shares its account with
-//! another such device.
+//! `holdfast member` of this release takes over a device of the previous one, and shares its account
+//! with another such device.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_failure, expect_success};
+use crate::support::{BINARY, RunningHost, expect_success};
 
 fn member(program: &Path, home: &Path, line: &str) -> Command {
     fs::create_dir_all(home).unwrap();
@@ -67,9 +67,8 @@ fn an_upgraded_device_keeps_its_unsent_records_and_files() {
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
         file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
     }
-    // The new release has converted the database, which the old one must leave intact.
-    let refusal = expect_failure(&mut member(&old, &home, "list"));
-    assert!(refusal.contains("written by a later release"), "{refusal}");
+    // Both releases have the same format of the device's database.
+    assert_complete(&old, &home, &file_keys);
     run(&new, "sync");
     assert_complete(&new, &home, &file_keys);
 

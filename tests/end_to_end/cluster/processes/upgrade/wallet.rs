@@ -1,4 +1,4 @@
-//! Release 0.4.0 serves and restores a host that has taken wallet payments.
+//! The previous release serves and restores a host that has taken wallet payments.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use super::previous_release;
 use crate::support::{BINARY, Process, expect_success};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_and_a_restore_by_0_4_0_neither_lose_nor_repeat_a_wallet_payment() {
+async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repeat_a_wallet_payment() {
     let node = EvmNode::start(clock::unix_seconds).await;
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("host");
