@@ -1,7 +1,7 @@
 # One production server: a private host with SQLite and an automatic TLS certificate.
 #   DOMAIN=sync.example.com docker compose -f compose.production.yaml up --build --wait
 # This compiles the sources, unless HOLDFAST_IMAGE names an image.
-# See docs/operations/compose.md.
+# See docs/operations/install.md.
 name: holdfast-production # Differs from compose.yaml, so that neither removes the other's containers.
 
 services:

@@ -1,6 +1,6 @@
 # A monitored Holdfast cluster on one machine, for evaluation and development:
 #   docker compose up --build --wait
-# See docs/operations/compose.md.
+# See docs/operations/install.md.
 name: holdfast
 
 x-holdfast: &holdfast

@@ -138,7 +138,7 @@ front:
     maxReplicas: 4
     # Relative to resources.requests.cpu.
     targetCPUUtilizationPercentage: 70
-    # A custom pod metric with the fraction of limits.sockets in use (docs/operations/kubernetes-details.md).
+    # A custom pod metric with the fraction of limits.sockets in use (docs/operations/kubernetes.md).
     # Without one, the autoscaler never removes a pod, and does not add one for idle sockets.
     socketMetric: ""
     targetSocketUtilizationPercentage: 70

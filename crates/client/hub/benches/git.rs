@@ -257,7 +257,7 @@ fn main() -> ExitCode {
     println!(
         "Files: 200 to 1,800 hex digits each, 100 per directory, in the page cache.\n\
          Host: on loopback, with SQLite, a folder bucket and the default limits, including\n  \
-         128 MiB/s per address and 10,000 file requests a minute (docs/operations/limits.md).\n\
+         128 MiB/s per address and 10,000 file requests a minute (docs/operations/sizing.md).\n\
          Baseline: {}, without automatic gc. By default it does not fsync loose objects.\n\
          Times: medians of {RUNS} runs, except for the first record, the first sync and the clone.",
         String::from_utf8_lossy(&version).trim()

@@ -515,7 +515,7 @@ fn check_size(text: &str, size: &DatabaseSize, warning_bytes: u64) -> Finding {
     );
     if partition.bytes > warning_bytes {
         Finding::Warn(format!(
-            "{text}: writes fail when it is full, so see \"The limit of one database\" in \
+            "{text}: writes fail when it is full, so see \"Grow beyond one database\" in \
              docs/operations/postgres.md"
         ))
     } else {
