@@ -15,9 +15,6 @@ use rows::{FILE_PART_BYTES, PendingFile, part_bytes};
 /// Chunks per part. A part is buffered in memory and uploaded in one request.
 const PART_CHUNKS: u32 = (FILE_PART_BYTES / CHUNK_SIZE) as u32;
 
-/// Chunks per request.
-const CHUNKS_PER_REQUEST: usize = 2;
-
 /// A part that is still incomplete this long after its reservation may be evicted, even with
 /// requests in flight. It allows for a link of 64 kbit/s that also carries small files.
 const PART_TIMEOUT: Millis = 40 * 60 * 1_000;
@@ -213,7 +210,7 @@ impl Fetch {
         // restart.
         for (part, state) in parts() {
             if let PartState::Filling { chunks, .. } = state
-                && let Some(parts) = self.next_chunks(part, chunks)
+                && let Some(parts) = self.next_chunk(part, chunks)
             {
                 return Some(Step::Request(parts));
             }
@@ -227,31 +224,21 @@ impl Fetch {
         Some(Step::Reserve(part))
     }
 
-    /// The most bytes that a request for `parts` brings. A request for the list counts as the first
-    /// request for chunks, which follows it.
-    pub(super) fn request_bytes(&self, parts: &PartSelection) -> u64 {
-        let chunks = match parts {
-            PartSelection::Chunks(chunks) => chunks.clone().count(),
-            PartSelection::List | PartSelection::Probe => CHUNKS_PER_REQUEST,
-        };
-        self.file_ref.size.min(chunks as u64 * CHUNK_SIZE)
+    /// The bytes that a request takes of a peer's window. A request for the list counts as the first
+    /// request for a chunk, which follows it.
+    pub(super) fn request_bytes(&self) -> u64 {
+        self.file_ref.size.min(CHUNK_SIZE)
     }
 
-    /// The chunks that have been outstanding longest at a single peer, and when to request them
-    /// from a second one.
+    /// The chunk that has been outstanding longest at a single peer, and when to request it from a
+    /// second one.
     pub(super) fn next_hedge(&self) -> Option<(Millis, PartSelection)> {
-        let is_outstanding =
-            |index: &u32| self.is_missing(*index) && self.request_count(*index) == 1;
-        let outstanding = self.requests.iter().filter_map(|request| {
-            let PartSelection::Chunks(chunks) = &request.parts else {
-                return None;
-            };
-            let first = chunks.clone().find(is_outstanding)?;
-            let last = (first..=*chunks.end()).take_while(is_outstanding).last()?;
-            Some((request.sent_at + HEDGE_DELAY, first..=last))
+        let outstanding = self.requests.iter().filter(|request| {
+            matches!(request.parts.parts().next(), Some(FilePart::Chunk(index))
+                if self.is_missing(index) && self.request_count(index) == 1)
         });
-        let (due, chunks) = outstanding.min_by_key(|(due, _)| *due)?;
-        Some((due, PartSelection::Chunks(chunks)))
+        let oldest = outstanding.min_by_key(|request| request.sent_at)?;
+        Some((oldest.sent_at + HEDGE_DELAY, oldest.parts.clone()))
     }
 
     /// Whether the chunk is missing from a part that is being filled.
@@ -275,19 +262,13 @@ impl Fetch {
         self.request_count(index) > 0
     }
 
-    /// The first few consecutive chunks of a part that are neither received nor requested.
-    fn next_chunks(
-        &self,
-        part: u32,
-        chunks: &BTreeMap<u32, Vec<Vec<u8>>>,
-    ) -> Option<PartSelection> {
-        let all = self.chunk_range(part);
+    /// The first chunk of a part that is neither received nor requested. A device queues a whole
+    /// reply at once, ahead of its own requests, so a request is for one chunk.
+    fn next_chunk(&self, part: u32, chunks: &BTreeMap<u32, Vec<Vec<u8>>>) -> Option<PartSelection> {
         let is_unrequested =
             |index: &u32| !chunks.contains_key(index) && !self.is_chunk_requested(*index);
-        let first = all.clone().find(is_unrequested)?;
-        let consecutive = (first..=*all.end()).take_while(is_unrequested);
-        let last = consecutive.take(CHUNKS_PER_REQUEST).last()?;
-        Some(PartSelection::Chunks(first..=last))
+        let index = self.chunk_range(part).find(is_unrequested)?;
+        Some(PartSelection::Chunks(index..=index))
     }
 
     pub(super) fn record_request(

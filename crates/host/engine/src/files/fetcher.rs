@@ -563,7 +563,7 @@ impl Fetcher {
         let connection = peers.connection(peer);
         let backlog = connection.map_or(0, |connection| connection.send_urgent(write, out));
 
-        let bytes = fetch.request_bytes(&parts);
+        let bytes = fetch.request_bytes();
         self.sources
             .record_request(peer, id, fetch.class(), bytes, now);
         fetch.record_request(peer, id, parts, now);

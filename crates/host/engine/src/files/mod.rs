@@ -16,6 +16,7 @@ mod downloads;
 mod fetch;
 mod fetcher;
 mod listing;
+mod request_window;
 mod requests;
 mod rescan;
 mod size_class;

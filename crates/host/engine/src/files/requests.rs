@@ -7,17 +7,10 @@
 
 use minca_sync::message::RequestId;
 
+use super::request_window::RequestWindow;
 use super::size_class::{PerClass, SizeClass};
 use crate::connection::RESPONSE_TIMEOUT;
 use crate::event::Millis;
-
-/// A peer gets no further request of a size class while this many bytes of that class are
-/// outstanding. That is two requests for a large file. Requested bytes delay the peer's other
-/// messages.
-const WINDOW_BYTES: u64 = 640 << 10;
-
-/// The least that a request takes of the window, which therefore holds at most 32 requests.
-const MIN_REQUEST_BYTES: u64 = WINDOW_BYTES / 32;
 
 /// The oldest request is overdue if it completes no chunk for this long.
 const CHUNK_TIMEOUT: Millis = 60_000;
@@ -41,7 +34,7 @@ struct OpenRequest {
     id: RequestId,
     class: SizeClass,
     /// The bytes that it takes of the window.
-    weight: u64,
+    bytes: u64,
     /// The bytes that may still count as progress.
     remaining: u64,
 }
@@ -51,8 +44,9 @@ struct OpenRequest {
 pub(super) struct Requests {
     /// Oldest first.
     open: Vec<OpenRequest>,
-    /// The bytes of the window that are kept for parts that await upload budget.
-    reserved: PerClass<u64>,
+    window: RequestWindow,
+    /// The sizes of the parts that await upload budget.
+    reserved: PerClass<Vec<u64>>,
     /// When the peer will have sent no file message for too long.
     silent_at: Millis,
     /// When the peer will have fallen below the minimum rate.
@@ -70,32 +64,31 @@ impl Requests {
     /// Whether the peer may be sent another request. Reserved bytes count only if `needs_budget`,
     /// so a part that holds budget never waits for one that does not.
     pub(super) fn has_room(&self, class: SizeClass, needs_budget: bool) -> bool {
-        let reserved = if needs_budget {
-            self.reserved[class]
-        } else {
-            0
-        };
-        !self.is_overdue && self.requested_bytes(class) + reserved < WINDOW_BYTES
+        let requests = self.open.iter().filter(|request| request.class == class);
+        let reserved = self.reserved[class].iter().filter(|_| needs_budget);
+        let sizes = requests.map(|request| &request.bytes).chain(reserved);
+        let is_shared = self.open.iter().any(|request| request.class != class);
+        !self.is_overdue && self.window.has_room(sizes.copied(), is_shared)
     }
 
     /// Whether nothing of this class is requested or about to be.
     pub(super) fn is_idle(&self, class: SizeClass) -> bool {
-        !self.is_overdue && self.requested_bytes(class) + self.reserved[class] == 0
-    }
-
-    fn requested_bytes(&self, class: SizeClass) -> u64 {
-        let requests = self.open.iter().filter(|request| request.class == class);
-        requests.map(|request| request.weight).sum()
+        !self.is_overdue
+            && self.reserved[class].is_empty()
+            && self.open.iter().all(|request| request.class != class)
     }
 
     /// Keeps room in the window for a part of `bytes` that awaits budget.
     pub(super) fn reserve(&mut self, class: SizeClass, bytes: u64) {
-        self.reserved[class] += bytes.max(MIN_REQUEST_BYTES);
+        self.reserved[class].push(bytes);
     }
 
     /// Undoes [`Requests::reserve`].
     pub(super) fn release(&mut self, class: SizeClass, bytes: u64) {
-        self.reserved[class] = self.reserved[class].saturating_sub(bytes.max(MIN_REQUEST_BYTES));
+        let reserved = &mut self.reserved[class];
+        if let Some(index) = reserved.iter().position(|size| *size == bytes) {
+            reserved.swap_remove(index);
+        }
     }
 
     /// Records a request for up to `bytes`.
@@ -104,10 +97,11 @@ impl Requests {
             self.record_activity(now);
             self.restart_chunk_timeout(now);
         }
+        self.window.record(0, now);
         self.open.push(OpenRequest {
             id,
             class,
-            weight: bytes.max(MIN_REQUEST_BYTES),
+            bytes,
             remaining: bytes,
         });
     }
@@ -118,6 +112,7 @@ impl Requests {
         if let Some(request) = self.open.iter_mut().find(|request| request.id == id) {
             let requested = bytes.min(request.remaining);
             request.remaining -= requested;
+            self.window.record(requested, now);
             self.record_delivery(requested, now);
         }
     }

@@ -12,10 +12,14 @@ const VERSION_OVERHEAD: usize = r#""body":,"proof":,,"#.len();
 /// Room for the message's other members, and for the end of its envelope.
 const MESSAGE_OVERHEAD: usize = 128;
 
+/// The bytes of versions at which a message is full. No file frame can overtake a message that is
+/// being written, and the reference client waits only 5 s for one.
+const MESSAGE_BYTES: usize = 256 << 10;
+
 /// Sends `versions` without completing any request.
 pub(super) fn send_unsolicited(versions: &[&StoredVersion], io: &mut PeerIo<'_>) {
     if !versions.is_empty() {
-        io.send(|buffer| write(buffer, None, versions));
+        send(None, versions, io);
     }
 }
 
@@ -33,7 +37,7 @@ pub(super) fn send_answer(
 ) {
     let selected_ids = selected.iter().map(|version| version.id);
     if selected_ids.eq(found.iter().map(|version| version.id)) {
-        return io.send(|buffer| write(buffer, Some(want.id), &selected));
+        return send(Some(want.id), &selected, io);
     }
     match found.last() {
         Some(last) if want.ids.last() != Some(&last.id) => {
@@ -46,6 +50,24 @@ pub(super) fn send_answer(
             io.send(|buffer| write(buffer, Some(want.id), &[]));
         }
     }
+}
+
+/// Sends the intact `versions` in as many messages as they need. The last one names `request`.
+fn send(request: Option<RequestId>, versions: &[&StoredVersion], io: &mut PeerIo<'_>) {
+    let mut start = 0;
+    let mut bytes = 0;
+    for (index, version) in versions.iter().enumerate() {
+        if version.is_damaged() {
+            continue;
+        }
+        if bytes > 0 && bytes + version.stored_bytes() > MESSAGE_BYTES {
+            io.send(|buffer| write(buffer, None, &versions[start..index]));
+            start = index;
+            bytes = 0;
+        }
+        bytes += version.stored_bytes();
+    }
+    io.send(|buffer| write(buffer, request, &versions[start..]));
 }
 
 /// Writes a `versions` message, leaving out the damaged versions. The buffer grows only once.

@@ -32,7 +32,7 @@ impl Simulation {
         Simulation {
             host,
             signer: VersionSigner::new(key(1), &space),
-            client: FileClient::default(),
+            client: FileClient::connected(),
             queue: VecDeque::new(),
             writing: None,
         }
@@ -40,7 +40,7 @@ impl Simulation {
 
     fn download(&mut self, size: usize, delay: Millis) -> FileRef {
         let file = self.host.files.insert(&file_content(size, 1));
-        self.client.download(file, self.host.now + delay);
+        self.client.open(file, self.host.now + delay);
         file
     }
 
@@ -93,6 +93,7 @@ impl Simulation {
             assert!(self.host.now < deadline, "the download is incomplete");
             self.step(|_| false);
         }
+        assert_eq!(self.client.failures().timeouts, 0);
     }
 }
 
@@ -112,7 +113,7 @@ fn twenty_mebibytes_and_a_second_file_arrive_at_link_speed() {
     sim.completes_within(&thumbnail, 8_600);
     // The encoded film alone takes 75 s.
     sim.completes_within(&film, 69_000);
-    assert_eq!(sim.client.empty_replies(), 0);
+    assert_eq!(sim.client.failures().empty_replies, 0);
     // One bucket request per MiB, one for the chunk list and one for the thumbnail.
     assert_eq!(sim.host.files.opened, 22);
 }
@@ -160,7 +161,7 @@ fn requests_beyond_the_limit_are_refused_at_once_and_succeed_on_retry() {
     for file in &files {
         sim.completes_within(file, 16_000);
     }
-    assert_eq!(sim.client.empty_replies(), 10);
+    assert_eq!(sim.client.failures().empty_replies, 10);
     assert_eq!(sim.host.limit_hits("file_requests"), 10);
 }
 

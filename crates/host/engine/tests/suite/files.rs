@@ -198,7 +198,7 @@ fn other_peers_are_probed_for_the_chunk_list_while_a_source_sends() {
     let bytes = part_content(&file, Part::List).expect("a list");
     fixture.send(7, &list, Part::List, &bytes);
     fixture.send_done(7, &list, Vec::new());
-    assert_eq!(fixture.take_requests(7).len(), 2, "parts");
+    assert_eq!(fixture.take_requests(7).len(), 1, "parts");
     let probes = fixture.take_requests(3);
     assert_eq!(probes.len(), 1);
     assert_eq!(probes[0].selection, PartSelection::List);
@@ -211,7 +211,7 @@ fn other_peers_are_probed_for_the_chunk_list_while_a_source_sends() {
         requests
             .iter()
             .all(|want| want.selection != PartSelection::List)
-            && requests.len() == 2
+            && requests.len() == 1
     );
 }
 
@@ -458,7 +458,7 @@ fn a_partial_part_stays_buffered_until_the_budget_is_contended() {
         let file = file_content(4 << 20, 7);
         let mut fixture = Fixture::new(EngineConfig::default());
         fixture.push("a", &[named_file(&file)]);
-        // The peer sends the list and two chunks, then goes silent.
+        // The peer sends the list and a chunk, then goes silent.
         for _ in 0..2 {
             let want = fixture.take_requests(7).remove(0);
             for part in want.selection.parts() {
@@ -481,7 +481,7 @@ fn a_partial_part_stays_buffered_until_the_budget_is_contended() {
         fixture.serve(7, &[&file], |part, _| {
             chunks.set(chunks.get() + usize::from(part != Part::List));
         });
-        assert_eq!(chunks.get(), if is_contended { 16 } else { 14 });
+        assert_eq!(chunks.get(), if is_contended { 16 } else { 15 });
         assert!(fixture.has_file(&file));
     }
 }
@@ -519,10 +519,10 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
     // One whole part arrives, and some of another.
     let mut wants = fixture.take_requests(7);
     while fixture.host.files.uploaded_parts(&named_file(&file)) == 0 {
-        assert!(wants.len() <= 2, "at most two requests in flight");
+        assert!(wants.len() <= 4, "at most four requests in flight");
         let want = wants.remove(0);
         let parts: Vec<Part> = want.selection.parts().collect();
-        assert!(parts.len() <= 2);
+        assert_eq!(parts.len(), 1);
         for part in parts {
             let bytes = part_content(&file, part).expect("a chunk");
             fixture.send(7, &want, part, &bytes);

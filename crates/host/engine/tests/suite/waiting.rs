@@ -209,13 +209,13 @@ fn a_want_is_answered_with_a_prefix_of_one_mebibyte() {
         }),
     );
     host.settle();
-    let Some(PeerMessage::Sync(Message::Versions(answer))) = host.take_next(1) else {
-        panic!("expected an answer");
-    };
-    let answered: Vec<_> = answer
-        .versions
-        .iter()
-        .map(|version| version_id(version.as_object().unwrap()))
-        .collect();
+    let mut answered = Vec::new();
+    let mut requests = Vec::new();
+    while let Some(PeerMessage::Sync(Message::Versions(answer))) = host.take_next(1) {
+        let versions = answer.versions.iter();
+        answered.extend(versions.map(|version| version_id(version.as_object().unwrap())));
+        requests.push(answer.id);
+    }
+    assert_eq!(requests, [None, None, Some(1u32.into())]);
     assert_eq!(answered, ids[..3]);
 }

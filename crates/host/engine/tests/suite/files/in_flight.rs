@@ -12,7 +12,7 @@ fn is_part_upload(effect: &Effect) -> bool {
 }
 
 impl Fixture {
-    fn respond(&mut self, peer: u64, want: &WantFile, video: &[u8]) {
+    pub(super) fn respond(&mut self, peer: u64, want: &WantFile, video: &[u8]) {
         for part in want.selection.parts() {
             let bytes = part_content(video, part).expect("the part exists");
             self.send(peer, want, part, &bytes);
@@ -103,7 +103,7 @@ fn a_space_whose_uploads_fail_gives_its_parts_budget_to_a_waiting_space() {
     assert!(fixture.has_file(&video));
 }
 
-/// Peer 7 omits the last chunks of the current part while peer 8 is idle. Returns peer 7's
+/// Peer 7 omits the last chunk of the current part while peer 8 is idle. Returns peer 7's
 /// unanswered requests.
 fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
     let mut fixture = Fixture::new(EngineConfig {
@@ -114,7 +114,7 @@ fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
     fixture.host.join(8, key(8).did());
     let (one, unanswered) = fixture.serve_with_uploads_stalled(7, video, |index| index % 20 == 19);
     let (other, _) = fixture.serve_with_uploads_stalled(8, video, |_| false);
-    assert_eq!(one + other, CHUNKS_PER_PART - 2);
+    assert_eq!(one + other, CHUNKS_PER_PART - 1);
     (fixture, unanswered)
 }
 
@@ -127,8 +127,8 @@ fn overdue_chunks_are_hedged_to_an_idle_peer() {
     fixture.advance(1);
     let wants = fixture.take_requests(8);
     assert_eq!(wants.len(), 1);
-    assert_eq!(wants[0].selection, PartSelection::Chunks(18..=19));
-    // The chunks are hedged only once.
+    assert_eq!(wants[0].selection, PartSelection::Chunks(19..=19));
+    // The chunk is hedged only once.
     fixture.host.join(9, key(9).did());
     fixture.advance(5_000);
     assert!(

@@ -33,7 +33,7 @@ fn a_busy_peers_large_files_do_not_block_other_peers() {
     for (at, batch) in videos(0..80).chunks(16).enumerate() {
         fixture.push(&format!("f{at}"), batch);
     }
-    assert_eq!(fixture.take_requests(7).len(), 2);
+    assert_eq!(fixture.take_requests(7).len(), 1);
     fixture.push_from(3, "p", &[named_file(&picture)]);
     assert!(fixture.serve(3, &[&picture], intact) > 0);
     assert!(fixture.has_file(&picture));
@@ -44,7 +44,7 @@ fn fetches_from_departed_peers_do_not_block_new_files() {
     let picture = file_content(300_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("f", &videos(0..2));
-    assert_eq!(fixture.take_requests(7).len(), 2);
+    assert_eq!(fixture.take_requests(7).len(), 1);
     for peer in 10..40 {
         fixture.host.join(peer, key(peer).did());
         let video = named_file(&file_content(700_000, peer as u8));
@@ -103,6 +103,9 @@ fn a_part_stalled_by_successive_peers_is_evicted_under_contention() {
     let list = part_content(&video, Part::List).expect("a list");
     fixture.send(7, &want, Part::List, &list);
     fixture.send_done(7, &want, Vec::new());
+    want = fixture.take_requests(7).remove(0);
+    fixture.respond(7, &want, &video);
+    fixture.run();
     want = fixture.take_requests(7).remove(0);
     for next in 10..100 {
         assert!(!fixture.host.files.is_idle());

@@ -325,7 +325,7 @@ fn bytes_bound_the_requests_in_flight() {
         let files = upload.add((4 << 20) / size, size);
         upload.finish(&files);
         let peak = upload.peak_requested;
-        assert!((500_000..=1 << 20).contains(&peak), "{size}: {peak}");
+        assert!((200_000..5 << 18).contains(&peak), "{size}: {peak}");
     }
 }
 

@@ -370,9 +370,8 @@ impl Socket {
 
     fn leave(&mut self, context: &mut Context<'_>) {
         self.end_connection(context);
-        let now = context.instant(context.now());
         let was_parked = self.relay().is_parked();
-        if self.relay().leave(0, now).is_err() {
+        if self.relay().leave(0).is_err() {
             if self.has_device_left {
                 context.checks.on_abandoned(self.id());
                 return self.close(context);
