@@ -8,7 +8,7 @@ use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::handshake::Nonce;
 use minca_sync::message::{Message, write_want_file};
-use testkit::file_client::FileClient;
+use testkit::file_client::{Failures, FileClient};
 use testkit::raw_client::{RawChallenge, RawHello, RawSocket, SocketEvent, UpgradeRequest};
 use testkit::tcp_proxy::{TcpProxy, Traffic};
 
@@ -201,9 +201,9 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
     };
     socket.handshake(WAIT, hello).await.unwrap();
 
-    let mut client = FileClient::default();
-    client.download(film, 0);
-    client.download(thumbnail, 8_000);
+    let mut client = FileClient::connected();
+    client.open(film, 0);
+    client.open(thumbnail, 8_000);
     let started = Instant::now();
     let millis = || started.elapsed().as_millis() as u64;
     while !client.has(&film) {
@@ -223,7 +223,7 @@ async fn twenty_mebibytes_and_a_second_file_download_over_three_megabits() {
         }
     }
     assert!(client.has(&thumbnail));
-    assert_eq!(client.empty_replies(), 0);
+    assert_eq!(client.failures(), Failures::default());
     drop((socket, link));
     host.kit.finish().await;
 }

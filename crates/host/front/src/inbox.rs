@@ -5,9 +5,11 @@
 
 use bytes::Bytes;
 use link::{MAX_MESSAGE_BYTES, OUTBOUND_WINDOW, Signal};
+use minca_sync::message::is_file_message;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// Tells a connection's task to end it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +49,18 @@ struct Inner {
     unsent_bytes: usize,
     /// Bytes that the link has reserved for messages that are still arriving from the worker.
     arriving_bytes: usize,
+}
+
+impl Inner {
+    fn push(&mut self, message: Bytes, has_priority: bool) {
+        self.unsent_bytes += message.len();
+        if has_priority {
+            self.outgoing.insert(self.priority_count, message);
+            self.priority_count += 1;
+        } else {
+            self.outgoing.push_back(message);
+        }
+    }
 }
 
 /// Maximum capacity retained by an empty queue.
@@ -139,25 +153,28 @@ impl Inbox {
         credit.map(Signal::Credit).into_iter().chain(signals)
     }
 
-    /// Queues a message for the peer. `false` if the worker exceeded its window.
+    /// Queues a worker's message for the peer. `false` if the worker exceeded its window.
     pub(crate) fn send(&self, message: Bytes, has_priority: bool) -> bool {
         let mut inner = self.inner.lock();
         if inner.command.is_some() {
             // The socket is closing, so discard the message.
             return true;
         }
-        inner.unsent_bytes += message.len();
-        let is_within_window = inner.unsent_bytes <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
-        if has_priority {
-            let index = inner.priority_count;
-            inner.outgoing.insert(index, message);
-            inner.priority_count += 1;
-        } else {
-            inner.outgoing.push_back(message);
+        if has_priority && !is_file_message(&message) {
+            let now = Instant::now().into_std();
+            inner.signals.push(Signal::FileDone(message.clone(), now));
         }
+        inner.push(message, has_priority);
+        let is_within_window = inner.unsent_bytes <= OUTBOUND_WINDOW + MAX_MESSAGE_BYTES;
         drop(inner);
         self.changed.notify_one();
         is_within_window
+    }
+
+    /// Queues the front-end's own answer with priority, even if the socket is closing. Only the
+    /// socket's task may call this, because it wakes nobody.
+    pub(crate) fn answer(&self, message: Bytes) {
+        self.inner.lock().push(message, true);
     }
 
     pub(crate) fn next_outgoing(&self) -> Option<Bytes> {

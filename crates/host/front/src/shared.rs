@@ -1,6 +1,7 @@
 //! State shared by a front-end's tasks.
 
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
+use crate::connection::file_watch::Failures;
 use crate::http::proxy::TrustedProxy;
 use crate::limits::address::AddressHasher;
 use crate::limits::http::HttpConnections;
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     /// Has a token for each socket with a write that arrived while the socket had no worker, and
     /// for each closed socket with an unhandled write, until a worker has handled that write.
     pub(crate) held_writes: TaskTracker,
+    pub(crate) file_failures: Failures,
     pub(crate) address_hasher: AddressHasher,
 }
 
@@ -101,6 +103,7 @@ impl Shared {
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),
             held_writes: TaskTracker::new(),
+            file_failures: Failures::default(),
             metrics,
         }
     }

@@ -7,9 +7,9 @@
 //!   [`cluster`]. [`services`] checks that a test's group declares them.
 //! - Faults: [`strace`] for crashes, and [`small_disk`].
 //! - Payments: [`stripe_server`] and [`evm_node`].
-//! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`file_client`], and [`raw_client`] for
+//! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`load_balancer`], and [`raw_client`] for
 //!   invalid traffic.
-//! - Devices: [`sync_client`], the model of upstream's client.
+//! - Devices: [`sync_client`] and [`file_client`] model upstream's client, and [`app`] runs them.
 //! - Assertions: [`poll`], and [`stored_formats`] for the fixtures of stored data.
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub mod accounts;
+pub mod app;
 pub mod bucket_proxy;
 pub mod cgroup;
 pub mod cluster;
@@ -29,6 +30,7 @@ pub mod file_client;
 pub mod flaky_bucket;
 pub mod garage_server;
 pub mod host_process;
+pub mod load_balancer;
 pub mod minio_server;
 pub mod poll;
 pub mod port;

@@ -341,7 +341,7 @@ impl Fixture {
             .send(|out| write_want_file(out, 1_u32.into(), &file, &PartSelection::List))
             .await;
         let is_answer = |message: &Message| match message {
-            Message::FileDone(done) => done.file == file && done.missing == [Part::List],
+            Message::File(frame) => frame.file == file && frame.part == Part::List,
             _ => false,
         };
         let answered = member.idle_until("the request is answered", |member| {
@@ -354,8 +354,7 @@ impl Fixture {
         self.start_worker().await;
         until_received(&mut self.members, before_close).await;
         until_received(&mut self.members, before_drop).await;
-        // Only a reconnection makes the reference client ask for the file again soon.
-        assert_eq!(self.members[0].disconnects().len(), 1);
+        assert_never_disconnected(&self.members);
     }
 
     async fn write_and_exit_while_the_worker_hangs(&mut self) {

@@ -1,9 +1,10 @@
 //! Drives an admitted socket's [`Relay`]: forwards its messages, and finds it a new connection when
 //! it loses its worker, is parked or is woken.
 
-use crate::connection::delivery::{Delivery, apply_signals, receive};
+use crate::connection::delivery::{Delivery, apply_signals, queue_answers, receive};
+use crate::connection::file_watch::{Action, FileWatch, Observation};
 use crate::connection::peer::{Disconnect, Event, Peer};
-use crate::inbox::Inbox;
+use crate::inbox::{CloseCommand, Inbox};
 use crate::metrics::Reattachment;
 use crate::routing::{Applicant, Caller, Refusal, Route};
 use crate::shared::Shared;
@@ -30,6 +31,7 @@ pub(super) struct Attachment {
     /// Set if the socket closes because it could not get another worker.
     failure: Option<Reattachment>,
     parked: Option<GaugeGuard>,
+    file_watch: Option<Box<FileWatch>>,
     /// A token of [`Shared::held_writes`].
     held_writes: Option<TaskTrackerToken>,
 }
@@ -49,6 +51,7 @@ impl Attachment {
             route: Some(route),
             failure: None,
             parked: None,
+            file_watch: None,
             held_writes: None,
         }
     }
@@ -88,6 +91,7 @@ impl Attachment {
                 return Err(command.into());
             }
 
+            let until = self.next_wake();
             let relay = &mut self.relay;
             let route = self.route.as_ref();
             let Some(route) = route.filter(|_| !relay.should_leave(Instant::now().into_std()))
@@ -96,7 +100,6 @@ impl Attachment {
             };
 
             let link = relay.has_message_for_worker().then(|| route.link());
-            let until = relay.next_wake().map(Instant::from_std);
             let event = peer.next_event(may_read(peer, relay), relay.buffered_bytes(), link, until);
             match event.await? {
                 Event::Message(message) => receive(peer, relay, message),
@@ -116,13 +119,25 @@ impl Attachment {
         }
     }
 
-    /// Reports written output to the relay, queues the relay's own replies, and updates the
-    /// metrics.
-    fn update<S>(&mut self, peer: &mut Peer<S>) {
-        self.relay.on_written(std::mem::take(&mut peer.written));
-        while let Some(reply) = self.relay.next_for_device(Instant::now().into_std()) {
-            peer.permit.inbox.send(reply, false);
-        }
+    /// When the relay must leave its connection, or [`Attachment::update`] is next due.
+    fn next_wake(&self) -> Option<Instant> {
+        let leave_at = self.relay.next_wake().map(Instant::from_std);
+        leave_at.into_iter().chain(self.next_update()).min()
+    }
+
+    fn next_update(&self) -> Option<Instant> {
+        let answer_at = self.relay.next_answer_at().map(Instant::from_std);
+        let watch_at = self.file_watch.as_deref().and_then(FileWatch::next_wake);
+        answer_at.into_iter().chain(watch_at).min()
+    }
+
+    /// Queues the front-end's own answers and pings, and updates the metrics.
+    fn update<S>(&mut self, peer: &mut Peer<S>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        queue_answers(peer, &mut self.relay);
+        self.watch_files(peer);
         if self.relay.has_held_writes() {
             self.held_writes
                 .get_or_insert_with(|| peer.shared.held_writes.token());
@@ -140,6 +155,41 @@ impl Attachment {
                 "device"
             };
             metrics.wakeups.with_label_values(&[cause]).inc();
+        }
+    }
+
+    fn watch_files<S>(&mut self, peer: &mut Peer<S>)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let relay = &mut self.relay;
+        let latest_request = relay.latest_file_request();
+        if let (None, Some(request)) = (&self.file_watch, latest_request)
+            && relay.may_give_up_files()
+        {
+            let watch = FileWatch::new(self.applicant.peer, request, Instant::now());
+            self.file_watch = Some(Box::new(watch));
+        }
+        let Some(watch) = &mut self.file_watch else {
+            return;
+        };
+
+        let socket = Observation {
+            latest_request,
+            failed_request: relay.take_failed_file_request(),
+            is_idle: relay.is_ready_for_file_requests(),
+            is_ping_answered: peer.socket.is_ping_answered(),
+            moved_bytes: peer.moved_bytes,
+        };
+        match watch.poll(socket, &peer.shared.file_failures, Instant::now()) {
+            Action::Wait => {}
+            Action::Ping => peer.socket.queue_numbered_ping(),
+            Action::End => self.file_watch = None,
+            Action::Close => {
+                tracing::debug!("making a device redial, because it may have given up on a file");
+                let command = CloseCommand::AfterOutput(Close::ShuttingDown.code());
+                peer.permit.inbox.close(command);
+            }
         }
     }
 
@@ -166,7 +216,7 @@ impl Attachment {
         let unwritten = peer.permit.inbox.unsent_bytes();
         let (result, code) = if has_lost_worker && shared.is_stopping_worker() {
             (Reattachment::Abandoned, Close::ShuttingDown.code())
-        } else if let Err(close) = self.relay.leave(unwritten, Instant::now().into_std()) {
+        } else if let Err(close) = self.relay.leave(unwritten) {
             if let Err(end) = self.wait_for_turn_to_close(peer).await {
                 count(Reattachment::Abandoned);
                 return Err(end);
@@ -174,10 +224,6 @@ impl Attachment {
             (Reattachment::Busy, close.code())
         } else {
             match self.connect(peer).await {
-                Ok(route) if self.relay.has_declined_file() => {
-                    self.route = Some(route);
-                    (Reattachment::Busy, Close::ShuttingDown.code())
-                }
                 Ok(route) => {
                     self.route = Some(route);
                     count(Reattachment::Attached);
@@ -216,12 +262,14 @@ impl Attachment {
         let delay = jitter(&self.applicant, &shared);
         let caller = Caller::new(self.applicant.address, delay, Urgency::Ordinary);
         let mut lookup = pin!(shared.router.lookup(self.applicant.space, &[], &caller));
-        let relay = &mut self.relay;
         loop {
+            self.update(peer);
+            let until = self.next_update();
+            let relay = &mut self.relay;
             let reading = may_read(peer, relay);
             tokio::select! {
                 _ = &mut lookup => return Ok(()),
-                event = peer.next_event(reading, relay.buffered_bytes(), None, None) => {
+                event = peer.next_event(reading, relay.buffered_bytes(), None, until) => {
                     if let Event::Message(message) = event? {
                         receive(peer, relay, message);
                     }
@@ -272,12 +320,12 @@ impl Attachment {
                     });
                 }
 
-                let relay = &mut self.relay;
                 let timers = [
-                    relay.next_wake().map(Instant::from_std),
+                    self.next_update(),
                     detached.is_none().then_some(detached_at),
                 ];
                 let until = timers.into_iter().flatten().min();
+                let relay = &mut self.relay;
                 let reading = may_read(peer, relay);
                 tokio::select! {
                     biased;

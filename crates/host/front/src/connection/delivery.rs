@@ -7,7 +7,8 @@ use crate::metrics::{Abandonment, Reattachment};
 use crate::routing::{Applicant, Caller, Refusal, Route};
 use crate::shared::Shared;
 use crate::websocket::frame::Incoming;
-use link::{Relay, Urgency};
+use backon::{BackoffBuilder, ExponentialBuilder};
+use link::{Relay, Signal, Urgency};
 use minca_sync::close::Close;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +16,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// The first pause before the writes are offered again to a worker that has declined them. Each
-/// further pause is twice as long.
-const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The pauses before the writes are offered again to a worker that has declined them.
+const RETRY_DELAYS: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_secs(1))
+    .without_max_times();
 
 /// The close codes with which a worker asks a device to redial.
 const TRANSIENT_CLOSES: [Close; 3] = [
@@ -98,14 +100,71 @@ impl Delivery {
     {
         let event = peer.next_event(true, self.relay.buffered_bytes(), None, Some(until));
         if let Event::Message(message) = event.await? {
-            receive(peer, &mut self.relay, message);
-            peer.held_input = self.relay.buffered_bytes();
-            if self.may_deliver && self.relay.has_held_writes() {
-                self.pending
-                    .get_or_insert_with(|| self.shared.held_writes.token());
-            }
+            self.keep(peer, message);
         }
         Ok(())
+    }
+
+    /// Like [`Delivery::read`], but also sends the writes to the socket's worker, and returns when
+    /// a file request needs an answer.
+    pub(super) async fn relay<S>(
+        &mut self,
+        peer: &mut Peer<S>,
+        until: Instant,
+    ) -> Result<(), Disconnect>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        apply_signals(&peer.permit.inbox, &mut self.relay);
+        let relay = &mut self.relay;
+        let route = (self.route.as_ref()).filter(|_| relay.has_message_for_worker());
+        let answer_at = relay.next_answer_at().map(Instant::from_std);
+        let until = answer_at.map_or(until, |at| at.min(until));
+        let link = route.map(Route::link);
+        let event = peer.next_event(true, relay.buffered_bytes(), link, Some(until));
+
+        let received = match event.await? {
+            Event::Message(message) => Some(message),
+            Event::Slot(slot) => {
+                if let Some(message) = route.and_then(|route| relay.next_for_worker(route.id())) {
+                    slot.send(message);
+                }
+                None
+            }
+            Event::LinkDown => {
+                relay.on_signal(Signal::Lost);
+                None
+            }
+            Event::Woken => None,
+        };
+        if let Some(message) = received {
+            self.keep(peer, message);
+        }
+        Ok(())
+    }
+
+    fn keep<S>(&mut self, peer: &mut Peer<S>, message: Incoming) {
+        receive(peer, &mut self.relay, message);
+        peer.held_input = self.relay.buffered_bytes();
+        if self.may_deliver && self.relay.has_held_writes() {
+            self.pending
+                .get_or_insert_with(|| self.shared.held_writes.token());
+        }
+    }
+
+    /// Whether the device will redial after this end, and may then lack its files.
+    pub(super) fn must_settle_file_requests(&self, end: Disconnect) -> bool {
+        let invites_redial =
+            matches!(end, Disconnect::Close { code, after_output: true } if is_transient(code));
+        invites_redial && self.relay.may_give_up_files()
+    }
+
+    pub(super) fn has_recent_file_request(&self) -> bool {
+        self.relay.latest_file_request().is_some()
+    }
+
+    pub(super) fn answer_file_requests<S>(&mut self, peer: &mut Peer<S>) {
+        queue_answers(peer, &mut self.relay);
     }
 
     /// Sends the writes to the shard's owners until one has handled them. Gives up when an open
@@ -145,8 +204,7 @@ impl Delivery {
             if self.relay.unhandled_writes() == 0 {
                 return Ok(());
             }
-            let now = Instant::now().into_std();
-            self.relay.leave(0, now).map_err(|_| Abandonment::Failed)?;
+            self.relay.leave(0).map_err(|_| Abandonment::Failed)?;
             self.is_hurried |= self.shared.is_stopping_worker();
             self.report_memory(peer);
             let route = tokio::select! {
@@ -202,7 +260,7 @@ impl Delivery {
         };
         let caller = Caller::new(self.applicant.address, limit, Urgency::Urgent);
         let deadline = Instant::now() + limit;
-        let mut delay = FIRST_RETRY_DELAY;
+        let mut delays = RETRY_DELAYS.build();
         loop {
             let request = self.relay.request();
             let answer = (self.shared.router).attach(&self.applicant, request, inbox, &caller);
@@ -216,11 +274,8 @@ impl Delivery {
                 Err(refusal) if is_transient(refusal.code()) => expired,
                 Err(_) => return Err(Abandonment::Refused),
             };
-            if Instant::now() + delay >= deadline {
-                return Err(cause);
-            }
-            sleep(delay).await;
-            delay *= 2;
+            let delay = (delays.next()).filter(|delay| Instant::now() + *delay < deadline);
+            sleep(delay.ok_or(cause)?).await;
         }
     }
 
@@ -283,6 +338,15 @@ fn is_transient(code: u16) -> bool {
 pub(super) fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
     for signal in inbox.take_signals() {
         relay.on_signal(signal);
+    }
+}
+
+/// Reports the written output to the relay, and queues the relay's own answers.
+pub(super) fn queue_answers<S>(peer: &mut Peer<S>, relay: &mut Relay) {
+    relay.on_written(std::mem::take(&mut peer.written));
+    let now = Instant::now().into_std();
+    while let Some(answer) = relay.next_for_device(now) {
+        peer.permit.inbox.answer(answer);
     }
 }
 

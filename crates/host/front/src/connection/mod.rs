@@ -3,6 +3,8 @@
 mod attachment;
 mod closing;
 mod delivery;
+mod file_close;
+pub(crate) mod file_watch;
 mod handshake;
 pub(crate) mod peer;
 mod proof;

@@ -132,6 +132,9 @@ pub(crate) struct Peer<S> {
     /// Bytes of input that count against the memory budget while no relay reports them: a hello
     /// that is not verified yet, or writes that outlive a closing socket.
     pub(crate) held_input: usize,
+    /// All bytes read and written.
+    pub(crate) moved_bytes: u64,
+    is_close_postponed: bool,
     /// False once the connection is lost.
     can_send: bool,
     heartbeat: Heartbeat,
@@ -153,6 +156,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             early_message: None,
             written: 0,
             held_input: 0,
+            moved_bytes: 0,
+            is_close_postponed: false,
             can_send: true,
             heartbeat: Heartbeat::new(now),
             receive_timer: None,
@@ -175,8 +180,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         link: Option<&'link LinkSender<ToWorker>>,
         until: Option<Instant>,
     ) -> Result<Event<'link>, Disconnect> {
+        let is_closing = self.is_close_postponed || self.socket.is_closing();
         if let Some(command) = self.permit.inbox.close_command()
-            && (command == CloseCommand::Drop || !self.socket.is_closing())
+            && (command == CloseCommand::Drop || !is_closing)
         {
             return Err(command.into());
         }
@@ -258,6 +264,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
+    /// Makes [`Peer::next_event`] ignore the command to close, which the caller is carrying out.
+    pub(crate) fn postpone_close(&mut self) {
+        self.is_close_postponed = true;
+    }
+
     /// Makes [`Peer::next_event`] only read, so that a failed write does not hide the input that
     /// has arrived.
     pub(crate) fn stop_sending(&mut self) {
@@ -307,8 +318,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
                 self.socket.queue_pong(payload);
                 Ok(Decoded::Control)
             }
-            Incoming::Pong => {
+            Incoming::Pong(payload) => {
                 metrics.with_label_values(&["pong"]).inc();
+                self.socket.record_pong(&payload);
                 Ok(Decoded::Control)
             }
             Incoming::Close(code) => Err(Disconnect::ByPeer(code)),
@@ -329,6 +341,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     fn record_read(&mut self, now: Instant, bytes: usize) {
         self.heartbeat.record_read(now);
+        self.moved_bytes += bytes as u64;
         self.charge(now, bytes);
         if let Some((_, receive_timer)) = &mut self.receive_timer {
             let min_rate = self.shared.limits.min_send_rate;
@@ -347,6 +360,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     fn record_write(&mut self, now: Instant, sent: WriteProgress) {
         self.heartbeat.record_write(now);
+        self.moved_bytes += sent.bytes as u64;
         if let Some(send_timer) = &mut self.send_timer {
             let min_rate = self.shared.limits.min_send_rate;
             send_timer.record_transfer(now, sent.bytes, self.shared.timeouts.send, min_rate);

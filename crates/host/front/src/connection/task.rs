@@ -2,7 +2,7 @@
 
 use super::attachment::Attachment;
 use super::delivery::Delivery;
-use super::{closing, handshake};
+use super::{closing, file_close, handshake};
 use crate::connection::peer::{Disconnect, Peer};
 use crate::http::server::{PeerRequest, Upgrade};
 use crate::inbox::CloseCommand;
@@ -49,9 +49,14 @@ where
         Err(end) => return close(peer, end, None).await,
     };
     let mut attachment = Attachment::new(applicant, route, &peer.shared);
-    let end = serve_admitted(peer, &mut attachment).await;
+    let mut end = serve_admitted(peer, &mut attachment).await;
     // The worker is notified when the delivery is dropped, so keep it until the socket has closed.
     let mut delivery = Box::new(attachment.into_delivery(end, peer));
+    if delivery.must_settle_file_requests(end) {
+        let _gauge = peer.shared.metrics.socket_in("closing");
+        let settled = Box::pin(file_close::settle_requests(peer, &mut delivery)).await;
+        end = settled.err().unwrap_or(end);
+    }
     close(peer, end, Some(&mut delivery)).await;
     let _gauge = peer.shared.metrics.socket_in("closing");
     Box::pin(delivery.run(peer)).await;

@@ -37,6 +37,9 @@ pub(crate) struct Socket<S> {
     /// The payload of the latest unanswered ping (RFC 6455 §5.5.3).
     pong: Option<Bytes>,
     is_ping_queued: bool,
+    /// The payload of the pings, which are empty while this is zero.
+    ping_number: u32,
+    is_ping_answered: bool,
     texts: VecDeque<Bytes>,
     close: Option<Bytes>,
     is_closing: bool,
@@ -98,6 +101,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             compressing: None,
             pong: None,
             is_ping_queued: false,
+            ping_number: 0,
+            is_ping_answered: true,
             texts: VecDeque::new(),
             close: None,
             is_closing: false,
@@ -263,7 +268,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             return Some(control_frame(pong_frame(&payload)));
         }
         if std::mem::take(&mut self.is_ping_queued) {
-            return Some(control_frame(ping_frame()));
+            let number = self.ping_number.to_be_bytes();
+            let payload = if self.ping_number == 0 {
+                &[][..]
+            } else {
+                &number
+            };
+            return Some(control_frame(ping_frame(payload)));
         }
         if let Some(payload) = self.texts.pop_front() {
             let header = data_frame_header(Data::Text, payload.len());
@@ -296,6 +307,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
 
     pub(crate) fn queue_ping(&mut self) {
         self.is_ping_queued = true;
+    }
+
+    /// Queues a ping whose pong can be told from those of earlier pings.
+    pub(crate) fn queue_numbered_ping(&mut self) {
+        self.ping_number = self.ping_number.checked_add(1).unwrap_or(1);
+        self.is_ping_answered = false;
+        self.queue_ping();
+    }
+
+    pub(crate) fn record_pong(&mut self, payload: &[u8]) {
+        self.is_ping_answered |= payload == self.ping_number.to_be_bytes();
+    }
+
+    /// Whether the peer has answered the latest numbered ping.
+    pub(crate) fn is_ping_answered(&self) -> bool {
+        self.is_ping_answered
     }
 
     pub(crate) fn queue_pong(&mut self, payload: Bytes) {

@@ -408,28 +408,56 @@ async fn a_socket_closes_if_the_new_owner_refuses_it_or_never_comes() {
     }
 }
 
+fn want_file(id: u32) -> String {
+    let hash = "a".repeat(64);
+    format!(
+        r#"{{"type":"sync","payload":{{"v":8,"type":"want-file","id":{id},"hash":"{hash}","chunks":[0,0]}}}}"#
+    )
+}
+
+/// Asserts that the next message contains `text`. Skips pings.
+async fn expect_message(client: &mut Client, text: &str) {
+    loop {
+        let (opcode, payload) = client.read_frame().await.unwrap();
+        if opcode != FIN | PING {
+            let message = String::from_utf8_lossy(&payload);
+            return assert!(message.contains(text), "{message}");
+        }
+    }
+}
+
 #[tokio::test]
-async fn a_socket_whose_file_request_got_no_data_closes_once_it_has_a_worker() {
+async fn a_file_request_is_answered_at_once_and_reaches_the_next_worker() {
     let fixture = Fixture::start(|_| {}).await;
     let cluster = &fixture.cluster;
     fixture.a.kill();
     eventually_eq!(cluster.metrics.detached_sockets.get(), 1);
-    let hash = "a".repeat(64);
-    let want_file = format!(
-        r#"{{"type":"sync","payload":{{"v":8,"type":"want-file","id":7,"hash":"{hash}","chunks":[0,0]}}}}"#
-    );
     let mut client = fixture.client;
-    client.send(FIN | BINARY, want_file.as_bytes()).await;
-    client.send(FIN | BINARY, WRITE.as_bytes()).await;
-    let (_, answer) = client.read_frame().await.unwrap();
-    assert!(String::from_utf8(answer).unwrap().contains("file-done"));
+    client.send(FIN | BINARY, want_file(7).as_bytes()).await;
+    expect_message(&mut client, r#""at":0,"bytes":"""#).await;
 
     let mut b = cluster.worker("b", Behavior::default());
     cluster.assign(public_space(), Some("b"));
-    assert_eq!(client.closed().await, Some(1001));
-    drop(client);
     next_reattachment(&mut b).await;
-    assert_eq!(b.message().await, WRITE);
+    assert_eq!(b.message().await, want_file(7));
+}
+
+#[tokio::test]
+async fn a_close_ends_the_open_reply_and_answers_the_next_request() {
+    let mut fixture = Fixture::start(|_| {}).await;
+    let client = &mut fixture.client;
+    client.send(FIN | BINARY, want_file(7).as_bytes()).await;
+    assert_eq!(fixture.a.message().await, want_file(7));
+    expect_message(client, r#""type":"file","id":7"#).await;
+
+    fixture.a.close(fixture.connection, 1001).await;
+    expect_message(client, r#""slowed":true"#).await;
+    let (opcode, payload) = client.read_frame().await.unwrap();
+    assert_eq!(opcode, FIN | PING);
+    client.send(FIN | BINARY, want_file(8).as_bytes()).await;
+    client.send(FIN | PONG, &payload).await;
+    expect_message(client, r#""type":"file","id":8"#).await;
+    assert_eq!(client.closed().await, Some(1001));
 }
 
 #[tokio::test]

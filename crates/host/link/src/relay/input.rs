@@ -1,12 +1,11 @@
 //! A device's messages on their way to a worker: those not yet sent, and those not yet credited.
 
 use std::collections::VecDeque;
-use std::time::Instant;
 
 use bytes::Bytes;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Hello, Message, WantFile};
+use minca_sync::message::{Hello, Message, RequestId, WantFile};
 
 use crate::parking::{Parking, interests_digest};
 use crate::{INBOUND_WINDOW, Window};
@@ -21,6 +20,9 @@ const MAX_CREDITED_BYTES: usize = 64 << 10;
 
 /// The size of the largest message that a front-end parses.
 const MAX_PARSED_BYTES: usize = 64 << 10;
+
+/// The size above which a message is no `want-file` of an honest client.
+const MAX_WANT_FILE_BYTES: usize = 512;
 
 /// The memory that a queued message uses in addition to its bytes.
 const MESSAGE_OVERHEAD: usize = 128;
@@ -83,6 +85,18 @@ pub(super) fn parse_sync(message: &[u8]) -> Option<Message> {
     Message::from_json(envelope.payload).ok()
 }
 
+/// Parses a `want-file`, without the cost of parsing any other message.
+pub(super) fn parse_want_file(message: &[u8]) -> Option<WantFile> {
+    if message.len() > MAX_WANT_FILE_BYTES {
+        return None;
+    }
+    memchr::memmem::find(message, br#""want-file""#)?;
+    match parse_sync(message)? {
+        Message::WantFile(want) => Some(want),
+        _ => None,
+    }
+}
+
 /// Whether `hello` tells the host nothing new: the device's interests are the same, and it is
 /// level on every collection that both sides hold (05 §6.2).
 pub(super) fn is_unchanged(hello: &Hello, parking: &Parking) -> bool {
@@ -103,8 +117,8 @@ pub(super) enum Purpose {
     Unparsed,
     /// A hello. `is_unchanged` if the front-end may answer it while the socket is parked.
     Hello { is_unchanged: bool, is_reply: bool },
-    /// A `want-file`, which the front-end answers at this time if it is still queued.
-    WantFile(Instant),
+    /// A `want-file` with this id.
+    WantFile(RequestId),
     /// A message that only a worker can handle, and that may contain a write.
     Worker,
 }
@@ -119,8 +133,6 @@ pub(super) struct Unsent {
     hellos: usize,
     /// The number of messages with [`Purpose::Worker`].
     for_worker: usize,
-    /// The time of each [`Purpose::WantFile`], in order.
-    want_files: VecDeque<Instant>,
 }
 
 impl Unsent {
@@ -145,11 +157,6 @@ impl Unsent {
         self.hellos == self.messages.len()
     }
 
-    /// When the front-end must answer the oldest `want-file`.
-    pub(super) fn next_want_file(&self) -> Option<Instant> {
-        self.want_files.front().copied()
-    }
-
     pub(super) fn first(&self) -> Option<&Bytes> {
         self.messages.front().map(|(message, _)| message)
     }
@@ -163,25 +170,20 @@ impl Unsent {
         self.messages.push_back((message, purpose));
         match purpose {
             Purpose::Hello { .. } => self.hellos += 1,
-            Purpose::WantFile(at) => self.want_files.push_back(at),
             Purpose::Worker => self.for_worker += 1,
-            Purpose::Unparsed => {}
+            Purpose::Unparsed | Purpose::WantFile(_) => {}
         }
     }
 
-    /// Removes the first message whose purpose satisfies `matches`, which must accept either every
-    /// `want-file` or none.
+    /// Removes the first message whose purpose satisfies `matches`.
     pub(super) fn take(&mut self, matches: impl Fn(Purpose) -> bool) -> Option<(Bytes, Purpose)> {
         let index = self.purposes().position(matches)?;
         let (message, purpose) = self.messages.remove(index)?;
         self.bytes -= message.len() + MESSAGE_OVERHEAD;
         match purpose {
             Purpose::Hello { .. } => self.hellos -= 1,
-            Purpose::WantFile(_) => {
-                self.want_files.pop_front();
-            }
             Purpose::Worker => self.for_worker -= 1,
-            Purpose::Unparsed => {}
+            Purpose::Unparsed | Purpose::WantFile(_) => {}
         }
         if self.messages.is_empty() && self.messages.capacity() > 4 {
             *self = Unsent::default();

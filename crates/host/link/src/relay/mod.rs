@@ -27,6 +27,7 @@
 //!   reply therefore never confirms a write that was lost.
 //! - The front-end answers a hello only while the shard's owner watches the socket's stamp.
 
+mod files;
 mod input;
 #[cfg(test)]
 mod tests;
@@ -37,16 +38,14 @@ use bytes::Bytes;
 use minca_record::did::Did;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
-use minca_sync::message::{is_plain_stored, write_file_slowed};
+use minca_sync::message::{Message, is_hello_that_checks_files, is_plain_stored};
 
+pub use files::FilePosition;
+use files::{Answer, FileRequests};
 use input::{Meaning, Purpose, Uncredited, Unsent};
 
 use crate::parking::{Parking, Stamp};
 use crate::{CREDIT_BATCH, ConnectionId, INBOUND_WINDOW, ToFront, ToWorker};
-
-/// How long a `want-file` waits for a worker before the front-end answers it. A device that hears
-/// nothing for 5 s stops asking the host for files for ten minutes (05 §16.6).
-const WANT_FILE_WAIT: Duration = Duration::from_secs(2);
 
 /// The most messages per minute that the front-end handles for a parked socket. A device that sends
 /// more is woken, so that the worker's rate limits and traffic meters apply to it.
@@ -71,6 +70,8 @@ pub enum Signal {
     Ticket(u64, Option<Bytes>),
     /// [`ToFront::Park`].
     Park(Box<Parking>),
+    /// A priority message that may be a `file-done` was queued for the socket at this time.
+    FileDone(Bytes, Instant),
     /// [`ToFront::Wake`].
     Wake,
     /// [`ToFront::Detach`].
@@ -151,7 +152,9 @@ pub struct Relay {
     who: Option<Bytes>,
     has_received_input: bool,
     is_closed: bool,
-    has_declined_file: bool,
+    /// Whether the device's hellos say that it checks its files, as Holdfast's client does.
+    checks_files: bool,
+    files: Option<Box<FileRequests>>,
     /// The highest ticket number of the current connection.
     ticket_number: u64,
     /// Set while the socket is parked or unwatched.
@@ -182,7 +185,8 @@ impl Relay {
             who: None,
             has_received_input: false,
             is_closed: false,
-            has_declined_file: false,
+            checks_files: false,
+            files: None,
             ticket_number: 0,
             parking: None,
             parked_messages: None,
@@ -208,7 +212,8 @@ impl Relay {
     /// The memory that the device's unhandled messages use, in bytes.
     pub fn buffered_bytes(&self) -> usize {
         let who = self.who.as_ref().map_or(0, Bytes::len);
-        self.unsent.bytes() + self.uncredited.bytes() + who
+        let files = self.files.as_deref().map_or(0, FileRequests::bytes);
+        self.unsent.bytes() + self.uncredited.bytes() + who + files
     }
 
     /// Whether the driver may read another message. An attached socket is read one message beyond
@@ -231,11 +236,26 @@ impl Relay {
         self.unsent.may_have_writes()
     }
 
-    /// Whether the front-end has answered a `want-file` without data. The reference client then
-    /// does not fetch that file in the background for ten minutes, unless it reconnects. The driver
-    /// therefore closes the socket once it has a worker again.
-    pub fn has_declined_file(&self) -> bool {
-        self.has_declined_file
+    /// Whether the device may be the reference client, which can give up on its files. Holdfast's
+    /// client asks again by itself.
+    pub fn may_give_up_files(&self) -> bool {
+        !self.checks_files
+    }
+
+    /// The latest `want-file`, if the device has sent one within 30 s.
+    pub fn latest_file_request(&self) -> Option<FilePosition> {
+        self.files.as_deref().map(FileRequests::latest)
+    }
+
+    /// Takes a request that the reference client has probably given up since the previous call.
+    pub fn take_failed_file_request(&mut self) -> Option<FilePosition> {
+        self.files.as_mut()?.take_failed()
+    }
+
+    /// Whether a worker could answer a `want-file` now, and none is open.
+    pub fn is_ready_for_file_requests(&self) -> bool {
+        matches!(self.connection, Connection::Live)
+            && !self.files.as_deref().is_some_and(FileRequests::has_open)
     }
 
     /// The number of messages that may contain versions, and that no worker is known to have
@@ -254,7 +274,7 @@ impl Relay {
             self.connection = Connection::Closing(now + CLOSED_SOCKET_WAIT);
         }
         for message in std::mem::take(&mut self.unsent).into_messages() {
-            self.hold(message, now);
+            self.hold(message);
         }
     }
 
@@ -269,11 +289,21 @@ impl Relay {
         if is_first && matches!(Meaning::of(&message), Meaning::Who) {
             self.who = Some(message.clone());
         }
+        self.checks_files |= is_hello_that_checks_files(&message);
+
+        let mut purpose = Purpose::Unparsed;
+        if let Some(want) = input::parse_want_file(&message) {
+            purpose = Purpose::WantFile(want.id);
+            self.files
+                .get_or_insert_with(|| Box::new(FileRequests::new(&want, now)))
+                .on_request(want, now);
+        }
+
         if self.is_attached() && !self.is_closed {
             // Every reader acknowledges every push, and a host has no use for that (05 §4). The
             // worker drops the acknowledgements that this check does not recognise.
             if !is_plain_stored(&message) {
-                self.unsent.push(message, Purpose::Unparsed);
+                self.unsent.push(message, purpose);
             }
             return;
         }
@@ -287,11 +317,11 @@ impl Relay {
                 self.wake();
             }
         }
-        self.hold(message, now);
+        self.hold(message);
     }
 
     /// Queues a message that no worker can take now, and wakes the socket if it needs one.
-    fn hold(&mut self, message: Bytes, now: Instant) {
+    fn hold(&mut self, message: Bytes) {
         let purpose = match Meaning::of(&message) {
             Meaning::Write | Meaning::PossibleWrite | Meaning::Who => Purpose::Worker,
             Meaning::Ignored => return,
@@ -301,7 +331,7 @@ impl Relay {
                     .is_some_and(|parking| input::is_unchanged(&hello, parking)),
                 is_reply: hello.reply,
             },
-            Meaning::WantFile(_) => Purpose::WantFile(now + WANT_FILE_WAIT),
+            Meaning::WantFile(want) => Purpose::WantFile(want.id),
             Meaning::Other => Purpose::Worker,
         };
         self.unsent.push(message, purpose);
@@ -325,6 +355,11 @@ impl Relay {
         let foreign = bytes.min(self.foreign_output);
         self.foreign_output -= foreign;
         self.credit += bytes - foreign;
+        if bytes > foreign
+            && let Some(files) = &mut self.files
+        {
+            files.on_output();
+        }
     }
 
     /// Applies an event of the current connection. Signals must be applied in their order of
@@ -351,6 +386,13 @@ impl Relay {
                 let is_quiet = self.has_valid_ticket && self.is_drained();
                 if self.is_attached() && is_quiet && !self.is_closed {
                     self.connection = Connection::Offered(parking);
+                }
+            }
+            Signal::FileDone(message, now) => {
+                if let Some(files) = &mut self.files
+                    && let Some(Message::FileDone(done)) = input::parse_sync(&message)
+                {
+                    files.on_done(&done, now);
                 }
             }
             Signal::Wake => self.wake(),
@@ -391,55 +433,59 @@ impl Relay {
             self.credit -= bytes as usize;
             return Some(ToWorker::Credit { connection, bytes });
         }
-        let (bytes, _) = self.unsent.take(|_| true)?;
+        let (bytes, purpose) = self.unsent.take(|_| true)?;
+        if let (Purpose::WantFile(id), Some(files)) = (purpose, &mut self.files) {
+            files.on_forwarded(id);
+        }
         self.uncredited.push(&bytes);
         Some(ToWorker::Message { connection, bytes })
     }
 
     /// Takes the next message with which the front-end answers the device itself: the reply to a
-    /// parked socket's hello, or the `file-done` for a request that has waited too long.
+    /// parked socket's hello, or an answer to a `want-file`. The driver sends it with priority, and
+    /// before it asks for [`Relay::next_for_worker`].
     pub fn next_for_device(&mut self, now: Instant) -> Option<Bytes> {
-        let reply = match (&self.connection, &self.parking) {
-            (Connection::Live, Some(parking)) => loop {
-                let (_, purpose) = self.unsent.take(is_unchanged_hello)?;
-                if let Purpose::Hello {
-                    is_reply: false, ..
-                } = purpose
-                    && !parking.is_silent
-                {
-                    break parking.reply.clone();
-                }
-            },
-            (Connection::None, _) => {
-                if self.unsent.next_want_file()? > now {
-                    return None;
-                }
-                let is_want_file = |purpose| matches!(purpose, Purpose::WantFile(_));
-                let (message, _) = self.unsent.take(is_want_file)?;
-                let Meaning::WantFile(want) = Meaning::of(&message) else {
-                    return None;
-                };
-                self.has_declined_file = true;
-                // The flag tells Holdfast's client to ask again. Other clients ignore it.
-                let missing: Vec<_> = want.selection.parts().collect();
-                write_sync(&self.host, |buffer| {
-                    write_file_slowed(buffer, want.id, &want.file, &missing)
-                })
-                .into()
-            }
-            _ => return None,
-        };
+        let reply = self
+            .next_file_answer(now)
+            .or_else(|| self.next_parked_reply())?;
         self.foreign_output += reply.len();
         Some(reply)
     }
 
-    /// When [`Relay::should_leave`] or [`Relay::next_for_device`] changes without another event.
+    fn next_file_answer(&mut self, now: Instant) -> Option<Bytes> {
+        self.files.take_if(|files| files.is_over(now));
+        let answer = self.files.as_mut()?.next_answer(self.is_closed, now)?;
+        if let Answer::End(want) = &answer {
+            self.unsent
+                .take(|purpose| purpose == Purpose::WantFile(want.id));
+        }
+        Some(write_sync(&self.host, |buffer| answer.write(buffer)).into())
+    }
+
+    fn next_parked_reply(&mut self) -> Option<Bytes> {
+        let (Connection::Live, Some(parking)) = (&self.connection, &self.parking) else {
+            return None;
+        };
+        loop {
+            let (_, purpose) = self.unsent.take(is_unchanged_hello)?;
+            let is_reply = matches!(purpose, Purpose::Hello { is_reply: true, .. });
+            if !is_reply && !parking.is_silent {
+                return Some(parking.reply.clone());
+            }
+        }
+    }
+
+    /// When [`Relay::should_leave`] changes without another event.
     pub fn next_wake(&self) -> Option<Instant> {
         match self.connection {
             Connection::Closing(deadline) | Connection::Moved(deadline) => Some(deadline),
-            Connection::None => self.unsent.next_want_file(),
             _ => None,
         }
+    }
+
+    /// When [`Relay::next_for_device`] is next due without another event.
+    pub fn next_answer_at(&self) -> Option<Instant> {
+        self.files.as_ref()?.next_wake(self.is_closed)
     }
 
     /// Whether the driver must end the current connection now, and then call [`Relay::leave`].
@@ -462,7 +508,7 @@ impl Relay {
     /// Returns the reason to close an open socket if it has no valid ticket, or if the worker may
     /// not have handled a message that cannot be sent again. For any socket, fails if a second
     /// worker has failed with the same write. After an error, the relay is unchanged.
-    pub fn leave(&mut self, unwritten: usize, now: Instant) -> Result<(), Close> {
+    pub fn leave(&mut self, unwritten: usize) -> Result<(), Close> {
         let (close, has_failed) = match self.connection {
             Connection::Lost(close) => (close, close != Close::ShuttingDown),
             Connection::Moved(_) => (Close::ShuttingDown, true),
@@ -491,7 +537,7 @@ impl Relay {
             messages.insert(0, who.clone());
         }
         for message in messages {
-            self.hold(message, now);
+            self.hold(message);
         }
         self.credit = 0;
         self.foreign_output = unwritten;

@@ -1,7 +1,7 @@
 //! Tests of the relay's decisions. The engine's `moves` simulation runs it against real engines.
 
 use minca_record::content_id::ContentId;
-use minca_sync::message::{Holds, Message, write_stored};
+use minca_sync::message::{Holds, add_checks_files, write_hello, write_stored};
 use minca_sync::shallow::Depth;
 
 use super::*;
@@ -63,7 +63,7 @@ fn parked_with(parking: Box<Parking>, now: Instant) -> Relay {
     let mut relay = attached();
     relay.on_signal(Signal::Park(parking));
     assert!(relay.should_leave(now));
-    relay.leave(0, now).unwrap();
+    relay.leave(0).unwrap();
     assert!(matches!(relay.request(), Some(Request::Watch { .. })));
     relay.on_admitted();
     relay
@@ -87,7 +87,7 @@ fn send(relay: &mut Relay, message: &Bytes, now: Instant) {
 fn crash(relay: &mut Relay, now: Instant) -> Result<(), Close> {
     relay.on_signal(Signal::Lost);
     assert!(relay.should_leave(now));
-    relay.leave(0, now)
+    relay.leave(0)
 }
 
 #[test]
@@ -173,18 +173,17 @@ fn a_previous_owner_is_sent_nothing_and_may_finish_until_its_deadline() {
     assert!(!relay.should_leave(now) && relay.should_leave(deadline));
     relay.on_signal(Signal::Credit(write(1).len()));
     assert!(relay.should_leave(now));
-    relay.leave(0, now).unwrap();
+    relay.leave(0).unwrap();
     relay.on_admitted();
     assert_eq!(forwarded(&mut relay), [write(2)]);
 }
 
 #[test]
 fn a_new_worker_gets_no_credit_for_earlier_output() {
-    let now = Instant::now();
     let mut relay = attached();
     relay.on_written(CREDIT_BATCH - 1);
     relay.on_signal(Signal::Detach);
-    relay.leave(CREDIT_BATCH, now).unwrap();
+    relay.leave(CREDIT_BATCH).unwrap();
     relay.on_admitted();
     relay.on_written(2 * CREDIT_BATCH - 1);
     assert!(!relay.has_message_for_worker());
@@ -196,26 +195,137 @@ fn a_new_worker_gets_no_credit_for_earlier_output() {
     assert_eq!(relay.next_for_worker(CONNECTION), Some(credit));
 }
 
-#[test]
-fn a_file_request_is_answered_only_if_no_worker_takes_it_in_time() {
-    let now = Instant::now();
-    for is_in_time in [true, false] {
-        let mut relay = attached();
-        crash(&mut relay, now).unwrap();
-        relay.on_input(want_file(), now);
-        assert_eq!(relay.next_for_device(now), None);
-        let due = relay.next_wake().unwrap();
-        if is_in_time {
-            relay.on_admitted();
-            assert_eq!(relay.next_for_device(due), None);
-            assert_eq!(forwarded(&mut relay), [want_file()]);
-        } else {
-            let done = input::parse_sync(&relay.next_for_device(due).unwrap());
-            assert!(matches!(done, Some(Message::FileDone(done)) if done.is_slowed));
-            assert!(relay.is_drained());
-        }
-        assert_eq!(relay.has_declined_file(), !is_in_time);
+/// Takes the front-end's own messages that are due.
+fn answers(relay: &mut Relay, now: Instant) -> Vec<&'static str> {
+    let messages = std::iter::from_fn(|| relay.next_for_device(now));
+    let kinds = messages.map(|message| match input::parse_sync(&message) {
+        Some(Message::File(frame)) if frame.offset == 0 && frame.bytes.is_empty() => "empty",
+        Some(Message::FileDone(done)) if done.is_slowed => "slowed",
+        _ => "other",
+    });
+    kinds.collect()
+}
+
+/// Runs the timers until `seconds` after `start`, and returns each answer with its second.
+fn answers_until(relay: &mut Relay, start: Instant, seconds: u64) -> Vec<(u64, &'static str)> {
+    let mut all = Vec::new();
+    while let Some(at) = relay.next_answer_at()
+        && let second = (at - start).as_secs()
+        && second <= seconds
+    {
+        all.extend(answers(relay, at).into_iter().map(|kind| (second, kind)));
     }
+    all
+}
+
+/// A relay whose worker has been sent a `want-file`.
+fn downloading(now: Instant) -> Relay {
+    let mut relay = attached();
+    relay.on_input(want_file(), now);
+    let first = relay.next_for_device(now).unwrap();
+    relay.on_written(first.len());
+    assert_eq!(forwarded(&mut relay), [want_file()]);
+    relay
+}
+
+fn file_done(members: &str, at: Instant) -> Signal {
+    let hash = "a".repeat(64);
+    let done = format!(r#""type":"file-done","id":7,"hash":"{hash}"{members}"#);
+    Signal::FileDone(sync(&done), at)
+}
+
+#[test]
+fn a_file_request_gets_empty_frames_until_a_worker_takes_it() {
+    let now = Instant::now();
+    let mut relay = attached();
+    crash(&mut relay, now).unwrap();
+    relay.on_input(want_file(), now);
+    let expected = [0, 2, 4, 6].map(|second| (second, "empty"));
+    assert_eq!(answers_until(&mut relay, now, 7), expected);
+
+    relay.on_admitted();
+    assert_eq!(forwarded(&mut relay), [want_file()]);
+    assert_eq!(answers_until(&mut relay, now, 9), []);
+    relay.on_signal(file_done("", now + Duration::from_secs(9)));
+    assert!(relay.is_ready_for_file_requests());
+    assert_eq!(relay.take_failed_file_request(), None);
+
+    // The socket then keeps neither a timer nor memory.
+    assert_eq!(answers_until(&mut relay, now, 30), []);
+    assert!(relay.files.is_none());
+}
+
+#[test]
+fn a_file_request_without_a_worker_fails_after_fifteen_seconds() {
+    let now = Instant::now();
+    let mut relay = attached();
+    crash(&mut relay, now).unwrap();
+    relay.on_input(want_file(), now);
+    let answers = answers_until(&mut relay, now, 20);
+    assert_eq!(answers[7..], [(14, "empty"), (15, "slowed")]);
+    assert!(relay.is_drained() && !relay.is_ready_for_file_requests());
+    assert!(relay.take_failed_file_request().is_some());
+}
+
+#[test]
+fn a_reply_fails_if_it_is_silent_or_slowed_late() {
+    let now = Instant::now();
+    let mut silent = downloading(now);
+    answers_until(&mut silent, now, 4);
+    assert!(silent.take_failed_file_request().is_some());
+
+    let slowed = r#","slowed":true"#;
+    for (members, seconds, fails) in [("", 20, false), (slowed, 14, false), (slowed, 20, true)] {
+        let mut relay = downloading(now);
+        for second in 1..=seconds {
+            relay.on_written(100);
+            assert_eq!(
+                relay.next_for_device(now + Duration::from_secs(second)),
+                None
+            );
+        }
+        relay.on_signal(file_done(members, now + Duration::from_secs(seconds)));
+        assert_eq!(relay.take_failed_file_request().is_some(), fails);
+    }
+}
+
+#[test]
+fn a_closing_socket_ends_the_open_reply_and_keeps_the_next_request_open() {
+    let now = Instant::now();
+    let mut relay = downloading(now);
+    relay.on_closed(now);
+    assert_eq!(answers(&mut relay, now), ["slowed"]);
+    relay.on_input(want_file(), now);
+    let answers = answers_until(&mut relay, now, 20);
+    assert!(answers.len() == 11 && answers.iter().all(|(_, kind)| *kind == "empty"));
+    assert!(forwarded(&mut relay).is_empty());
+}
+
+#[test]
+fn a_flood_of_file_requests_gets_a_bounded_number_of_answers() {
+    let now = Instant::now();
+    let mut relay = attached();
+    crash(&mut relay, now).unwrap();
+    (0..1_000).for_each(|_| relay.on_input(want_file(), now));
+    assert_eq!(answers(&mut relay, now).len(), 128);
+    assert!(relay.buffered_bytes() > relay.unsent.bytes());
+}
+
+#[test]
+fn only_a_hello_that_checks_files_identifies_our_client() {
+    let now = Instant::now();
+    let mut relay = attached();
+    let write = sync(r#""type":"push-update","version":{"a":1,"checksFiles":true}"#);
+    relay.on_input(write, now);
+    relay.on_input(hello('a', ""), now);
+    assert!(relay.may_give_up_files());
+
+    let own = write_sync(&HOST, |out| {
+        write_hello(out, &Holds::All, [], false);
+        add_checks_files(out);
+    });
+    relay.on_input(own.into(), now);
+    assert!(!relay.may_give_up_files());
 }
 
 #[test]
@@ -286,9 +396,9 @@ fn a_parked_socket_answers_only_an_unchanged_hello() {
     for message in changes {
         let mut relay = parked(now);
         relay.on_input(message.clone(), now);
-        assert_eq!(relay.next_for_device(now), None);
+        assert!(answers(&mut relay, now).iter().all(|kind| *kind == "empty"));
         assert!(relay.should_leave(now) && !relay.has_lost_worker());
-        relay.leave(0, now).unwrap();
+        relay.leave(0).unwrap();
         assert!(matches!(relay.request(), Some(Request::Attach(_))));
         relay.on_admitted();
         assert_eq!(forwarded(&mut relay), [message]);
@@ -360,7 +470,7 @@ fn planned_handovers_may_resend_a_write_repeatedly() {
     send(&mut relay, &write(1), now);
     for _ in 0..3 {
         relay.on_signal(Signal::Detach);
-        relay.leave(0, now).unwrap();
+        relay.leave(0).unwrap();
         relay.on_admitted();
         assert_eq!(forwarded(&mut relay), [write(1)]);
     }
@@ -447,7 +557,7 @@ fn a_closed_socket_leaves_a_connection_that_returns_no_credit() {
     assert_eq!(forwarded(&mut relay), [write(1)]);
     let deadline = relay.next_wake().unwrap();
     assert!(!relay.should_leave(now) && relay.should_leave(deadline));
-    relay.leave(0, deadline).unwrap();
+    relay.leave(0).unwrap();
     relay.on_admitted();
     assert_eq!(forwarded(&mut relay), [write(1)]);
     // That was no failure of a worker, so the write survives one.

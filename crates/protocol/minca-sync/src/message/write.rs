@@ -65,6 +65,12 @@ pub fn add_checks_files(out: &mut Vec<u8>) {
     out.extend_from_slice(b",\"checksFiles\":true}");
 }
 
+/// Whether `message` is a data message with a hello that [`add_checks_files`] has marked. It
+/// recognises only that function's output, and reads only the end.
+pub fn is_hello_that_checks_files(message: &[u8]) -> bool {
+    message.ends_with(b",\"checksFiles\":true}}")
+}
+
 /// Writes a `reconcile` for a session that we initiated.
 pub fn write_reconcile(
     out: &mut Vec<u8>,

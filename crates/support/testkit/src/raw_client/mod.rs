@@ -8,6 +8,7 @@ mod http;
 use std::io;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_sync::handshake::Nonce;
@@ -68,6 +69,7 @@ pub enum SocketEvent {
 pub struct RawSocket {
     stream: TcpStream,
     unread: Vec<u8>,
+    queued: BytesMut,
     partial_message: Option<(u8, Vec<u8>)>,
     opened_at: Instant,
 }
@@ -101,6 +103,7 @@ impl RawSocket {
         Ok(RawSocket {
             stream,
             unread,
+            queued: BytesMut::new(),
             partial_message: None,
             opened_at: Instant::now(),
         })
@@ -112,6 +115,12 @@ impl RawSocket {
     /// Fails if the connection is closed.
     pub async fn send(&mut self, frame: &RawFrame) -> io::Result<()> {
         self.send_bytes(&frame.encode()).await
+    }
+
+    /// Queues a frame, which is written while the socket [receives](RawSocket::recv). Pongs wait
+    /// behind it.
+    pub fn queue(&mut self, frame: &RawFrame) {
+        self.queued.extend_from_slice(&frame.encode());
     }
 
     /// Sends an unfragmented text message.
@@ -235,17 +244,32 @@ impl RawSocket {
                 match self.handle_frame(frame) {
                     None => continue,
                     Some(SocketEvent::Ping(payload)) => {
-                        // A failed send shows up on the next read.
-                        let _ = self.send(&RawFrame::new(PONG, payload.clone())).await;
+                        let pong = RawFrame::new(PONG, payload.clone());
+                        if self.queued.is_empty() {
+                            // A failed send shows up on the next read.
+                            let _ = self.stream.write_all(&pong.encode()).await;
+                        } else {
+                            self.queue(&pong);
+                        }
                         return SocketEvent::Ping(payload);
                     }
                     Some(event) => return event,
                 }
             }
-            match self.stream.read_buf(&mut self.unread).await {
-                Ok(0) => return SocketEvent::Eof,
-                Ok(_) => {}
-                Err(_) => return SocketEvent::Reset,
+            let (mut reader, mut writer) = self.stream.split();
+            let has_queued = !self.queued.is_empty();
+            tokio::select! {
+                biased;
+                written = writer.write_buf(&mut self.queued), if has_queued => {
+                    if written.is_err() {
+                        self.queued.clear();
+                    }
+                }
+                read = reader.read_buf(&mut self.unread) => match read {
+                    Ok(0) => return SocketEvent::Eof,
+                    Ok(_) => {}
+                    Err(_) => return SocketEvent::Reset,
+                },
             }
         }
     }

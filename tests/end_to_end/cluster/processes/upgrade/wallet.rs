@@ -12,7 +12,8 @@ use super::previous_release;
 use crate::support::{BINARY, Process, expect_success};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repeat_a_wallet_payment() {
+async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repeat_a_wallet_payment()
+{
     let node = EvmNode::start(clock::unix_seconds).await;
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("host");

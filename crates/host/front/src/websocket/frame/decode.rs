@@ -26,8 +26,8 @@ pub(crate) enum Incoming {
     Binary(Bytes),
     /// A ping and its payload.
     Ping(Bytes),
-    /// A pong.
-    Pong,
+    /// A pong and its payload.
+    Pong(Bytes),
     /// A close and its code.
     Close(Option<u16>),
 }
@@ -419,7 +419,7 @@ impl Decoder {
 fn control_frame(kind: Control, payload: Vec<u8>) -> Result<Incoming, FrameError> {
     match kind {
         Control::Ping => Ok(Incoming::Ping(payload.into())),
-        Control::Pong => Ok(Incoming::Pong),
+        Control::Pong => Ok(Incoming::Pong(payload.into())),
         Control::Close => parse_close_code(&payload).map(Incoming::Close),
         Control::Reserved(_) => Err(FrameError::Protocol),
     }

@@ -35,9 +35,9 @@ fn control_frame(kind: Control, payload: &[u8]) -> Bytes {
     out.into()
 }
 
-/// An empty ping.
-pub(crate) fn ping_frame() -> Bytes {
-    control_frame(Control::Ping, &[])
+/// A ping with this payload.
+pub(crate) fn ping_frame(payload: &[u8]) -> Bytes {
+    control_frame(Control::Ping, payload)
 }
 
 /// The reply to a ping with this payload.

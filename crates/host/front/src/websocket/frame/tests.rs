@@ -111,7 +111,7 @@ fn reference_decode(bytes: &[u8]) -> (Vec<Incoming>, bool) {
             Ok(Message::Text(text)) => Incoming::Text(Bytes::from(text)),
             Ok(Message::Binary(bytes)) => Incoming::Binary(bytes),
             Ok(Message::Ping(payload)) => Incoming::Ping(payload),
-            Ok(Message::Pong(_)) => Incoming::Pong,
+            Ok(Message::Pong(payload)) => Incoming::Pong(payload),
             Ok(Message::Close(_) | Message::Frame(_)) => return (decoded, true),
             // Pongs are written to the input stream.
             Err(tungstenite::Error::Protocol(
@@ -155,7 +155,7 @@ proptest! {
                 OpCode::Control(Control::Ping) => {
                     expected.push(Incoming::Ping(frame.payload.clone().into()));
                 }
-                OpCode::Control(_) => expected.push(Incoming::Pong),
+                OpCode::Control(_) => expected.push(Incoming::Pong(frame.payload.clone().into())),
                 OpCode::Data(_) => {
                     message.extend_from_slice(&frame.payload);
                     if frame.is_final {
