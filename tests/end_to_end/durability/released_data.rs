@@ -211,7 +211,7 @@ impl Site {
         expect_success(tar.current_dir(&self.root));
     }
 
-    /// Since 0.2.0: a public body in member order, a subscription with two addresses, and the
+    /// A public body in member order, a subscription with two addresses, and the
     /// former spaces of an account that has left the host and returned.
     fn populate_accounts(&self) {
         let url = self.url();
@@ -242,7 +242,7 @@ impl Site {
         assert!(status.contains("with the same subscription"), "{status}");
     }
 
-    /// Since 0.2.0: a pruned hub folder with its ledger, a modification time, a sibling, a mirror,
+    /// A pruned hub folder with its ledger, a modification time, a sibling, a mirror,
     /// and a device that has not moved yet.
     fn populate_pruned_folder(&self) {
         self.run("erin", &format!("hub init pruned --host {}", self.url()));
@@ -295,7 +295,7 @@ impl Site {
         assert_eq!(dated.modified().unwrap(), SystemTime::UNIX_EPOCH + MODIFIED);
     }
 
-    /// Since 0.2.0: the note on an admission.
+    /// The note on an admission.
     fn check_admission(&self) {
         let host = self.serve(&[PRIVATE_HOST]);
         let accounts = self.run("host", "holdfast admin accounts");
@@ -303,8 +303,8 @@ impl Site {
         assert!(host.stop());
     }
 
-    /// Only release 0.3.0 converts the journals of earlier releases. Without them, a device reads
-    /// its data folder, which 0.3.0 leaves as those releases wrote it.
+    /// This release refuses journals. Without them, a device reads its data folder, which their
+    /// conversion leaves unchanged.
     fn check_refusal_and_delete_journals(&self) {
         for (device, line) in [
             ("alice", "holdfast member list"),

@@ -92,8 +92,7 @@ impl Move {
         subscription.status().await.unwrap().status.is_carrying
     }
 
-    /// Adds a record for `url` with its own subscription and no receipt, as 0.1.0 did for any
-    /// address.
+    /// Adds a record for `url` with its own subscription and no receipt, as stored data can have.
     fn add_separate_record(&self, url: &str) {
         let mut host = self.subscription.clone();
         url.clone_into(&mut host.url);

@@ -1,5 +1,4 @@
-//! What devices store since 0.3.0: restorable mirrors, lost edits and ignore rules that stay in
-//! force.
+//! What devices store: restorable mirrors, lost edits and ignore rules that stay in force.
 
 use std::process::Command;
 
@@ -143,7 +142,7 @@ impl Site {
         assert_eq!(self.read("guarded/.hubignore"), "*.log\n");
     }
 
-    /// After release 0.3.0, this sync exits with 1 while the former rule holds a file back.
+    /// This sync may exit with 1 while the former rule holds a file back.
     fn sync_guarded(&self) {
         let output = self.command("kim", "hub -C guarded sync").output().unwrap();
         let is_held_back = String::from_utf8_lossy(&output.stderr).contains("stay in force");

@@ -1,5 +1,4 @@
-//! What a host stores for wallet payments since 0.3.0: invoices, transfers and the scan's
-//! checkpoint.
+//! What a host stores for wallet payments: invoices, transfers and the scan's checkpoint.
 
 use testkit::eventually;
 use testkit::evm_node::{CHAIN_ID, EvmNode, OPERATOR};

@@ -189,9 +189,8 @@ impl Drop for NameProbe {
     }
 }
 
-/// Marks an entry as not written if it is a second spelling of another entry's file. Up to 0.4.0, a
-/// checkout adopted such spellings unless they differed only in case. Deleting either one would
-/// delete both.
+/// Marks an entry as not written if it is a second spelling of another entry's file. A stored index
+/// can list both, and deleting either one would delete both.
 pub(super) fn drop_second_spellings(root: &Path, index: &mut Index) {
     let mut spellings: HashMap<_, Vec<&str>> = HashMap::new();
     for entry in &index.entries {

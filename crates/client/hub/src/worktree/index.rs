@@ -162,8 +162,8 @@ pub struct Index {
     /// The deleted directories that a checkout could not remove because they were not empty.
     /// Sorted.
     pub(super) kept: Vec<String>,
-    /// The ignored paths, as hub listed them before 0.3.0. A new index leaves this empty, because
-    /// `.hub/ignore-rules` has replaced it.
+    /// The ignored paths of a folder that has no `.hub/ignore-rules` yet. A new index leaves this
+    /// empty.
     pub(super) legacy_ignored: Vec<String>,
     /// The directories that were mount points when recorded.
     pub(super) mounts: Vec<String>,

@@ -115,7 +115,7 @@ pub enum FolderError {
         /// The data folder.
         folder: PathBuf,
     },
-    /// Release 0.1.0 or 0.2.0 was the last to use this state directory. Nothing was changed.
+    /// The state directory has journals, which this release cannot convert. Nothing was changed.
     #[error(
         "{0} has the format of release 0.2.0 or earlier, which only release 0.3.0 (commit 39a04d6c) converts: run \
          that release's `holdfast member sync` once, or its `hub sync` in a hub folder, and then try again"

@@ -53,8 +53,7 @@ const DATABASE: &str = "database";
 const DAMAGED_DATABASE: &str = "database.damaged";
 const FILE_CACHE: &str = "cache";
 const ORIGIN: &str = "origin";
-/// A space's versions in releases 0.1.0 and 0.2.0. Release 0.3.0 converts every journal when it
-/// opens the account.
+/// A space's versions in a format that this release refuses to open.
 const JOURNAL: &str = "versions.jsonl";
 /// The entry name that the sealed device key is bound to.
 const DEVICE_KEY_ENTRY: &str = "holdfast:device-key";

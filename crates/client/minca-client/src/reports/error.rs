@@ -245,8 +245,8 @@ pub enum ClientError {
     /// This directory has neither the account's registry nor a space that the account can open.
     #[error(
         "{0} has no data that this account can open. Check the recovery code, because a mistyped code \
-         gives another account. Name the directory whose subdirectories are space ids. A mirror that only \
-         release 0.2.0 has written first needs a sync from a device of the account"
+         gives another account. Name the directory whose subdirectories are space ids. A mirror that lacks \
+         the account's registry first needs a sync from a device of the account"
     )]
     AccountNotInBackup(PathBuf),
     /// This device syncs with this directory, so opening the space would erase the earlier contents

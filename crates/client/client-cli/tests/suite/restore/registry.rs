@@ -50,7 +50,7 @@ async fn a_viewers_newest_key_reaches_the_mirror() {
     assert!(contents(&new) == contents(&owner));
 }
 
-/// Release 0.2.0 left this state on a device without a subscription.
+/// A stored mirror can lack the registry if its device has no subscription.
 #[tokio::test]
 async fn a_command_adds_the_registry_to_an_existing_mirror() {
     let setup = Setup::new();

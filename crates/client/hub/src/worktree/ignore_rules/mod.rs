@@ -111,7 +111,7 @@ impl<'a> IgnoreRules<'a> {
             };
         let folds_case =
             probes::folds_case(worktree) || probes::any_mount_folds_case(worktree, index);
-        // Before 0.3.0, the index listed the ignored paths instead, and no rules were remembered.
+        // A folder without remembered rules may list its ignored paths in the index instead.
         let is_first_use = saved.is_none();
         let former = saved.unwrap_or_default().for_disk(folds_case);
         let mut rules = Self {

@@ -92,7 +92,7 @@ fn no_alias_creates_a_repository_or_reaches_a_later_one_on_fat32_as_root() {
         test -e a/.git./hooks/planted -a -e a/file/.git. -a -e a/A-long-name/file -a -e a/A-LONG~1/file
         mkdir usb/b/.git; put a/GIT~1/second; s a; try; rmdir usb/b/.git
 
-        # The index now has an alias, as one from 0.4.0 can.
+        # The index now has an alias, as a stored one can.
         rm -r usb/b/GIT~1; mkdir -p usb/b/.git/hooks; umount usb; mount -t vfat disk usb; test -d usb/b/GIT~1
         hub -C usb/b restore GIT~1/hooks/planted || true
         put a/GIT~1/hooks/third; s a; try; test -z "$(find usb/b/.git -type f)"

@@ -65,7 +65,7 @@ fn withdrawn_writes_that_an_earlier_release_missed_become_lost_edits() {
     execute(&shared, "DELETE FROM lost_edits");
     assert_eq!(lost_edits(), 0);
 
-    // The conditions of 0.4.0 name no release.
+    // Stored conditions may name no release.
     let digest = ContentId::from_digest(sha256_of_parts(&[id.digest().as_slice()]));
     let inputs = format!("{} {digest}", shared.account.did());
     set_conditions(&shared, "withdrawn writes", &inputs);

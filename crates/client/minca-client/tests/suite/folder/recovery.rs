@@ -243,8 +243,7 @@ fn state_with_a_journal_is_refused_and_left_unchanged() {
     }
     assert!(snapshot(&shared.path("")) == before);
 
-    // Release 0.3.0 keeps a journal with damaged lines under this name, once it has converted the
-    // other lines.
+    // The conversion leaves a journal with damaged lines under this name.
     fs::rename(space.join("versions.jsonl"), space.join("versions.damaged")).unwrap();
     assert_eq!(notes(&shared.replica("a")), ["note"]);
 }

@@ -127,7 +127,7 @@ async fn an_ordinary_space_stays_offline_whatever_a_former_viewer_attaches() {
     viewer.pay(&world, 50).await;
     assert_eq!(viewer.attach(&world).await, 400);
 
-    // Release 0.2.0 accepted that request.
+    // A stored subscription may have such an attachment all the same.
     let stored = world.store().subscription(&viewer.id()).await.unwrap();
     let stored = stored.unwrap();
     let attached = Subscription {

@@ -51,8 +51,9 @@ pub(crate) const BY_ACCOUNT: &str = select_subscriptions!(where
 /// belongs to a current member or to the space itself. Those come first, and older passes precede
 /// newer ones.
 ///
-/// `readers` has no members for a space with one account, or for most spaces that release 0.2.0
-/// opened last. The founders, which the text `$3` lists, then count as members.
+/// `readers` has no members for a space with one account, and may have none for a space that has
+/// not been opened since an upgrade. The founders, which the text `$3` lists, then count as
+/// members.
 pub(crate) const RETAINING: &str = concat!(
     "SELECT p.carry_space, (
         SELECT c.account = '' OR coalesce(
