@@ -8,8 +8,10 @@ mod balance;
 mod ledger;
 mod money;
 mod tariff;
+mod typed;
 
 pub use balance::{Balance, Change, MONTH_SECONDS, Opening, State};
 pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};
 pub use money::{AmountError, Money};
 pub use tariff::Tariff;
+pub use typed::TypedAmountError;

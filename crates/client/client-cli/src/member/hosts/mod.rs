@@ -162,7 +162,7 @@ pub(super) struct PayArgs {
     #[command(flatten)]
     subscription: SubscriptionArgs,
     /// The amount in US dollars, such as 5 or 12.50.
-    #[arg(value_parser = Money::parse_payment)]
+    #[arg(value_parser = Money::parse_typed)]
     dollars: Money,
     /// Pay this amount every month.
     #[arg(long)]
