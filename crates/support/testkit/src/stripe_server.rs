@@ -13,6 +13,8 @@ use aws_lc_rs::hmac;
 use axum::extract::rejection::FormRejection;
 use axum::extract::{Form, State};
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::routing::any;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -73,6 +75,14 @@ struct Account {
     requests: Vec<ApiRequest>,
     failure: Option<StatusCode>,
     checkout_error: Option<&'static str>,
+    /// The origin of the sessions' pages, if this server serves them.
+    page_origin: Option<String>,
+    /// The number of `GET` requests.
+    reads: u64,
+    /// Whether every other request gets HTTP 429, and whether the last one did.
+    lock_timeouts: Option<bool>,
+    /// The id of each monthly payment's latest invoice.
+    latest_invoices: HashMap<String, String>,
 }
 
 impl StripeServer {
@@ -80,7 +90,9 @@ impl StripeServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let account = Arc::default();
-        let routes = Router::new().fallback(serve);
+        let routes = Router::new()
+            .route("/c/pay/{id}", any(serve_page))
+            .fallback(serve);
         let routes = routes.with_state(Arc::clone(&account));
         let task = tokio::spawn(async { axum::serve(listener, routes).await.unwrap() });
         StripeServer {
@@ -108,6 +120,33 @@ impl StripeServer {
     /// Answers every request with this HTTP status, until it is reset with `None`.
     pub fn fail_with(&self, status: Option<u16>) {
         self.account().failure = status.map(|status| StatusCode::from_u16(status).unwrap());
+    }
+
+    /// Answers every other request with HTTP 429, as Stripe does when an object is briefly locked.
+    pub fn time_out_on_locks(&self) {
+        self.account().lock_timeouts = Some(false);
+    }
+
+    /// Returns the number of read requests since the last call. Stripe limits them per month.
+    pub fn take_reads(&self) -> u64 {
+        std::mem::take(&mut self.account().reads)
+    }
+
+    /// The total on the page at the URL `checkout`, in cents.
+    pub fn cents(&self, checkout: &str) -> i64 {
+        self.account().sessions[checkout].0["amount_total"]
+            .as_i64()
+            .unwrap()
+    }
+
+    /// Where the page at the URL `checkout` sends its payer: `success_url` or `cancel_url`.
+    pub fn return_url(&self, checkout: &str, name: &str) -> String {
+        self.account().return_url(checkout, name)
+    }
+
+    /// Serves the pages of new sessions, for a browser. Paying on one sends no webhook.
+    pub fn serve_pages(&self) {
+        self.account().page_origin = Some(self.url());
     }
 
     /// Refuses new Checkout sessions with HTTP 400 and this error code, until it is reset with
@@ -138,16 +177,7 @@ impl StripeServer {
 
     /// Pays on the page at the URL `checkout`.
     pub fn complete(&self, checkout: &str) -> Payment {
-        let mut account = self.account();
-        let mut session = account.sessions[checkout].0.clone();
-        (session["status"], session["payment_status"]) = (json!("complete"), json!("paid"));
-        let completed = "checkout.session.completed";
-        if session["mode"] == "payment" {
-            return account.charge(completed, session);
-        }
-        let mut payment = account.pay_invoice(checkout);
-        payment.events.push(account.event(completed, session));
-        payment
+        self.account().complete(checkout)
     }
 
     /// Pays once with a delayed method, such as a bank debit. Only the last event reports money.
@@ -169,15 +199,19 @@ impl StripeServer {
             .map(|kind| account.event(&format!("checkout.session.{kind}"), session.clone()))
     }
 
-    /// Starts a bank debit for a single payment, or for the next month of a monthly checkout that
-    /// has been completed. [`Self::settle`] completes it. Only a single payment has an event so
-    /// far.
+    /// Starts a bank debit for a single payment, or for the next month of a monthly checkout,
+    /// which is active at once. [`Self::settle`] completes it. Only a single payment has an event
+    /// so far.
     pub fn start_debit(&self, checkout: &str) -> Payment {
         let mut account = self.account();
         let mut object = account.sessions[checkout].0.clone();
         if object["mode"] == "payment" {
             object["status"] = json!("complete");
             return account.charge("checkout.session.completed", object);
+        }
+        if account.find(&subscription_id(&object)).is_none() {
+            object["status"] = json!("complete");
+            account.store(object);
         }
         object = account.invoice(checkout, "active");
         object["status"] = json!("open");
@@ -199,6 +233,24 @@ impl StripeServer {
             events: vec![account.event(kind, object)],
             ..debit.clone()
         }
+    }
+
+    /// Fails the first bank debit of a monthly checkout, and returns the event. The invoice becomes
+    /// void, and the monthly payment stays active.
+    pub fn fail_first_debit(&self, debit: &Payment) -> Value {
+        let mut account = self.account();
+        let mut invoice = account.find(&debit.id).unwrap().clone();
+        (invoice["status"], invoice["amount_paid"]) = (json!("void"), json!(0));
+        account.event("invoice.payment_failed", invoice)
+    }
+
+    /// Schedules the end of a monthly checkout, which is charged until `at`. Returns the event.
+    pub fn cancel_at(&self, checkout: &str, at: u64) -> Value {
+        let mut account = self.account();
+        let id = subscription_id(&account.sessions[checkout].0);
+        let mut subscription = account.find(&id).unwrap().clone();
+        subscription["cancel_at"] = json!(at);
+        account.event("customer.subscription.updated", subscription)
     }
 
     /// Pauses a monthly checkout as the operator would in the dashboard, and returns the event.
@@ -372,7 +424,11 @@ impl Account {
         let number = |name: &str| item(name)?.parse::<i64>().ok();
         let total = number("[price_data][unit_amount]")? * number("[quantity]")?;
         let id = self.new_id("cs");
-        let url = format!("https://checkout.stripe.test/c/pay/{id}");
+        let origin = self
+            .page_origin
+            .as_deref()
+            .unwrap_or("https://checkout.stripe.test");
+        let url = format!("{origin}/c/pay/{id}");
         let session = json!({
             "id": id, "object": "checkout.session", "url": url, "mode": params.get("mode")?,
             "amount_total": total, "currency": item("[price_data][currency]")?,
@@ -395,8 +451,9 @@ impl Account {
         let current = self.find(&subscription_id(session));
         self.store(json!({
             "pause_collection": current.map(|subscription| &subscription["pause_collection"]),
+            "cancel_at": current.map(|subscription| &subscription["cancel_at"]),
             "id": subscription_id(session), "object": "subscription", "status": status,
-            "cancel_at_period_end": false, "cancel_at": null, "items": { "data": [item] },
+            "cancel_at_period_end": false, "items": { "data": [item] },
             "metadata": members(params, "subscription_data[metadata]"),
         }))
     }
@@ -408,6 +465,8 @@ impl Account {
         };
         let id = self.new_id("in");
         let subscription = self.subscription(checkout, subscription_status);
+        self.latest_invoices
+            .insert(text(&subscription["id"]), id.clone());
         let price = &subscription["items"]["data"][0]["price"];
         let details =
             json!({ "metadata": subscription["metadata"], "subscription": subscription["id"] });
@@ -419,9 +478,54 @@ impl Account {
         })
     }
 
+    fn complete(&mut self, checkout: &str) -> Payment {
+        let mut session = self.sessions[checkout].0.clone();
+        (session["status"], session["payment_status"]) = (json!("complete"), json!("paid"));
+        let completed = "checkout.session.completed";
+        if session["mode"] == "payment" {
+            return self.charge(completed, session);
+        }
+        let mut payment = self.pay_invoice(checkout);
+        payment.events.push(self.event(completed, session));
+        payment
+    }
+
+    fn return_url(&self, checkout: &str, name: &str) -> String {
+        let (session, params) = &self.sessions[checkout];
+        params[name].replace("{CHECKOUT_SESSION_ID}", &text(&session["id"]))
+    }
+
     fn pay_invoice(&mut self, checkout: &str) -> Payment {
         let invoice = self.invoice(checkout, "active");
         self.charge("invoice.paid", invoice)
+    }
+
+    /// Adds to a subscription its latest invoice, or to a session its first one. The invoice is
+    /// only an id unless the request expands it.
+    fn with_invoice(&self, object: &Value, params: &Params) -> Value {
+        let (member, invoice) = match object["object"].as_str() {
+            Some("subscription") => {
+                let id = self.latest_invoices.get(&text(&object["id"]));
+                ("latest_invoice", id.and_then(|id| self.find(id)))
+            }
+            Some("checkout.session") => {
+                let id = subscription_id(object);
+                let is_own =
+                    |other: &&Value| other["parent"]["subscription_details"]["subscription"] == id;
+                ("invoice", self.objects.iter().find(is_own))
+            }
+            _ => return object.clone(),
+        };
+        let expanded = params
+            .get("expand[0]")
+            .map(|path| path.trim_start_matches("data."));
+        let mut object = object.clone();
+        object[member] = json!(invoice.map(|invoice| if expanded == Some(member) {
+            invoice
+        } else {
+            &invoice["id"]
+        }));
+        object
     }
 
     /// A page of objects, newest first.
@@ -454,7 +558,10 @@ impl Account {
             objects.find(|object| object["id"] == **id)?;
         }
         let mut found = objects.filter(matches);
-        let data: Vec<&Value> = found.by_ref().take(limit).collect();
+        let page = found.by_ref().take(limit);
+        let data: Vec<Value> = page
+            .map(|object| self.with_invoice(object, params))
+            .collect();
         let has_more = found.next().is_some();
         Some(json!({ "object": "list", "url": path, "has_more": has_more, "data": data }))
     }
@@ -494,7 +601,10 @@ impl Account {
                 };
                 return (subscription["status"] != "canceled").then(|| self.store(subscription));
             }
-            return Some(subscription);
+            return Some(self.with_invoice(&subscription, &params));
+        }
+        if let Some(id) = path.strip_prefix("/v1/checkout/sessions/") {
+            return Some(self.with_invoice(self.find(id)?, &params));
         }
 
         let paid = |intent: &str, kind: &str| {
@@ -528,6 +638,27 @@ impl Account {
     }
 }
 
+/// A checkout page with its total, a button that pays, and a link that cancels.
+async fn serve_page(
+    State(account): State<Arc<Mutex<Account>>>,
+    method: Method,
+    uri: Uri,
+) -> Response {
+    let mut account = account.lock().unwrap();
+    let checkout = format!("{}{}", account.page_origin.as_ref().unwrap(), uri.path());
+    if method == Method::POST {
+        account.complete(&checkout);
+        return Redirect::to(&account.return_url(&checkout, "success_url")).into_response();
+    }
+    let cents = &account.sessions[&checkout].0["amount_total"];
+    let cancel_url = account.return_url(&checkout, "cancel_url");
+    let page = format!(
+        r#"<!doctype html><link rel="icon" href="data:,"><p>Total: {cents} cents</p>
+        <form method="post"><button>Pay now</button></form><a href="{cancel_url}">Cancel</a>"#
+    );
+    Html(page).into_response()
+}
+
 async fn serve(
     State(account): State<Arc<Mutex<Account>>>,
     method: Method,
@@ -545,6 +676,15 @@ async fn serve(
             version: header("stripe-version"),
             params: params.clone(),
         });
+    }
+    account.reads += u64::from(method == Method::GET);
+    account.lock_timeouts = account.lock_timeouts.map(|was_refused| !was_refused);
+    if account.lock_timeouts == Some(true) {
+        let error = json!({ "type": "invalid_request_error", "code": "lock_timeout" });
+        return (
+            StatusCode::TOO_MANY_REQUESTS,
+            Json(json!({ "error": error })),
+        );
     }
     if let Some(code) = account.checkout_error
         && method == Method::POST
