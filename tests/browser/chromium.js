@@ -18,6 +18,8 @@ const executablePath = candidates.find(existsSync);
 assert(executablePath, 'chromium is not on PATH');
 export const browser = await chromium.launch({
   executablePath,
+  // Playwright turns the back/forward cache off, and users have it on.
+  ignoreDefaultArgs: process.env.BACK_FORWARD_CACHE === 'on' ? ['--disable-back-forward-cache'] : [],
   args: ['--disable-gpu', '--disable-quic', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'],
 });
 export const page = await browser.newPage();

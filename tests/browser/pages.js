@@ -8,17 +8,13 @@ const [publicOrigin, adminOrigin, token, account, stranger] = process.argv.slice
 try {
   await page.goto(publicOrigin);
   await check('home', 'Add this host to your app');
-  await page.goto(`${publicOrigin}/host/paid`);
-  await check('paid', 'Return to your app');
-  await page.goto(`${publicOrigin}/host/paid?cancelled=1`);
-  await check('cancelled', 'Checkout cancelled');
 
   await page.goto(adminOrigin);
   expectStatus(403);
   await logIn('wrong');
   await check('login', 'Login failed');
   await logIn(token);
-  await check('overview', 'Workers');
+  await check('overview', 'Paying accounts');
   assert.equal(await page.evaluate(() => document.cookie), '');
 
   await click('link', 'Subscriptions');
@@ -66,7 +62,7 @@ try {
   await click('button', 'Set quota');
   await check('quota', 'The quota is set');
 
-  await page.getByLabel('Dollars').fill('-2.50');
+  await page.getByLabel('Dollars').fill('-2,50');
   await page.getByLabel('Note').fill('x'.repeat(200));
   await click('button', 'Add credit');
   await page.getByRole('cell', { name: '−$2.50' }).waitFor();

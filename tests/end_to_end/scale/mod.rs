@@ -267,7 +267,8 @@ async fn open_console(host: &LargeHost, account: &Account) {
     let space = &account.spaces[0];
     let pages = format!(
         "/ /subscriptions /subscriptions?state=active /subscriptions?state=grace \
-        /subscriptions?state=lapsed /subscriptions/{id} /subscriptions/{id}/ledger \
+        /subscriptions?state=lapsed /subscriptions?state=deletion-date /subscriptions?state=left \
+        /subscriptions?state=suspended /subscriptions/{id} /subscriptions/{id}/ledger \
         /subscriptions/{id}/erasure /spaces /spaces/{space} /usage /operators /audit"
     );
     for page in pages.split(' ') {

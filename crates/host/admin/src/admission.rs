@@ -1,11 +1,13 @@
 //! Lists the accounts that have asked to use a private host, and admits or denies them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use control_plane::hosting::approval_code;
+use minca_hosting::lifecycle::applicant_key;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,12 @@ pub struct AccountView {
     pub at: u64,
     /// The note on its admission, such as its user's name. Users do not see it.
     pub note: Option<String>,
+    /// What a pending account has paid in advance, in millionths of a dollar. Only lists have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paid: Option<i64>,
+    /// The subscriptions that hold this money.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paid_subscriptions: Vec<String>,
 }
 
 impl AccountView {
@@ -50,6 +58,8 @@ impl AccountView {
             admitted_by: Some(decision.by),
             at: decision.at,
             note: decision.note,
+            paid: None,
+            paid_subscriptions: Vec::new(),
         })
     }
 }
@@ -87,6 +97,7 @@ pub(super) async fn list_accounts(
         Some(after) => (Vec::new(), after.map_err(AdminError::invalid)?.to_string()),
         None => (admin.pending_accounts().await?, String::new()),
     };
+    admin.add_advance_payments(&mut accounts).await?;
     let admitted = admin.store.admissions(&after, PAGE_SIZE).await?;
     accounts.extend(admitted.into_iter().filter_map(AccountView::admitted));
     Ok(Json(accounts))
@@ -215,8 +226,42 @@ impl Admin {
             admitted_by: None,
             at,
             note: None,
+            paid: None,
+            paid_subscriptions: Vec::new(),
         };
         Ok(pending.into_iter().map(view).collect())
+    }
+
+    /// Fills in what each of the `pending` accounts has paid.
+    async fn add_advance_payments(&self, pending: &mut [AccountView]) -> Result<(), AdminError> {
+        let mut by_key: HashMap<String, &mut AccountView> = pending
+            .iter_mut()
+            .map(|view| (applicant_key(&view.account), view))
+            .collect();
+        let mut after = None;
+        while !by_key.is_empty() {
+            let page = self
+                .store
+                .unattached_subscriptions(after, PAGE_SIZE)
+                .await?;
+            for subscription in &page {
+                let balance = subscription
+                    .ledger
+                    .balance()
+                    .amount((self.clock)())
+                    .micros();
+                let applicant = subscription.lifecycle.applicant.as_ref();
+                if let Some(view) = applicant.and_then(|key| by_key.get_mut(key))
+                    && balance > 0
+                {
+                    view.paid = Some(balance.saturating_add(view.paid.unwrap_or(0)));
+                    view.paid_subscriptions.push(subscription.id.to_string());
+                }
+            }
+            let Some(last) = page.last() else { break };
+            after = Some(last.id);
+        }
+        Ok(())
     }
 
     fn require_private_host(&self) -> Result<(), AdminError> {

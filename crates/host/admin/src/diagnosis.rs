@@ -363,7 +363,7 @@ fn service_finding(
         ));
     }
 
-    let (severity, text) = match (details.subscription.state.as_str(), &details.usage) {
+    let (severity, text) = match (details.subscription.payment_state.as_str(), &details.usage) {
         ("lapsed", _) => (
             Severity::Blocking,
             "The subscription is not paid for. Hosting begins when the user pays.",

@@ -222,7 +222,7 @@ impl Admin {
 
             let subscription = admin.require_subscription(&id).await?;
             let now = (admin.clock)();
-            Ok(SubscriptionView::new(&subscription, &service.policy(), now))
+            Ok(SubscriptionView::load(&service, &subscription, now).await?)
         });
         credited.await
     }
@@ -262,12 +262,8 @@ impl Admin {
 
 impl CreditRequest {
     fn posting(&self) -> Result<Posting, AdminError> {
-        let amount = match self.amount.strip_prefix('-') {
-            Some(digits) => Money::parse_payment(digits).map(|amount| Money::ZERO - amount),
-            None => Money::parse_payment(&self.amount),
-        };
-        let amount =
-            amount.map_err(|error| AdminError::invalid(format!("invalid amount: {error}")))?;
+        let amount = Money::parse_typed(&self.amount)
+            .map_err(|error| AdminError::invalid(format!("invalid amount: {error}")))?;
         if amount == Money::ZERO {
             return Err(AdminError::invalid("the amount must not be zero"));
         }

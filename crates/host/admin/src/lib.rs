@@ -6,6 +6,7 @@
 //! offers the common operations to a browser.
 
 mod access;
+mod address_export;
 mod addresses;
 mod admission;
 mod audit;
@@ -27,6 +28,7 @@ mod search;
 mod space_state;
 mod spaces;
 mod status;
+mod subscription_list;
 mod subscription_views;
 mod subscriptions;
 mod suspensions;
@@ -67,9 +69,10 @@ pub use search::SearchView;
 pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};
 pub use spaces::{CarriedView, CarryRequest};
 pub use status::{CheckStatus, HostStatus};
+pub use subscription_list::subscription_filters;
 pub use subscription_views::{
-    AllowanceView, LimitsView, NoticeView, QuotaNoticeView, QuotaState, SpaceUsageView,
-    SubscriptionDetails, SubscriptionView, UsageView,
+    AllowanceView, LimitsView, MonthlyPaymentView, NoticeView, QuotaNoticeView, QuotaState,
+    SpaceUsageView, SubscriptionDetails, SubscriptionView, UsageView,
 };
 pub use subscriptions::{PaidUntilRequest, QuotaRequest};
 pub use suspensions::{SuspendedKind, SuspendedView, TakedownRequest};
@@ -227,7 +230,7 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Viewer, routes!(bucket::get_repair)),
         (Role::Admin, routes!(bucket::pause_bucket)),
         (Role::Admin, routes!(bucket::resume_bucket)),
-        (Role::Viewer, routes!(subscriptions::list_subscriptions)),
+        (Role::Viewer, routes!(subscription_list::list_subscriptions)),
         (Role::Viewer, routes!(subscriptions::get_subscription)),
         (Role::Support, routes!(subscriptions::set_quota)),
         (Role::Support, routes!(subscriptions::reset_quota)),
@@ -235,6 +238,10 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Support, routes!(subscriptions::reset_allowances)),
         (Role::Viewer, routes!(subscriptions::list_limited)),
         (Role::Support, routes!(subscriptions::set_paid_until)),
+        (
+            Role::Support,
+            routes!(subscriptions::cancel_monthly_payment),
+        ),
         (Role::Viewer, routes!(ledger::get_ledger)),
         (Role::Support, routes!(ledger::add_credit)),
         (Role::Viewer, routes!(transfers::list_transfers)),
@@ -242,6 +249,10 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Support, routes!(transfers::dismiss_transfer)),
         (Role::Admin, routes!(transfers::rescan)),
         (Role::Viewer, routes!(usage_export::export_usage)),
+        (
+            Role::Admin,
+            routes!(address_export::export_reminder_addresses),
+        ),
         (Role::Viewer, routes!(payers::get_top)),
         (Role::Viewer, routes!(payers::get_sign_ups)),
         (Role::Admin, routes!(payers::set_sign_ups)),

@@ -6,10 +6,10 @@ use axum::extract::Query;
 use axum::{Extension, Json};
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::{SubscriptionMatch, SubscriptionSearch};
 use utoipa::{IntoParams, ToSchema};
 
 use super::error::AdminError;
+use super::subscription_list::Selection;
 use super::subscriptions::parse_id;
 use super::{AccountView, Admin, PAGE_SIZE, SubscriptionView};
 
@@ -48,21 +48,21 @@ pub(super) async fn search(
     Extension(admin): Extension<Arc<Admin>>,
     Query(query): Query<SearchQuery>,
 ) -> Result<Json<SearchView>, AdminError> {
-    let search = SubscriptionSearch {
+    let search = Selection {
         text: query.q.trim(),
-        ..SubscriptionSearch::default()
+        ..Selection::default()
     };
     if search.text.is_empty() {
         return Err(AdminError::invalid("expected an identifier to search for"));
     }
-    admin.find(&search, PAGE_SIZE).await.map(Json)
+    admin.find(search, PAGE_SIZE).await.map(Json)
 }
 
 impl Admin {
     /// Returns the space, the account and at most `limit` subscriptions that `search` matches.
     pub(super) async fn find(
         &self,
-        search: &SubscriptionSearch<'_>,
+        search: Selection<'_>,
         limit: usize,
     ) -> Result<SearchView, AdminError> {
         let mut found = SearchView::default();
@@ -83,18 +83,18 @@ impl Admin {
 
         let ids = self.by_address_or_payment(search.text).await?;
         if ids.is_empty() {
-            found.subscriptions = self.search(search, limit).await?;
+            found.subscriptions = self.list(search, limit).await?;
         }
         for id in ids {
             let text = id.to_string();
             if self.store.subscription_revision(&id).await?.is_none() {
                 found.former_subscriptions.push(text);
             } else if found.subscriptions.len() < limit {
-                let by_id = SubscriptionSearch {
+                let by_id = Selection {
                     text: &text,
-                    ..*search
+                    ..search
                 };
-                let related = self.search(&by_id, PAGE_SIZE).await?;
+                let related = self.list(by_id, PAGE_SIZE).await?;
                 found
                     .subscriptions
                     .extend(related.into_iter().find(|view| view.id == text));
@@ -102,23 +102,6 @@ impl Admin {
         }
 
         Ok(found)
-    }
-
-    /// Returns at most `limit` subscriptions that match `search` by id, account or space.
-    pub(super) async fn search(
-        &self,
-        search: &SubscriptionSearch<'_>,
-        limit: usize,
-    ) -> Result<Vec<SubscriptionView>, AdminError> {
-        let service = self.service()?;
-        let policy = &service.policy();
-        let now = service.time().subscription_time().await?;
-        let found = self.store.search_subscriptions(search, policy, now, limit);
-        let view = |found: &SubscriptionMatch| SubscriptionView {
-            bytes: Some(found.bytes),
-            ..SubscriptionView::new(&found.subscription, policy, now)
-        };
-        Ok(found.await?.iter().map(view).collect())
     }
 
     /// Resolves `text` to the id of one subscription, which need not exist. `text` is a complete

@@ -1,14 +1,15 @@
 //! The admin API's representations of a subscription.
 
+use control_plane::hosting::SubscriptionService;
 use control_plane::web::FormatNumber;
 use minca_hosting::allowances::Traffic;
+use minca_hosting::lifecycle::Renewal;
 use minca_hosting::limits_report::LimitsReport;
-use minca_hosting::policy::Policy;
 use minca_hosting::quota::{BlockingLimit, PassState, QuotaReport};
-use minca_hosting::retention::{Cause, Notice};
-use minca_hosting::subscription::{State, Subscription};
+use minca_hosting::status::StatedNotice;
+use minca_hosting::subscription::Subscription;
 use serde::{Deserialize, Serialize};
-use store::Usage;
+use store::{StoreError, Usage};
 use utoipa::ToSchema;
 
 use super::DiagnosisView;
@@ -18,11 +19,11 @@ use super::DiagnosisView;
 pub struct SubscriptionView {
     /// A DID, or `space:<id>` for a space's own subscription.
     pub id: String,
-    /// `active`, `grace` or `lapsed`.
+    /// `active`, `partly-offline`, `grace`, `lapsed`, `left`, `stopped` or `suspended`.
     pub state: String,
-    /// The text and CSS class of the console's badge. The API omits this field.
-    #[serde(skip)]
-    pub(crate) badge: String,
+    /// The state that apps get, which concerns only payment: `active`, `grace` or `lapsed`.
+    #[serde(default)]
+    pub payment_state: String,
     /// `free` or `paid`; null unless the free tier applies.
     pub plan: Option<String>,
     /// The later of the date that the operator set and the date when the balance runs out, in
@@ -46,10 +47,57 @@ pub struct SubscriptionView {
     pub carry_space: Option<String>,
     /// Whether a monthly payment is set up and has not failed.
     pub renews: bool,
+    /// Its monthly payments at the payment provider, oldest first.
+    #[serde(default)]
+    pub monthly_payments: Vec<MonthlyPaymentView>,
+    /// The payment that brings its offline data back, or else its debt, in millionths of a dollar;
+    /// null if it owes nothing.
+    pub owed: Option<i64>,
+    /// When its first data goes or went offline, in seconds since 1970; null without a notice.
+    pub offline_at: Option<u64>,
     /// The earliest deletion date of its notices, in seconds since 1970; null without a notice.
     pub delete_at: Option<u64>,
     /// The ends of service that the subscriber is told about.
     pub notices: Vec<NoticeView>,
+    /// The value of `after` that continues the list behind this entry. Only lists have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+}
+
+/// A payment that the provider repeats every month.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MonthlyPaymentView {
+    /// The provider's id.
+    pub id: String,
+    /// The amount in millionths of a dollar.
+    pub amount: i64,
+    /// `paid`, `pending`, `failing` or `paused`.
+    pub state: String,
+    /// When the payer set it up, in seconds since 1970.
+    pub started_at: u64,
+}
+
+impl From<&Renewal> for MonthlyPaymentView {
+    fn from(renewal: &Renewal) -> MonthlyPaymentView {
+        let state = match renewal {
+            Renewal {
+                is_paused: true, ..
+            } => "paused",
+            Renewal {
+                is_failing: true, ..
+            } => "failing",
+            Renewal {
+                is_unpaid: true, ..
+            } => "pending",
+            _ => "paid",
+        };
+        MonthlyPaymentView {
+            id: renewal.id.clone(),
+            amount: renewal.amount.micros(),
+            state: state.to_owned(),
+            started_at: renewal.started_at,
+        }
+    }
 }
 
 /// An end of service and its deletion date. Times are in seconds since 1970.
@@ -64,25 +112,33 @@ pub struct NoticeView {
     pub delete_at: u64,
     /// The notice as the subscriber reads it.
     pub text: String,
+    /// Up to ten of the affected spaces. Empty if all are affected.
+    #[serde(default)]
+    pub spaces: Vec<String>,
 }
 
 impl SubscriptionView {
-    pub(super) fn new(subscription: &Subscription, policy: &Policy, now: u64) -> SubscriptionView {
+    pub(super) async fn load(
+        service: &SubscriptionService,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<SubscriptionView, StoreError> {
+        let policy = &*service.policy();
+        let standing = service.standing(subscription, now).await?;
         let carry = subscription.carry.as_ref();
         let balance = policy.pricing.map(|_| subscription.ledger.balance());
-        let retention = &subscription.lifecycle.retention;
-        let view = |notice: Notice| NoticeView {
+        let view = |StatedNotice { notice, spaces }: &StatedNotice| NoticeView {
             cause: notice.cause.as_str().to_owned(),
             ends_at: notice.ends_at,
             delete_at: notice.delete_at,
             text: notice.describe(now, u64::date),
+            spaces: spaces.iter().map(ToString::to_string).collect(),
         };
-        let state = subscription.state(policy, now);
 
-        SubscriptionView {
+        Ok(SubscriptionView {
             id: subscription.id.to_string(),
-            state: state.as_str().to_owned(),
-            badge: badge(subscription, state).to_owned(),
+            state: standing.state.as_str().to_owned(),
+            payment_state: subscription.state(policy, now).as_str().to_owned(),
             plan: subscription
                 .plan(policy, now)
                 .map(|plan| plan.as_str().to_owned()),
@@ -96,23 +152,18 @@ impl SubscriptionView {
             account: carry.map(|carry| carry.account.to_string()),
             carry_space: carry.map(|carry| carry.space.to_string()),
             renews: subscription.lifecycle.renews(),
-            delete_at: retention.delete_at(),
-            notices: retention.notices().map(view).collect(),
-        }
-    }
-}
-
-/// Returns why a subscription is out of service, or else its payment state `state`. The payment
-/// state alone would mislead, because it stays `active` during a suspension and after the account
-/// has left.
-fn badge(subscription: &Subscription, state: State) -> &'static str {
-    if subscription.lifecycle.is_on_hold() {
-        return "suspended";
-    }
-    match subscription.lifecycle.ending() {
-        Some(ending) if ending.cause == Cause::Left => "left",
-        Some(_) if state != State::Lapsed => "stopped",
-        _ => state.as_str(),
+            monthly_payments: subscription
+                .lifecycle
+                .renewals
+                .iter()
+                .map(Into::into)
+                .collect(),
+            owed: Some(standing.owed().micros()).filter(|micros| *micros > 0),
+            offline_at: standing.offline_at(),
+            delete_at: standing.delete_at(),
+            notices: standing.notices.iter().map(view).collect(),
+            cursor: None,
+        })
     }
 }
 

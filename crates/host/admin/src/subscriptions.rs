@@ -9,11 +9,10 @@ use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;
 use serde::{Deserialize, Serialize};
-use store::{
-    Role, SubscriptionChange, SubscriptionSearch, WriteOutcome, limits_report, quota_usage,
-};
+use store::{Role, SubscriptionChange, WriteOutcome, limits_report, quota_usage};
 use utoipa::{IntoParams, ToSchema};
 
+use super::Admin;
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::spaces::parse_space;
@@ -21,7 +20,6 @@ use super::subscription_views::{
     LimitsView, QuotaState, SubscriptionDetails, SubscriptionView, UsageView,
 };
 use super::suspensions::targets_of;
-use super::{Admin, PAGE_SIZE};
 
 /// The page size for listing the payers that have reached a limit. The page is small, because
 /// describing each payer takes several queries.
@@ -49,24 +47,6 @@ pub struct QuotaRequest {
 pub struct PaidUntilRequest {
     /// The end of the paid period, in seconds since 1970.
     pub paid_until: u64,
-}
-
-/// Lists up to 500 subscriptions, ordered by id.
-#[utoipa::path(
-    get,
-    path = "/admin/subscriptions",
-    params(ListSubscriptionsQuery),
-    responses((status = OK, body = Vec<SubscriptionView>), AdminError)
-)]
-pub(super) async fn list_subscriptions(
-    Extension(admin): Extension<Arc<Admin>>,
-    Query(query): Query<ListSubscriptionsQuery>,
-) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
-    let search = SubscriptionSearch {
-        after: query.after.as_deref().map(parse_id).transpose()?,
-        ..SubscriptionSearch::default()
-    };
-    admin.search(&search, PAGE_SIZE).await.map(Json)
 }
 
 /// Returns a subscription, its storage usage and what keeps it from syncing. `id` is anything that
@@ -198,6 +178,20 @@ pub(super) async fn set_paid_until(
         .await
 }
 
+/// Cancels one of a subscription's monthly payments at the payment provider. The balance stays.
+#[utoipa::path(
+    delete,
+    path = "/admin/subscriptions/{id}/monthly-payments/{payment}",
+    responses((status = OK, body = SubscriptionView), AdminError)
+)]
+pub(super) async fn cancel_monthly_payment(
+    Extension(admin): Extension<Arc<Admin>>,
+    Path((id, payment)): Path<(String, String)>,
+) -> Result<Json<SubscriptionView>, AdminError> {
+    let id = admin.resolve(&id).await?;
+    admin.cancel_monthly_payment(id, payment).await.map(Json)
+}
+
 /// Releases the data whose deletion date has passed, without waiting for the leader's next sweep.
 #[utoipa::path(
     post,
@@ -259,7 +253,7 @@ impl Admin {
         Ok(SubscriptionDetails {
             usage,
             limits: limits.map(|report| LimitsView::new(&report, &found)),
-            subscription: SubscriptionView::new(&found, policy, now),
+            subscription: SubscriptionView::load(service, &found, now).await?,
             diagnosis: None,
             reminder_addresses: None,
         })
@@ -344,6 +338,41 @@ impl Admin {
         self.details(&self.resolve(id).await?).await.map(Json)
     }
 
+    pub(super) async fn cancel_monthly_payment(
+        self: &Arc<Self>,
+        id: SubscriptionId,
+        payment: String,
+    ) -> Result<SubscriptionView, AdminError> {
+        let service = Arc::clone(self.service()?);
+        let renewals = self.require_subscription(&id).await?.lifecycle.renewals;
+        if renewals.iter().all(|renewal| renewal.id != payment) {
+            return Err(AdminError::not_found(
+                "the subscription has no such monthly payment; it may be cancelled already",
+            ));
+        }
+        if service.provider().is_none() {
+            return Err(AdminError::conflict(
+                "this process cannot cancel the monthly payment: set the secrets in `[stripe]`",
+            ));
+        }
+
+        let event = AuditEvent::new("cancel-payment")
+            .target(id)
+            .detail(&payment);
+        let admin = Arc::clone(self);
+        let cancelled = self.audited(event, async move {
+            let payments = service.payments();
+            payments
+                .cancel_renewal(&id, &payment)
+                .await
+                .map_err(AdminError::unavailable)?;
+            service.reviewer().review_now(&id).await?;
+            let subscription = admin.require_subscription(&id).await?;
+            Ok(SubscriptionView::load(&service, &subscription, (admin.clock)()).await?)
+        });
+        cancelled.await
+    }
+
     /// Updates a subscription, retrying on concurrent modification.
     async fn update_subscription(
         self: Arc<Self>,
@@ -385,7 +414,7 @@ impl Admin {
                     let _ = service.backups().back_up(&id).await;
                     service.wait_applied(&id).await?;
                     let subscription = admin.require_subscription(&id).await?;
-                    return Ok(SubscriptionView::new(&subscription, &service.policy(), now));
+                    return Ok(SubscriptionView::load(&service, &subscription, now).await?);
                 }
             }
         });

@@ -8,19 +8,18 @@ use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use control_plane::web::FormatNumber;
-use futures::{StreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use minca_hosting::billing::Money;
-use minca_hosting::subscription::SubscriptionId;
-use store::SubscriptionSearch;
 
 use super::error::AdminError;
+use super::subscription_list::Selection;
 use super::subscription_views::SubscriptionView;
 use super::{Admin, PAGE_SIZE};
 
 const HEADER: &str = "subscription,account,state,plan,bytes,quota_bytes,balance_usd,\
-    daily_rate_usd,paid_until,created\n";
+    daily_rate_usd,paid_until,created,payment_state,offline_at,delete_at,owed_usd\n";
 
-/// Streams one CSV row per subscription, with its last measured size and its balance.
+/// Streams one CSV row per subscription, with its last measured size, its balance and its standing.
 #[utoipa::path(
     get,
     path = "/admin/usage.csv",
@@ -30,36 +29,45 @@ pub(super) async fn export_usage(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<Response, AdminError> {
     admin.service()?;
-    let date = (admin.clock)().date();
-    let disposition = format!("attachment; filename=\"usage-{date}.csv\"");
+    let now = (admin.clock)();
+    let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
+    Ok(csv_download("usage", now, HEADER, rows))
+}
+
+/// Returns the download of a CSV file that is named after `name` and the day of `now`. An error in
+/// `rows` aborts the response, so that a client cannot mistake a partial file for a complete one.
+pub(super) fn csv_download(
+    name: &str,
+    now: u64,
+    columns: &str,
+    rows: impl Stream<Item = Result<Vec<u8>, BoxError>> + Send + 'static,
+) -> Response {
+    let disposition = format!("attachment; filename=\"{name}-{}.csv\"", now.date());
     let headers = [
         (header::CONTENT_TYPE, "text/csv"),
         (header::CONTENT_DISPOSITION, &disposition),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    // An error aborts the response, so that a client cannot mistake a partial file for a complete
-    // one.
-    let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&admin), after));
-    let body = stream::iter([Ok(Vec::from(HEADER))]).chain(rows);
-    Ok((headers, Body::from_stream(body)).into_response())
+    let body = stream::iter([Ok(Vec::from(columns))]).chain(rows);
+    (headers, Body::from_stream(body)).into_response()
 }
 
 /// Returns the CSV rows that follow the subscription `after`, and the next cursor. Returns `None`
 /// after the last page.
 async fn next_page(
     admin: Arc<Admin>,
-    after: Option<SubscriptionId>,
-) -> Result<Option<(Vec<u8>, Option<SubscriptionId>)>, BoxError> {
-    let search = SubscriptionSearch {
-        after,
-        ..SubscriptionSearch::default()
+    after: Option<String>,
+) -> Result<Option<(Vec<u8>, Option<String>)>, BoxError> {
+    let selection = Selection {
+        after: after.as_deref(),
+        ..Selection::default()
     };
-    let page = admin.search(&search, PAGE_SIZE).await;
+    let page = admin.list(selection, PAGE_SIZE).await;
     let page = page.map_err(|error| error.message)?;
     let Some(last) = page.last() else {
         return Ok(None);
     };
-    let cursor = SubscriptionId::parse(&last.id)?;
+    let cursor = last.id.clone();
     let mut writer = csv::Writer::from_writer(Vec::new());
     for row in page {
         write_row(&mut writer, row)?;
@@ -82,5 +90,9 @@ fn write_row(writer: &mut csv::Writer<Vec<u8>>, view: SubscriptionView) -> csv::
         dollars(view.daily_rate),
         (view.paid_until > 0).then(|| view.paid_until.date()),
         view.created_at.date(),
+        view.payment_state,
+        view.offline_at.map(u64::date),
+        view.delete_at.map(u64::date),
+        dollars(view.owed),
     ))
 }

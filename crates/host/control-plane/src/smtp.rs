@@ -14,13 +14,25 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use lettre::{Address, Message};
-use minca_hosting::reminder::EmailAddress;
+use minca_hosting::reminder::{EmailAddress, EmailAddressError};
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio::time::timeout;
 
 /// How long to wait for the reply to `QUIT`. The wait is short, because the reply changes nothing.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Parses one address as a person types or pastes it, such as `Ada <ada@bücher.example>`.
+///
+/// # Errors
+/// The text is not one address, or the part before its `@` is not ASCII.
+pub fn parse_address(text: &str) -> Result<EmailAddress, EmailAddressError> {
+    let text = text.trim();
+    let text = text.strip_prefix("mailto:").unwrap_or(text);
+    let mailbox: Mailbox = text.parse().map_err(|_| EmailAddressError)?;
+    let domain = idna::domain_to_ascii(mailbox.email.domain()).map_err(|_| EmailAddressError)?;
+    EmailAddress::try_from(format!("{}@{domain}", mailbox.email.user()))
+}
 
 /// The mail settings are invalid. Messages never quote the URL, which may contain a password.
 #[derive(Debug, thiserror::Error)]

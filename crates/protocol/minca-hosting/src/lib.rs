@@ -53,4 +53,6 @@ pub mod wallet;
 
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
-pub use subscription::{document, lifecycle, policy, references, retention, self_funded, status};
+pub use subscription::{
+    document, lifecycle, policy, references, retention, self_funded, standing, status,
+};

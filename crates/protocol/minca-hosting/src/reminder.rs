@@ -51,7 +51,7 @@ pub struct EmailAddress(String);
 
 /// The input is not a supported email address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("expected one email address in ASCII, such as name@example.com")]
+#[error("expected one email address with only ASCII before the @, such as name@example.com")]
 pub struct EmailAddressError;
 
 impl TryFrom<String> for EmailAddress {

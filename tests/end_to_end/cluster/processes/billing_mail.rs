@@ -117,9 +117,12 @@ impl Service {
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
             form.len()
         );
-        let response = http(self.front(1), request.as_bytes(), TIMEOUT)
+        let mut response = http(self.front(1), request.as_bytes(), TIMEOUT)
             .await
             .unwrap();
+        if let Some(target) = response.header("location") {
+            response = http_get(self.front(0), target).await;
+        }
         assert_eq!(response.status, 200);
         String::from_utf8(response.body).unwrap()
     }

@@ -196,7 +196,7 @@ async fn an_operator_credits_a_subscription_and_exports_its_usage() {
         let output = operator.run(&credit).await.unwrap();
         assert!(output.contains("balance $20, $0 a day"), "{output}");
     }
-    let deduct = ["credit", SUBSCRIPTION, "-7.50", "--note", "a refund"];
+    let deduct = ["credit", SUBSCRIPTION, "-$7,50", "--note", "a refund"];
     operator.run(&deduct).await.unwrap();
     let ledger = operator.run(&["ledger", SUBSCRIPTION]).await.unwrap();
     let newest = ledger.lines().nth(2).unwrap().split_whitespace();
@@ -208,5 +208,16 @@ async fn an_operator_credits_a_subscription_and_exports_its_usage() {
         row.starts_with(SUBSCRIPTION) && row.contains(",12.50,"),
         "{csv}"
     );
+
+    for (state, is_listed) in [("active", true), ("deletion-date", false)] {
+        let list = operator.run(&["subscriptions", "--state", state]).await;
+        assert_eq!(list.unwrap().contains(SUBSCRIPTION), is_listed, "{state}");
+    }
+    let addresses = operator.run(&["reminder-addresses"]).await.unwrap();
+    assert_eq!(addresses.trim(), "address,subscription");
+    let cancelled = operator
+        .run(&["cancel-payment", SUBSCRIPTION, "sub_1"])
+        .await;
+    assert!(cancelled.unwrap_err().contains("no such monthly payment"));
     kit.finish().await;
 }

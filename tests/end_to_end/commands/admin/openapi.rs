@@ -40,8 +40,13 @@ fn example_arguments(
         "set_allowances" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "get_cluster" | "drain_worker" | "undrain_worker" => (worker.to_owned(), Value::Null),
         "get_space" | "explain_space" => (hosted.space.to_string(), Value::Null),
-        "get_subscription" | "get_ledger" | "reset_quota" | "reset_allowances"
-        | "preview_erasure" | "export_account" => (SUBSCRIPTION.to_owned(), Value::Null),
+        "get_subscription"
+        | "get_ledger"
+        | "reset_quota"
+        | "reset_allowances"
+        | "preview_erasure"
+        | "export_account"
+        | "cancel_monthly_payment" => (SUBSCRIPTION.to_owned(), Value::Null),
         "add_credit" => (
             SUBSCRIPTION.to_owned(),
             json!({ "amount": "5", "key": "one" }),
@@ -56,12 +61,26 @@ fn example_arguments(
             SUBSCRIPTION.to_owned(),
             json!({ "paid_until": 4_000_000_000_u64 }),
         ),
-        "list_spaces" | "flush" | "pause_bucket" | "resume_bucket" | "list_subscriptions"
-        | "list_suspensions" | "sweep" | "reconcile" | "list_audit_entries" | "get_openapi"
-        | "export_usage" | "get_top" | "get_sign_ups" | "list_accounts" | "list_operators"
-        | "list_stalled" | "list_limited" | "get_repair" | "request_repair" => {
-            (String::new(), Value::Null)
-        }
+        "list_spaces"
+        | "flush"
+        | "pause_bucket"
+        | "resume_bucket"
+        | "list_subscriptions"
+        | "list_suspensions"
+        | "sweep"
+        | "reconcile"
+        | "list_audit_entries"
+        | "get_openapi"
+        | "export_usage"
+        | "get_top"
+        | "get_sign_ups"
+        | "list_accounts"
+        | "list_operators"
+        | "list_stalled"
+        | "list_limited"
+        | "get_repair"
+        | "request_repair"
+        | "export_reminder_addresses" => (String::new(), Value::Null),
         _ => panic!("add example arguments for {operation}"),
     }
 }
@@ -147,6 +166,7 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
             };
             let id = operation["operationId"].as_str().unwrap();
             let (parameter, body) = example_arguments(id, &space, [&hosted, &waiting], worker);
+            let path = path.replace("{payment}", "sub_1");
             let target = match path.split_once('{') {
                 Some((before, after)) => {
                     format!("{before}{parameter}{}", after.split_once('}').unwrap().1)
@@ -167,7 +187,11 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
                 "drain_worker" | "erase" | "list_accounts" | "allow_account" | "deny_account" => {
                     409..410
                 }
-                "reconcile" | "assign_transfer" | "dismiss_transfer" | "rescan" => 404..405,
+                "reconcile"
+                | "assign_transfer"
+                | "dismiss_transfer"
+                | "rescan"
+                | "cancel_monthly_payment" => 404..405,
                 _ => 200..300,
             };
             assert!(expected.contains(&response.status), "{id}: {text}");

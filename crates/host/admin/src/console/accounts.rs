@@ -7,7 +7,7 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form, Json};
-use control_plane::web::{FormatNumber, page};
+use control_plane::web::{FormatMoney, FormatNumber, page};
 use serde::Deserialize;
 
 use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};

@@ -31,7 +31,7 @@ use store::Role;
 
 use super::access::{Authenticator, with_role};
 use super::error::AdminError;
-use super::{Admin, Severity, export, usage_export};
+use super::{Admin, Severity, address_export, export, usage_export};
 use overview::TotalsCache;
 
 /// Rows per page.
@@ -56,6 +56,10 @@ impl Layout {
     /// those changes only if it does.
     fn may_change(&self) -> bool {
         self.role >= Role::Support
+    }
+
+    fn is_admin(&self) -> bool {
+        self.role >= Role::Admin
     }
 }
 
@@ -142,6 +146,11 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         (Role::Admin, "/operators", post(operators::submit)),
         (Role::Viewer, "/audit", get(audit::show)),
         (Role::Viewer, "/usage.csv", get(usage_export::export_usage)),
+        (
+            Role::Admin,
+            "/reminder-addresses.csv",
+            post(address_export::export_reminder_addresses),
+        ),
         (Role::Viewer, "/logout", post(session::log_out)),
     ]
 }

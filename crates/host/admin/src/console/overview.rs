@@ -33,6 +33,12 @@ const MAX_FILES: u64 = 1_000;
 struct OverviewPage {
     layout: Layout,
     has_subscriptions: bool,
+    /// Whether the host charges for them.
+    charges: bool,
+    /// False for a single process, whose one worker has no address for other processes.
+    is_cluster: bool,
+    /// The free bytes on the data folder's volume, if this process has one.
+    free_disk: Option<u64>,
     /// The host's totals, and when they were counted, in seconds since 1970. `None` until the first
     /// count has finished.
     totals: Option<(Totals, u64)>,
@@ -69,6 +75,9 @@ pub(super) async fn show(
     let overview = OverviewPage {
         layout,
         has_subscriptions: admin.service.is_some(),
+        charges: (admin.service.as_ref()).is_some_and(|service| !service.policy().is_free),
+        is_cluster: !matches!(&cluster.workers[..], [only] if only.address.is_none()),
+        free_disk: status.data.as_deref().and_then(free_disk),
         findings: host_findings(&status, &cluster),
         status,
         cluster,
@@ -83,6 +92,11 @@ pub(super) async fn show(
         totals: totals.get(&admin).await,
     };
     Ok(page(StatusCode::OK, &overview))
+}
+
+fn free_disk(folder: &str) -> Option<u64> {
+    let volume = rustix::fs::statvfs(folder).ok()?;
+    Some(volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
 /// A cache of the host's totals. Counting scans two tables, so a count runs in the background, on

@@ -28,6 +28,8 @@ enum Action {
     Resume,
     Quota,
     Allowances,
+    /// Cancels a monthly payment.
+    Cancel,
 }
 
 #[derive(Default, Deserialize)]
@@ -55,6 +57,8 @@ pub(super) struct ActionForm {
     reason: String,
     #[serde(default)]
     size: String,
+    #[serde(default)]
+    payment: String,
 }
 
 #[derive(Template)]
@@ -118,6 +122,10 @@ pub(super) async fn submit(
         Action::Credit => ("credit", admin.credit(id, &credit).await.err()),
         Action::Suspend => ("suspend", admin.suspend(target, reason).await.err()),
         Action::Resume => ("resume", admin.resume(target).await.err()),
+        Action::Cancel => (
+            "cancel",
+            admin.cancel_monthly_payment(id, form.payment).await.err(),
+        ),
         Action::Quota => ("quota", set_quota(&admin, &id, &form.size).await.err()),
         Action::Allowances => (
             "allowances",

@@ -8,12 +8,12 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
 use control_plane::web::{FormatMoney, FormatNumber, page};
-use minca_hosting::subscription;
 use minca_record::did::Did;
 use serde::Deserialize;
-use store::{SubscriptionSearch, SuspensionTarget};
+use store::SuspensionTarget;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
+use crate::subscription_list::{Filter, Selection, subscription_filters};
 use crate::subscriptions::parse_id;
 use crate::{FindingView, SearchView};
 
@@ -55,12 +55,12 @@ pub(super) async fn show(
     Extension(layout): Extension<Layout>,
     Query(query): Query<SearchQuery>,
 ) -> Result<Response, AdminError> {
-    let search = SubscriptionSearch {
+    let search = Selection {
         text: query.q.trim(),
-        state: subscription::State::parse(&query.state),
-        after: query.after.as_deref().map(parse_id).transpose()?,
+        filter: Filter::parse(&query.state)?,
+        after: query.after.as_deref(),
     };
-    let mut found = admin.find(&search, PAGE_ROWS + 1).await?;
+    let mut found = admin.find(search, PAGE_ROWS + 1).await?;
     let findings = diagnose(&admin, search.text, &found).await?;
     let has_prices = admin
         .service
@@ -81,7 +81,7 @@ pub(super) async fn show(
         query,
         has_prices,
         first_credit,
-        next: paginate(&mut found.subscriptions).map(|last| last.id.clone()),
+        next: paginate(&mut found.subscriptions).and_then(|last| last.cursor.clone()),
         found,
         findings,
     };

@@ -23,7 +23,7 @@ use limits::AddressKey;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 
-use handler::{Handler, PAY_PATH};
+use handler::{Handler, PAY_PATH, RETURN_PATH};
 use response::{ApiError, json, with_route};
 
 pub use self::jobs::{LeaderJobs, Sweep, SweepReport};
@@ -85,8 +85,13 @@ pub fn routes(
         )
         .route(reminders::STOP_PATH, get(reminder_page).post(reminder_page))
         .route(PAY_PATH, get(payment_page).post(payment_page))
+        .route(
+            &format!("{PAY_PATH}/"),
+            get(payment_page).post(payment_page),
+        )
         .route("/host/billing/webhook", any(receive_webhook))
         .route_layer(from_fn_with_state(Arc::clone(&handler), require_verified))
+        .route(RETURN_PATH, get(return_page))
         .route(DESCRIPTION_PATH, any(describe))
         .route("/host", any(handle))
         .route("/host/{*call}", any(handle))
@@ -126,6 +131,14 @@ async fn payment_page(
         Box::pin(handler.payment_page(client, request)).await,
         "host",
     )
+}
+
+async fn return_page(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    uri: axum::http::Uri,
+) -> Response {
+    with_route(handler.return_page(client, &uri).await, "page")
 }
 
 async fn handle(

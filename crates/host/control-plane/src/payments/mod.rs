@@ -18,6 +18,7 @@ use minca_hosting::payment::PayRequest;
 use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
+use store::{Store, StoreError};
 
 pub use stripe::{Stripe, StripeSettings};
 
@@ -33,10 +34,26 @@ pub trait PaymentProvider: Debug + Send + Sync {
     /// Verifies and interprets a webhook. Returns `None` if it concerns no balance at this host.
     async fn read_webhook(&self, webhook: &Webhook<'_>) -> Result<Option<Transfer>, WebhookError>;
 
+    /// Looks up how the checkout `id` has ended by `now`, in seconds since 1970. Returns `None` if
+    /// it is known to be no checkout of `host`.
+    async fn checkout_outcome(
+        &self,
+        host: Did,
+        id: &str,
+        now: u64,
+    ) -> Result<Option<CheckoutOutcome>, ProviderError>;
+
     /// Lists the provider's records for `host`. They comprise the settled payments that were
     /// started at or after `since`, their refunds and disputes, all monthly payments, and the
-    /// payments that are under way at `now`. Both times are in seconds since 1970.
-    async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError>;
+    /// payments that are under way at `now`. Both times are in seconds since 1970. A refund or
+    /// dispute that `ledgers` has is only counted.
+    async fn records(
+        &self,
+        host: Did,
+        since: u64,
+        now: u64,
+        ledgers: &dyn LedgerIndex,
+    ) -> Result<Records, jobs::Error>;
 
     /// Returns the subscription that a payment to `host` was for. `id` is the payment's id as the
     /// provider's dashboard shows it, which the ledger does not store. Returns `None` if `id`
@@ -59,6 +76,31 @@ pub trait PaymentProvider: Debug + Send + Sync {
     async fn check(&self) -> Result<bool, ProviderError>;
 }
 
+/// Finds postings in the host's ledgers.
+#[async_trait]
+pub trait LedgerIndex: Sync {
+    /// Returns the subscription whose ledger has a posting with `key`.
+    async fn holder_of(&self, key: &str) -> Result<Option<SubscriptionId>, StoreError>;
+}
+
+#[async_trait]
+impl LedgerIndex for Store {
+    async fn holder_of(&self, key: &str) -> Result<Option<SubscriptionId>, StoreError> {
+        Ok(self.subscriptions_by_ledger_key(key, 1).await?.pop())
+    }
+}
+
+/// How a checkout has ended.
+#[derive(Clone, Debug)]
+pub enum CheckoutOutcome {
+    /// The money has arrived.
+    Paid(Transfer),
+    /// The payer has started a slow payment, such as a bank debit.
+    Pending,
+    /// The payer has not completed the checkout, or the payment has failed.
+    Unpaid,
+}
+
 /// Maps each subscription that has an unfinished payment or dispute to the kind of that attempt to
 /// pay. If a subscription has several attempts, the map keeps the greatest [`PaymentAttempt`],
 /// which is the strongest evidence that money will arrive.
@@ -70,6 +112,8 @@ pub struct Records {
     /// The payments, followed by the refunds and disputes. Each list from the provider is ordered
     /// oldest first.
     pub transfers: Vec<Transfer>,
+    /// The number of refunds and disputes that `transfers` omits, because the ledgers have them.
+    pub known: u64,
     /// The monthly payments that have not ended, oldest first.
     pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
     /// The subscriptions with a payment that is under way, or whose dispute is undecided.
@@ -120,7 +164,7 @@ pub struct Checkout {
     /// not host before, as the checkout page tells the payer. `None` if the page makes no such
     /// offer.
     pub offer: Option<Money>,
-    /// The payer's destination after paying.
+    /// The payer's destination after paying. The provider appends the checkout's id.
     pub success_url: String,
     /// The payer's destination after cancelling.
     pub cancel_url: String,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use minca_record::content_id::ContentId;
+
 /// Formats counts, sizes and times.
 pub trait FormatNumber {
     /// Formats the number with thousands separators: `1,234`.
@@ -70,6 +72,23 @@ impl FormatMoney for i64 {
         let width = decimals as usize;
         format!("{sign}${whole}.{:0width$}", steps % per_dollar)
     }
+}
+
+/// Returns the start of a space's id, which is enough to tell one person's spaces apart.
+pub(crate) fn short_id(space: &impl ToString) -> String {
+    space.to_string().chars().take(8).collect()
+}
+
+/// Returns a space and a sentence that names the `spaces` of a notice, or nothing if it has none.
+pub(crate) fn name_spaces(spaces: &[ContentId]) -> String {
+    let ids: Vec<String> = spaces.iter().map(short_id).collect();
+    if ids.is_empty() {
+        return String::new();
+    }
+    format!(
+        " This concerns spaces whose IDs start with {}.",
+        ids.join(", ")
+    )
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 pub use format::{FormatMoney, FormatNumber};
+pub(crate) use format::{name_spaces, short_id};
 pub(crate) use prices::{PriceList, describe_paid_time};
 pub use public::{Site, public_routes};
 

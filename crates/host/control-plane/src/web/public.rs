@@ -1,23 +1,24 @@
-//! The pages on the public port: the host's offer, and the return from a payment.
+//! The home page, which presents the host's offer.
 //!
-//! These pages are built from the host's settings alone and read no stored data. They therefore
-//! need no rate limit, and it is harmless that the front-end's CORS headers let any site read them.
+//! It is built from the host's settings alone and reads no stored data. It therefore needs no rate
+//! limit, and it is harmless that the front-end's CORS headers let any site read it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use askama::Template;
 use axum::Router;
-use axum::extract::{RawQuery, Request, State};
+use axum::extract::{Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
-use axum::routing::{any, get};
+use axum::routing::any;
 use instrumentation::RouteLabel;
 use minca_hosting::policy::Policy;
 
-use super::{FormatNumber, Notice, PriceList, assets, page};
+use super::{FormatNumber, PriceList, assets, page};
 use crate::hosting::{Settings, detect_remote_request};
 
 /// The facts that the public pages present.
@@ -48,7 +49,7 @@ struct Home<'a> {
     example: Option<String>,
 }
 
-/// The routes `/` and `/host/paid`, and the assets of all pages on the public port.
+/// The route `/`, and the assets of all pages on the public port.
 pub fn public_routes(site: Site) -> Router {
     let label = async |mut response: Response| {
         response.extensions_mut().insert(RouteLabel("page"));
@@ -56,7 +57,6 @@ pub fn public_routes(site: Site) -> Router {
     };
     Router::new()
         .route("/", any(home))
-        .route("/host/paid", get(paid))
         .merge(assets())
         .route_layer(map_response(label))
         .with_state(Arc::new(site))
@@ -84,34 +84,11 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
     response
 }
 
-/// Serves the page to which a payer returns from the checkout. The page cannot confirm the payment,
-/// because anyone can open it, and the provider's webhook may arrive later.
-async fn paid(State(site): State<Arc<Site>>, RawQuery(query): RawQuery) -> Response {
-    let query = query.unwrap_or_default();
-    let (title, text) = if query.split('&').any(|pair| pair == "cancelled=1") {
-        (
-            "Checkout cancelled",
-            "You left the checkout before completing it. You can close this tab, and start again \
-             from your app at any time.",
-        )
-    } else {
-        (
-            "Return to your app",
-            "If you completed the checkout, the balance is credited once the payment provider \
-             confirms the payment. Open your app to see it. You can close this tab.",
-        )
-    };
-    let notice = Notice {
-        host_name: &site.settings.name,
-        title,
-        text,
-        button: None,
-        contact: &site.settings.contact,
-    };
-    page(StatusCode::OK, &notice)
-}
-
 impl Site {
+    fn grace(&self) -> String {
+        units::describe_duration(Duration::from_secs(self.policy.grace_seconds))
+    }
+
     fn example(&self) -> Option<String> {
         let minimum = self.policy.pricing?.min_payment;
         let examples = PriceList::for_accounts(&self.policy)?.examples(minimum);

@@ -65,7 +65,7 @@ pub use scrub::{
     CollectionRow, KeptSpace, QuarantineCursor, RECORD_SCRUB_PROGRESS, ScrubEnd, ScrubSchedule,
     ScrubStatus, SpaceListing,
 };
-pub use search::{SubscriptionMatch, SubscriptionSearch};
+pub use search::{SubscriptionMatch, SubscriptionSearch, SubscriptionWithNotice};
 pub use shared_space_limit::{SharedSpaceStatus, UserAction, UserEvent};
 pub use size::{DatabaseSize, PartitionSize};
 pub use space::{

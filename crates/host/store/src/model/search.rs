@@ -24,3 +24,12 @@ pub struct SubscriptionMatch {
     /// The size of the subscription's spaces at its last review, in bytes.
     pub bytes: u64,
 }
+
+/// A subscription that has a deletion date.
+#[derive(Clone, Debug)]
+pub struct SubscriptionWithNotice {
+    /// The subscription and its size.
+    pub found: SubscriptionMatch,
+    /// When its first notice comes due, in seconds since 1970, and its id.
+    pub position: (u64, SubscriptionId),
+}

@@ -201,6 +201,8 @@ fn statements() -> Vec<Sql> {
         subscriptions::BY_ID,
         subscriptions::BY_ACCOUNT,
         subscriptions::TO_SWEEP,
+        subscriptions::WITH_NOTICE,
+        subscriptions::UNATTACHED,
         subscriptions::WITH_RENEWAL,
         subscriptions::PAGE,
         subscriptions::UPDATE,

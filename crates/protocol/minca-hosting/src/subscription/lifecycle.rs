@@ -60,6 +60,9 @@ pub struct Lifecycle {
     /// Whether the operator has admitted the account, which then need not be on the allowlist.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_admitted: bool,
+    /// The [`applicant_key`] of the account that a private host has last told to wait for approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applicant: Option<String>,
     /// The operator has raised the allowances to those of a paid plan that stores this many bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowance_size: Option<u64>,
@@ -128,6 +131,9 @@ pub struct Renewal {
     pub is_failing: bool,
     /// Whether the provider has been told to collect nothing for now.
     pub is_paused: bool,
+    /// Whether its latest invoice is not paid, as while a bank debit is under way.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unpaid: bool,
     /// When the payer set it up.
     pub started_at: u64,
 }
@@ -136,6 +142,12 @@ impl Renewal {
     /// Whether the next payment can be expected.
     pub fn is_working(&self) -> bool {
         !self.is_failing && !self.is_paused
+    }
+
+    /// Whether it works and its latest payment has arrived. No other monthly payment replaces an
+    /// older one, or keeps the payer from starting a new one.
+    pub fn is_confirmed(&self) -> bool {
+        self.is_working() && !self.is_unpaid
     }
 }
 
@@ -445,6 +457,11 @@ pub fn idle_deadline(idle_seconds: u64, now: u64) -> u64 {
 /// subscription can go on to name any other account whose view-only invite its holder has.
 pub fn former_space_key(account: &Did, space: &ContentId) -> String {
     hex40(&format!("{account} {space}"))
+}
+
+/// Identifies an account that waits for approval, without storing its DID.
+pub fn applicant_key(account: &str) -> String {
+    hex40(&format!("applicant {account}"))
 }
 
 /// Puts `keys` at the front of `list`, and keeps the first [`MAX_SPACES`] distinct ones.

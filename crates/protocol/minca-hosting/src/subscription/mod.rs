@@ -7,6 +7,7 @@ pub mod policy;
 pub mod references;
 pub mod retention;
 pub mod self_funded;
+pub mod standing;
 pub mod status;
 
 use std::collections::BTreeMap;

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use limits::AddressKey;
 use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_account};
 use minca_hosting::call::Call;
+use minca_hosting::lifecycle::{Lifecycle, applicant_key};
 use minca_hosting::replay::{ReplayAction, ReplayLookup};
 use minca_hosting::request::SignedRequest;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
@@ -40,7 +41,7 @@ impl Handler {
 
         let id = SubscriptionId::Account(signed.subscription);
         let subscriber = signed.subscription;
-        let admitted = self.check_admission(body, client).await?;
+        let admitted = self.check_admission(&id, body, client).await?;
         let now = self.service.time().subscription_time().await?;
 
         for attempt in 0..MAX_ATTEMPTS {
@@ -228,6 +229,7 @@ impl Handler {
     /// account on the list.
     async fn check_admission(
         self: &Arc<Self>,
+        id: &SubscriptionId,
         body: &Bytes,
         client: AddressKey,
     ) -> Result<Option<Did>, ApiError> {
@@ -265,6 +267,10 @@ impl Handler {
             .await?;
 
         let did = account.to_string();
+        // Apps pay first, so let the operator find what this account has paid.
+        let applicant = |lifecycle: &mut Lifecycle| lifecycle.applicant = Some(applicant_key(&did));
+        service.ledgers().update_lifecycle(id, applicant).await?;
+
         let code = approval_code(&did);
         let contact = match &*self.settings.contact {
             "" => String::new(),

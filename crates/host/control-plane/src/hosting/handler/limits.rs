@@ -43,9 +43,12 @@ const FIRST_CHECKOUTS_PER_DAY: u32 = 500;
 /// are open.
 const INVOICES_PER_DAY: u32 = 20;
 
+/// The limit per address on looking up checkouts. Stripe limits an account's reads per month.
+const RETURNS_PER_DAY: u32 = 100;
+
 const BACKUP_READS_PER_HOUR: u32 = 120;
 
-/// Selects which of two per-minute limits a request for a checkout page counts against. Each limit
+/// Selects which per-minute limit a request for a checkout page counts against. Each limit
 /// is shared by all client addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum CheckoutBudget {
@@ -54,6 +57,8 @@ pub(super) enum CheckoutBudget {
     /// For subscriptions without an attached carry space, including subscriptions that do not exist
     /// yet.
     Unattached,
+    /// For looking up a checkout when its payer returns.
+    Returns,
 }
 
 /// The rate limiters of the hosting API. The `charge_` and `check_` methods fail with 429 if their
@@ -68,6 +73,7 @@ pub(super) struct RateLimits {
     /// The limit on checkout pages for all client addresses together. Subscriptions with and
     /// without a carry space are counted separately.
     total_checkouts: Mutex<LocalRateLimit<CheckoutBudget>>,
+    returns: Mutex<LocalRateLimit<AddressKey>>,
     webhook_warnings: Mutex<LocalRateLimit<()>>,
     backup_reads: Mutex<LocalRateLimit<()>>,
     changes: RateLimit,
@@ -84,12 +90,9 @@ impl RateLimits {
             unknown_detaches: per_minute(UNKNOWN_DETACHES_PER_MINUTE),
             checkouts: per_minute(CHECKOUTS_PER_MINUTE),
             total_checkouts: per_minute(TOTAL_CHECKOUTS_PER_MINUTE),
+            returns: per_period(RETURNS_PER_DAY, Duration::from_secs(86_400)),
             webhook_warnings: per_minute(1),
-            backup_reads: Mutex::new(LocalRateLimit::new(
-                BACKUP_READS_PER_HOUR,
-                Duration::from_secs(3_600),
-                Instant::now(),
-            )),
+            backup_reads: per_period(BACKUP_READS_PER_HOUR, Duration::from_secs(3_600)),
             changes: RateLimit::per_hour(settings.carry_calls_per_hour),
             creations: RateLimit::per_day(settings.new_subscriptions_per_day),
         }
@@ -119,6 +122,14 @@ impl RateLimits {
         let now = Instant::now();
         let result = self.total_checkouts.lock().try_acquire(budget, now);
         result.map_err(ApiError::too_many_requests)
+    }
+
+    /// Counts the look-up of a checkout against the client's address, and against all addresses.
+    pub(super) fn charge_return(&self, client: AddressKey) -> Result<(), ApiError> {
+        let now = Instant::now();
+        let result = self.returns.lock().try_acquire(client.site(), now);
+        result.map_err(ApiError::too_many_requests)?;
+        self.charge_checkout_budget(CheckoutBudget::Returns)
     }
 
     /// Whether to log a webhook that failed verification. Anyone can send such a webhook, so most
@@ -276,11 +287,11 @@ fn reject_if_throttled(wait: Option<Duration>) -> Result<(), ApiError> {
 }
 
 fn per_minute<K: Eq + Hash>(count: u32) -> Mutex<LocalRateLimit<K>> {
-    Mutex::new(LocalRateLimit::new(
-        count,
-        Duration::from_secs(60),
-        Instant::now(),
-    ))
+    per_period(count, Duration::from_secs(60))
+}
+
+fn per_period<K: Eq + Hash>(count: u32, period: Duration) -> Mutex<LocalRateLimit<K>> {
+    Mutex::new(LocalRateLimit::new(count, period, Instant::now()))
 }
 
 /// An in-memory request limit per key, on the monotonic clock.

@@ -1,7 +1,10 @@
 //! Request handling: rate limiting, authentication and dispatch.
 
 mod attach;
+mod checkout_return;
 mod limits;
+mod payee;
+mod payment_estimates;
 mod payment_link;
 mod payment_page;
 mod payments;
@@ -31,6 +34,7 @@ use super::response::{ApiError, public_json};
 use limits::RateLimits;
 use self_funded::is_space_request;
 
+pub(super) use checkout_return::RETURN_PATH;
 pub(super) use payment_link::{VIEWER_TOKEN_DAYS, mail_query};
 pub(super) use payment_page::PAY_PATH;
 

@@ -7,16 +7,81 @@
 
 use backup::encrypt_document;
 use jobs::Error;
+use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
+use minca_record::file_name::encode_uri_component;
+use serde::Deserialize;
 
 const PAYEE_LABEL: &str = "payment link";
 const VIEWER_LABEL: &str = "payment link viewer";
+const CHECKOUT_LABEL: &str = "payment link checkout";
+
+/// For how long the page offers a checkout page that it has opened. Stripe's expire after a day.
+const CHECKOUT_SECONDS: u64 = 23 * 3_600;
 
 /// For how many days the link in a mail shows an account's balance and size.
 pub(in crate::hosting) const VIEWER_TOKEN_DAYS: u64 = 30;
+
+/// The query string of the payment page, and of the return from a checkout.
+#[derive(Default, Deserialize)]
+pub(super) struct Link {
+    pub(super) t: Option<String>,
+    pub(super) v: Option<String>,
+    pub(super) space: Option<String>,
+    /// The amount with which the form starts.
+    pub(super) amount: Option<String>,
+    /// On the payment page a token of [`seal_checkout`], and on the return the provider's id.
+    pub(super) checkout: Option<String>,
+    pub(super) cancelled: Option<String>,
+}
+
+impl Link {
+    /// The part of the query that names the payee, if any. A checkout page may be passed on, so
+    /// its links get only this part.
+    pub(super) fn payee_query(&self) -> Option<String> {
+        let space = self.space.as_ref().map(|space| ("space", space));
+        let (name, value) = space.or(self.t.as_ref().map(|token| ("t", token)))?;
+        Some(format!("{name}={}", encode_uri_component(value)))
+    }
+
+    /// Like [`Link::payee_query`], with the mail's token.
+    pub(super) fn own_query(&self) -> String {
+        let viewer = self
+            .v
+            .iter()
+            .map(|token| format!("&v={}", encode_uri_component(token)));
+        self.payee_query().into_iter().chain(viewer).collect()
+    }
+}
+
+/// Returns the token with which the page of the subscription `id` offers the checkout page at `url`
+/// after a redirect. `now` is in seconds since 1970.
+pub(super) fn seal_checkout(
+    id: &SubscriptionId,
+    (amount, url): (Money, &str),
+    now: u64,
+    secret: &BucketSecret,
+) -> Result<String, Error> {
+    let text = format!("{} {amount} {url}", now.saturating_add(CHECKOUT_SECONDS));
+    seal(&format!("{CHECKOUT_LABEL} {id}"), &text, secret)
+}
+
+/// The inverse of [`seal_checkout`]. Returns `None` if the token is forged or has expired.
+pub(super) fn open_checkout(
+    id: &SubscriptionId,
+    token: &str,
+    now: u64,
+    secret: &BucketSecret,
+) -> Option<(Money, String)> {
+    let text = open(&format!("{CHECKOUT_LABEL} {id}"), token, secret)?;
+    let (expires_at, rest) = text.split_once(' ')?;
+    let (amount, url) = rest.split_once(' ')?;
+    let checkout = (Money::parse_payment(amount).ok()?, url.to_owned());
+    (now < expires_at.parse().ok()?).then_some(checkout)
+}
 
 /// Returns the query string with which anyone can pay for the subscription `id`.
 pub(super) fn shareable_query(id: &SubscriptionId, secret: &BucketSecret) -> Result<String, Error> {

@@ -10,12 +10,16 @@ use minca_hosting::wallet::{AmountPool, Invoice, Payee, WalletRequest};
 use serde_json::json;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
-use super::Handler;
 use super::limits::CheckoutBudget;
+use super::{Handler, PAY_PATH, RETURN_PATH};
 use crate::hosting::response::ApiError;
 use crate::hosting::wallet::{Invoices, WalletError};
 use crate::payments::{Checkout, ProviderError};
 use crate::web::{FormatNumber, PriceList};
+
+/// What a payer is told if [`Handler::awaits_admission`].
+pub(super) const ADMISSION_NOTE: &str = "This host is private: it hosts nothing until its operator \
+    has admitted your account, and a payment does not admit you.";
 
 /// What the payer does next.
 pub(super) enum NextStep {
@@ -23,6 +27,20 @@ pub(super) enum NextStep {
     Checkout(String),
     /// Sends a transfer from a wallet.
     Transfer(WalletRequest),
+}
+
+/// Where a payment was asked for.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// In an app.
+    App,
+    /// On the payment page.
+    Page {
+        /// The query that leads back to the page.
+        query: &'a str,
+        /// Whether the visitor may learn about the subscription's other spaces.
+        may_see_details: bool,
+    },
 }
 
 /// A payment that the host accepts by any method.
@@ -97,10 +115,12 @@ impl Handler {
             return Err(self.not_offered(&id));
         }
         let request = PayRequest::parse(body, &id, &self.service.policy())?;
-        Ok(match self.start_payment(id, request, client).await? {
-            NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),
-            NextStep::Transfer(request) => request.to_response(),
-        })
+        Ok(
+            match self.start_payment(id, request, Source::App, client).await? {
+                NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),
+                NextStep::Transfer(request) => request.to_response(),
+            },
+        )
     }
 
     /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show
@@ -133,6 +153,7 @@ impl Handler {
         &self,
         id: SubscriptionId,
         request: PayRequest,
+        source: Source<'_>,
         client: AddressKey,
     ) -> Result<NextStep, ApiError> {
         let service = &self.service;
@@ -141,10 +162,17 @@ impl Handler {
         }
 
         let started = Box::pin(async {
-            let payment = self.accept_payment(id, request).await?;
+            let mut payment = self.accept_payment(id, request).await?;
+            if let Source::Page {
+                may_see_details: false,
+                ..
+            } = source
+            {
+                payment.quote.offer = None;
+            }
             match request.method {
                 PaymentMethod::Checkout => self
-                    .open_checkout(payment, client)
+                    .open_checkout(payment, source, client)
                     .await
                     .map(NextStep::Checkout),
                 PaymentMethod::Wallet => self
@@ -248,6 +276,12 @@ impl Handler {
         })
     }
 
+    /// Whether the host is private and has not yet learned the account behind `payer`. Apps pay
+    /// first, so the host cannot refuse the payment.
+    pub(super) fn awaits_admission(&self, payer: &Subscription) -> bool {
+        payer.carry.is_none() && self.service.policy().allowlist.is_some()
+    }
+
     async fn ensure_subscription(
         &self,
         payment: &AcceptedPayment,
@@ -346,6 +380,7 @@ impl Handler {
     async fn open_checkout(
         &self,
         payment: AcceptedPayment,
+        source: Source<'_>,
         client: AddressKey,
     ) -> Result<String, StartError> {
         let settings = &self.settings;
@@ -379,7 +414,10 @@ impl Handler {
             .then(|| "This payment first settles any debt and any time offline.".to_owned());
         let contact = (!settings.contact.is_empty())
             .then(|| format!("For help, write to {}.", settings.contact));
-        let sentences: Vec<String> = [note, prices, settlement, contact]
+        let admission = self
+            .awaits_admission(payer)
+            .then(|| ADMISSION_NOTE.to_owned());
+        let sentences: Vec<String> = [admission, note, prices, settlement, contact]
             .into_iter()
             .flatten()
             .collect();
@@ -403,6 +441,20 @@ impl Handler {
             SubscriptionId::Space(_) => "Space hosting",
             SubscriptionId::Account(_) => "Hosting",
         };
+        let origin = &settings.url;
+        let (success_url, cancel_url) = match source {
+            Source::App => (
+                format!("{origin}{RETURN_PATH}?checkout="),
+                format!("{origin}{RETURN_PATH}?cancelled=1"),
+            ),
+            Source::Page { query, .. } => (
+                format!("{origin}{RETURN_PATH}?{query}&checkout="),
+                format!(
+                    "{origin}{PAY_PATH}?{query}&amount={}&cancelled=1",
+                    request.amount
+                ),
+            ),
+        };
         let checkout = Checkout {
             host: self.key.did(),
             subscription: id,
@@ -410,8 +462,8 @@ impl Handler {
             product: format!("{product} at {}", settings.name),
             note: (!sentences.is_empty()).then(|| sentences.join(" ")),
             offer: quote.offer.as_ref().map(|(amount, _)| *amount),
-            success_url: format!("{}/host/paid", settings.url),
-            cancel_url: format!("{}/host/paid?cancelled=1", settings.url),
+            success_url,
+            cancel_url,
         };
 
         // Create the checkout page and back up the subscription concurrently. Each operation has
@@ -442,15 +494,18 @@ fn second_renewal_note(
     subscription: &Subscription,
     request: PayRequest,
 ) -> Result<Option<String>, ApiError> {
-    let Some(renewal) = subscription.lifecycle.renewals.last() else {
+    let renewals = &subscription.lifecycle.renewals;
+    let confirmed = renewals.iter().rfind(|renewal| renewal.is_confirmed());
+    let Some(renewal) = confirmed.or(renewals.last()) else {
         return Ok(None);
     };
     let amount = renewal.amount;
     Ok(Some(match subscription.id {
+        SubscriptionId::Space(_) if !renewal.is_working() => return Ok(None),
         SubscriptionId::Space(_) => format!(
             "Someone already pays ${amount} a month for this space. Your payment is added to that."
         ),
-        SubscriptionId::Account(_) if amount == request.amount && renewal.is_working() => {
+        SubscriptionId::Account(_) if amount == request.amount && renewal.is_confirmed() => {
             let message = format!(
                 "this subscription already renews with ${amount} a month: choose another amount to \
                  replace that, or make a single payment"
@@ -458,7 +513,10 @@ fn second_renewal_note(
             return Err(ApiError::new(StatusCode::CONFLICT, message));
         }
         SubscriptionId::Account(_) => {
-            format!("This replaces your monthly payment of ${amount}, which is then cancelled.")
+            format!(
+                "This replaces your monthly payment of ${amount}, which is cancelled once this one \
+                 is paid."
+            )
         }
     }))
 }

@@ -74,7 +74,7 @@ impl Handler {
     /// Records the ledger entries and the change of monthly payment that `transfer` reports, and
     /// backs up the subscription. Returns `false` if the ledger already had all of the transfer's
     /// entries. A transfer without ledger entries always returns `true`.
-    async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
+    pub(super) async fn apply_transfer(&self, transfer: &Transfer) -> Result<bool, ApiError> {
         let service = &self.service;
         let id = &transfer.subscription;
         let record = async {

@@ -358,6 +358,7 @@ impl Reminders<'_> {
             now,
             retention_days: policy.retention_days,
             renews: lifecycle.renews(),
+            has_renewal,
             has_prices: policy.pricing.is_some(),
             is_disputed: subscription.ledger.disputed_at()
                 >= Some(subscription.ledger.deposited_at()),

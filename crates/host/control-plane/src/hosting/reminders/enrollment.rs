@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::hosting::SubscriptionService;
 use crate::hosting::response::ApiError;
-use crate::smtp::SmtpError;
+use crate::smtp::{SmtpError, parse_address};
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
 
@@ -83,7 +83,7 @@ pub(in crate::hosting) async fn request(
             "expected a JSON object with the string `email`",
         )
     })?;
-    let address = EmailAddress::try_from(body.email)
+    let address = parse_address(&body.email)
         .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))?;
     let client = client.site().address();
     let mailbox = address.mailbox();
@@ -214,12 +214,41 @@ fn open_request(token: &str, secret: &BucketSecret, now: u64) -> Option<(Content
     (now < expires_at.parse().ok()?).then(|| (ContentId::of(&sealed), recipient))
 }
 
+/// Appends a checksum to an unsubscribe token. Without one, a mistyped link would look like a link
+/// that has already been used.
+pub(super) fn with_checksum(token: &str, secret: &BucketSecret) -> String {
+    let checksum = secret.keyed_hash(&format!("unsubscribe checksum {token}"));
+    format!("{token}{}", base64url::encode(&checksum[..9]))
+}
+
+/// The token of an unsubscribe link.
+struct Unsubscription<'a> {
+    token: &'a str,
+    has_checksum: bool,
+}
+
+impl Unsubscription<'_> {
+    /// Also accepts a token without a checksum: that of an older mail, which has 24 characters, or
+    /// that of the protocol's reference implementation, which has 32.
+    fn parse<'a>(text: &'a str, secret: &BucketSecret) -> Option<Unsubscription<'a>> {
+        let checked = text
+            .get(..24)
+            .filter(|token| with_checksum(token, secret) == text);
+        let unchecked = matches!(text.len(), 24 | 32).then_some(text);
+        Some(Unsubscription {
+            token: checked.or(unchecked)?,
+            has_checksum: checked.is_some(),
+        })
+    }
+}
+
 /// The pages behind the links in mails.
 enum Page {
     Confirm(EmailAddress),
     Confirmed,
     Full,
     Invalid,
+    InvalidStop,
     Stop,
     Stopped,
     Unavailable,
@@ -247,16 +276,11 @@ pub(in crate::hosting) async fn serve_page(
                 None => Ok(Page::Invalid),
             }
         }
-        // Accept only the two lengths that unsubscribe tokens have: Holdfast's, and that of the
-        // protocol's reference implementation. Unsubscribing reports success for any unknown token,
-        // so without this check a truncated link would appear to have worked.
-        (_, Some(token)) if matches!(token.len(), 24 | 32) => {
-            if is_post {
-                Box::pin(unsubscribe(service, token)).await
-            } else {
-                Ok(Page::Stop)
-            }
-        }
+        (_, Some(token)) => match Unsubscription::parse(token, &service.secret) {
+            Some(request) if is_post => Box::pin(unsubscribe(service, request)).await,
+            Some(_) => Ok(Page::Stop),
+            None => Ok(Page::InvalidStop),
+        },
         _ => Ok(Page::Invalid),
     };
 
@@ -293,9 +317,16 @@ async fn confirm(
     )
 }
 
-async fn unsubscribe(service: &SubscriptionService, token: &str) -> Result<Page, Error> {
-    let key = ContentId::of(token.as_bytes());
-    for id in service.store.remove_recipients(&key).await? {
+async fn unsubscribe(
+    service: &SubscriptionService,
+    request: Unsubscription<'_>,
+) -> Result<Page, Error> {
+    let key = ContentId::of(request.token.as_bytes());
+    let removed = service.store.remove_recipients(&key).await?;
+    if removed.is_empty() && !request.has_checksum {
+        return Ok(Page::InvalidStop);
+    }
+    for id in removed {
         let record = RecordKey::recipient(&id);
         // Ignore a failed backup of the removal. The address already gets no more mail, and the
         // leader retries the backup and reports any failure.
@@ -336,6 +367,12 @@ impl Page {
                 StatusCode::NOT_FOUND,
                 "This link does not work",
                 "It has expired or is incomplete. Open the whole link from the email, or ask for reminders again in your app, which may offer them only on a paid plan.",
+                None,
+            ),
+            Page::InvalidStop => (
+                StatusCode::NOT_FOUND,
+                "This link is not valid",
+                "Nothing was changed. If you still get reminders, open the whole link from the latest one.",
                 None,
             ),
             Page::Stop => (

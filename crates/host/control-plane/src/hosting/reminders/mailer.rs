@@ -15,16 +15,12 @@ use minca_record::content_id::ContentId;
 use store::Usage;
 use tokio::sync::Semaphore;
 
-use super::enrollment::{CONFIRM_PATH, STOP_PATH};
+use super::enrollment::{CONFIRM_PATH, STOP_PATH, with_checksum};
 use crate::hosting::Settings;
 use crate::hosting::handler::{PAY_PATH, VIEWER_TOKEN_DAYS};
 use crate::smtp::{Email, SmtpClient};
-use crate::web::FormatNumber;
+use crate::web::{FormatNumber, name_spaces, short_id};
 use backup::Recipient;
-
-/// How many characters of a space's id a mail shows. This is enough to tell one person's spaces
-/// apart.
-const SPACE_PREFIX_CHARACTERS: usize = 8;
 
 /// How many spaces a mail about the quota names.
 const LARGEST_SPACES: usize = 3;
@@ -86,6 +82,8 @@ pub(super) struct ReminderContent<'a> {
     pub(super) retention_days: u64,
     /// Whether the subscription has a working monthly payment.
     pub(super) renews: bool,
+    /// Whether it has any monthly payment.
+    pub(super) has_renewal: bool,
     pub(super) has_prices: bool,
     /// Whether a dispute has withdrawn money since the last payment.
     pub(super) is_disputed: bool,
@@ -225,7 +223,7 @@ impl Mailer {
     }
 
     fn common(&self, recipient: &Recipient, secret: &BucketSecret) -> CommonFields<'_> {
-        let token = recipient.unsubscribe_token(secret);
+        let token = with_checksum(&recipient.unsubscribe_token(secret), secret);
         CommonFields {
             host_name: &self.host_name,
             host_url: &self.host_url,
@@ -233,7 +231,7 @@ impl Mailer {
             privacy: &self.privacy,
             space: match recipient.subscription {
                 SubscriptionId::Account(_) => None,
-                SubscriptionId::Space(space) => Some(prefix(&space)),
+                SubscriptionId::Space(space) => Some(short_id(&space)),
             },
             unsubscribe_url: format!("{}{STOP_PATH}?t={token}", self.host_url),
         }
@@ -244,17 +242,7 @@ impl ReminderContent<'_> {
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let notice = stated.notice;
-        let spaces = match &*stated
-            .spaces
-            .iter()
-            .map(prefix)
-            .collect::<Vec<_>>()
-            .join(", ")
-        {
-            "" => String::new(),
-            list => format!(" This concerns spaces whose IDs start with {list}."),
-        };
-
+        let spaces = name_spaces(&stated.spaces);
         let has_ended = notice.ends_at <= self.now;
         let end = notice.ends_at.long_date();
         let deletion = notice.delete_at.long_date();
@@ -337,8 +325,8 @@ impl ReminderContent<'_> {
         spaces.sort_by_key(|passed| Reverse(passed.bytes));
         let total = usage.carry_space_bytes + spaces.iter().map(|passed| passed.bytes).sum::<u64>();
         let largest = spaces.iter().take(LARGEST_SPACES);
-        let largest =
-            largest.map(|passed| format!("{}... ({})", prefix(&passed.space), passed.bytes.size()));
+        let largest = largest
+            .map(|passed| format!("{}... ({})", short_id(&passed.space), passed.bytes.size()));
         Some(format!(
             "The account stores {}, and the free quota is {}. Its largest spaces, by ID: {}.",
             total.size(),
@@ -371,12 +359,4 @@ pub(super) fn kind(reminder: &Reminder) -> &'static str {
 
 fn message_id(name: &str, secret: &BucketSecret) -> String {
     minca_record::hex::encode(&secret.keyed_hash(&format!("message {name}"))[..16])
-}
-
-fn prefix(space: &ContentId) -> String {
-    space
-        .to_string()
-        .chars()
-        .take(SPACE_PREFIX_CHARACTERS)
-        .collect()
 }

@@ -10,6 +10,7 @@ mod offline;
 mod payments;
 mod review;
 mod shared_space_limit;
+mod standing;
 mod support;
 
 use std::sync::Arc;

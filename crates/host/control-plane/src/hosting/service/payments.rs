@@ -101,9 +101,9 @@ impl Payments<'_> {
         }
 
         let since = previous.min(now).saturating_sub(LOOK_BACK_SECONDS);
-        let records = provider.records(*host, since, now).await?;
+        let records = provider.records(*host, since, now, store).await?;
         let mut report = ReconcileReport {
-            compared: records.transfers.len() as u64,
+            compared: records.transfers.len() as u64 + records.known,
             invalid: records.invalid,
             ..ReconcileReport::default()
         };
@@ -155,7 +155,7 @@ impl Payments<'_> {
             return Ok(());
         };
 
-        let newest = lifecycle.renewals.iter().rposition(Renewal::is_working);
+        let newest = lifecycle.renewals.iter().rposition(Renewal::is_confirmed);
         for (position, renewal) in lifecycle.renewals.iter().enumerate() {
             // For an account, a newer monthly payment replaces an older one. For a self-funded
             // space it does not, because several people may pay for one space.
@@ -193,11 +193,10 @@ impl Payments<'_> {
     }
 
     /// Cancels a monthly payment, if this process takes payments.
-    pub(super) async fn cancel_renewal(
-        &self,
-        id: &SubscriptionId,
-        renewal: &str,
-    ) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// If the provider or the database fails. Repeating the call is safe.
+    pub async fn cancel_renewal(&self, id: &SubscriptionId, renewal: &str) -> Result<(), Error> {
         if let Some((provider, _)) = self.provider {
             provider.cancel_renewal(renewal).await?;
             let remove =

@@ -2,12 +2,13 @@
 
 use backup::{HostBucket, Recipient};
 use jobs::Error;
-use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Hash;
+use minca_record::content_id::ContentId;
 use store::{DeletionPermit, ErasurePlan, StoreError};
 
 use super::{PAGE_SIZE, SubscriptionService};
+use crate::smtp::parse_address;
 
 /// The prefixes of the ledger keys by which an operator can search. After the prefix comes an id at
 /// the payment provider, the key of an operator's credit, or the id of a wallet transfer.
@@ -19,7 +20,7 @@ impl SubscriptionService {
     /// matches no address and no payment.
     pub async fn find_subscriptions(&self, text: &str) -> Result<Vec<SubscriptionId>, Error> {
         let mut ids = Vec::new();
-        if let Ok(address) = EmailAddress::try_from(text.to_owned()) {
+        if let Ok(address) = parse_address(text) {
             let key = Recipient::address_key(&address, &self.secret);
             ids = self.store.subscriptions_by_address(&key, PAGE_SIZE).await?;
         } else if let Some(transaction) = Hash::parse(text) {
@@ -54,6 +55,22 @@ impl SubscriptionService {
         Ok(recipients
             .map(|recipient| recipient.address.as_str().to_owned())
             .collect())
+    }
+
+    /// Returns a page of the reminder recipients after `after`: each one's id, subscription and
+    /// address. The address is `None` if its row is unreadable.
+    pub async fn reminder_addresses(
+        &self,
+        after: Option<&ContentId>,
+    ) -> Result<Vec<(ContentId, SubscriptionId, Option<String>)>, StoreError> {
+        let page = self.store.recipients(after, PAGE_SIZE).await?;
+        let rows = page.into_iter().map(|listed| {
+            let row = listed.row;
+            let recipient = Recipient::open(&row.id, &row.sealed, &self.secret);
+            let address = recipient.map(|recipient| recipient.address.as_str().to_owned());
+            (row.id, row.subscription, address)
+        });
+        Ok(rows.collect())
     }
 
     /// Cancels the monthly payments of the subscriptions in `plan`, and then erases them as the

@@ -44,6 +44,7 @@ impl Change {
             | "checkout.session.async_payment_succeeded"
             | "invoice.paid" => is_settled(object).then_some(Change::Payment)?,
             "invoice.payment_failed"
+            | "invoice.voided"
             | "customer.subscription.updated"
             | "customer.subscription.deleted" => Change::Renewal,
             "refund.created" | "refund.updated" | "refund.failed" => {
@@ -114,6 +115,17 @@ impl Reversal {
         })
     }
 
+    /// Returns the ledger key of the last posting for the refund or dispute `object`. A ledger that
+    /// has this key has the other postings too.
+    pub(super) fn last_key(&self, object: &Value) -> Result<String, WebhookError> {
+        let suffix = if self.is_reinstated {
+            ":reinstated"
+        } else {
+            ""
+        };
+        Ok(key(self.kind, object)? + suffix)
+    }
+
     /// Appends the postings for the refund or dispute `object` to `payment`, which is the transfer
     /// that `object` reverses, and returns the combined transfer.
     pub(super) fn append_to(
@@ -126,8 +138,9 @@ impl Reversal {
         // dispute exceed its payment.
         let amounts = payment.postings.iter().map(|paid| paid.event.amount());
         let amount = amounts.fold(amount(object, object["amount"].as_i64())?, Money::min);
-        let reinstatement = self.is_reinstated.then(|| Posting {
-            key: format!("{key}:reinstated"),
+        let last_key = self.last_key(object)?;
+        let reinstatement = self.is_reinstated.then_some(Posting {
+            key: last_key,
             event: Event::Reinstatement(amount),
         });
         let event = Event::Reversal(amount);
@@ -192,8 +205,8 @@ pub(super) fn unpaid_payee(session: &Value) -> Option<SubscriptionId> {
     SubscriptionId::parse(id.filter(|_| session["payment_status"] == "unpaid")?).ok()
 }
 
-/// Reads the state of a monthly payment, which Stripe calls a subscription. Returns `None` if the
-/// monthly payment belongs to another product or host.
+/// Reads the state of a monthly payment, which Stripe calls a subscription. Its `latest_invoice`
+/// must be expanded. Returns `None` if the monthly payment belongs to another product or host.
 pub(super) fn renewal(
     object: &Value,
     host: Did,
@@ -203,24 +216,38 @@ pub(super) fn renewal(
     };
     let id = valid_id(object["id"].as_str())?;
     let status = object["status"].as_str();
-    let is_failing = matches!(status, Some("past_due" | "unpaid"));
-    let is_cancelled = object["cancel_at_period_end"] == true || !object["cancel_at"].is_null();
-    if is_cancelled || !(is_failing || matches!(status, Some("active" | "trialing"))) {
+    let item = &object["items"]["data"][0];
+    let next_at = (item["current_period_end"].as_u64()).or(object["current_period_end"].as_u64());
+
+    // Stripe goes on charging until `cancel_at`, which can be many periods ahead.
+    let is_cancelled = object["cancel_at_period_end"] == true
+        || (object["cancel_at"].as_u64()).is_some_and(|at| Some(at) <= next_at);
+    let is_overdue = matches!(status, Some("past_due" | "unpaid"));
+    if is_cancelled || !(is_overdue || matches!(status, Some("active" | "trialing"))) {
         return Ok(Some((subscription, RenewalChange::End(id))));
     }
-    let item = &object["items"]["data"][0];
-    let next_at = item["current_period_end"].as_u64();
+
+    let invoice = &object["latest_invoice"];
     let renewal = Renewal {
         id,
         amount: amount(&item["price"], item["price"]["unit_amount"].as_i64())?,
-        next_at: next_at
-            .or(object["current_period_end"].as_u64())
-            .unwrap_or(0),
-        is_failing,
+        next_at: next_at.unwrap_or(0),
+        is_unpaid: invoice["status"]
+            .as_str()
+            .is_some_and(|status| status != "paid"),
+        is_failing: is_overdue || has_failed(invoice),
         is_paused: !object["pause_collection"].is_null(),
         started_at: object["created"].as_u64().unwrap_or(0),
     };
     Ok(Some((subscription, RenewalChange::Set(renewal))))
+}
+
+/// Whether Stripe has given up on an invoice. It voids a first invoice whose bank debit fails, and
+/// leaves the monthly payment active. A later invoice is also voided by a pause, which is no
+/// failure.
+pub(super) fn has_failed(invoice: &Value) -> bool {
+    invoice["status"] == "uncollectible"
+        || (invoice["status"] == "void" && invoice["billing_reason"] == "subscription_create")
 }
 
 fn subscription_details(invoice: &Value) -> &Value {

@@ -6,6 +6,7 @@ mod events;
 mod records;
 mod signature;
 
+use std::collections::HashSet;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -14,12 +15,13 @@ use minca_hosting::billing::Money;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use minca_record::file_name::encode_uri_component;
+use parking_lot::Mutex;
 use reqwest::{RequestBuilder, StatusCode};
 use serde_json::Value;
 
 use super::{
-    Checkout, PaymentProvider, ProviderError, Records, RenewalChange, Transfer, Webhook,
-    WebhookError,
+    Checkout, CheckoutOutcome, LedgerIndex, PaymentProvider, ProviderError, Records, RenewalChange,
+    Transfer, Webhook, WebhookError,
 };
 use events::{Change, Reversal};
 
@@ -61,6 +63,9 @@ pub struct StripeSettings {
 pub struct Stripe {
     settings: StripeSettings,
     client: reqwest::Client,
+    /// The ledger keys of the refunds and disputes in the last reconciliation that concern another
+    /// product or host. No ledger remembers these, and Stripe limits the reads per month.
+    foreign_reversals: Mutex<HashSet<String>>,
 }
 
 impl Stripe {
@@ -74,7 +79,11 @@ impl Stripe {
     pub fn new(settings: StripeSettings) -> io::Result<Stripe> {
         let client = outbound::client_builder(&[])?.timeout(TIMEOUT).build();
         let client = client.map_err(io::Error::other)?;
-        Ok(Stripe { settings, client })
+        Ok(Stripe {
+            settings,
+            client,
+            foreign_reversals: Mutex::default(),
+        })
     }
 
     /// Whether the key moves real money. Stripe's keys state their mode.
@@ -85,6 +94,20 @@ impl Stripe {
     /// Whether an event or object has the same mode, live or test, as the API key.
     fn has_own_mode(&self, object: &Value) -> bool {
         (object["livemode"].as_bool()).is_none_or(|is_live| is_live == self.is_live())
+    }
+
+    /// Returns the transfer for a paid session or invoice, with the state of its monthly payment.
+    async fn read_payment(
+        &self,
+        object: &Value,
+        host: Did,
+    ) -> Result<Option<Transfer>, WebhookError> {
+        let payment = events::payment(object, host)?;
+        // Ignore a failure to read the monthly payment, which must not delay the credit. The next
+        // reconciliation updates the monthly payment.
+        let renewal = self.read_renewal(object, host).await.ok().flatten();
+        let renewal = renewal.map(|(_, change)| change);
+        Ok(payment.map(|payment| Transfer { renewal, ..payment }))
     }
 
     /// Returns the postings of a refund or dispute, preceded by the postings of the payment that it
@@ -118,10 +141,9 @@ impl Stripe {
         let Some(id) = events::renewal_id(object, host)? else {
             return Ok(None);
         };
-        events::renewal(
-            &self.send(self.client.get(self.renewal_url(&id))).await?,
-            host,
-        )
+        let request = self.client.get(self.renewal_url(&id));
+        let renewal = self.send(request.query(&[("expand[0]", "latest_invoice")]));
+        events::renewal(&renewal.await?, host)
     }
 
     fn renewal_url(&self, id: &str) -> String {
@@ -203,6 +225,8 @@ impl PaymentProvider for Stripe {
 
     async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError> {
         let id = checkout.subscription.to_string();
+        // Stripe replaces the placeholder with the session's id.
+        let success_url = format!("{}{{CHECKOUT_SESSION_ID}}", checkout.success_url);
         let host = checkout.host.to_string();
         let cents = checkout.request.amount.cents().to_string();
 
@@ -219,7 +243,7 @@ impl PaymentProvider for Stripe {
         let mut form: Vec<(&str, &str)> = vec![
             ("mode", mode),
             ("client_reference_id", &id),
-            ("success_url", &checkout.success_url),
+            ("success_url", &success_url),
             ("cancel_url", &checkout.cancel_url),
             // Turn off Stripe's Managed Payments feature, which some new Stripe accounts enable by
             // default. That feature refuses a product without a tax code, and this request sets
@@ -275,14 +299,7 @@ impl PaymentProvider for Stripe {
             Some(Change::Reversal(reversal)) => {
                 return self.read_reversal(&reversal, object, host).await;
             }
-            Some(Change::Payment) => {
-                let payment = events::payment(object, host)?;
-                // Ignore a failure to read the monthly payment, which must not delay the credit.
-                // The next reconciliation updates the monthly payment.
-                let renewal = self.read_renewal(object, host).await.ok().flatten();
-                let renewal = renewal.map(|(_, change)| change);
-                return Ok(payment.map(|payment| Transfer { renewal, ..payment }));
-            }
+            Some(Change::Payment) => return self.read_payment(object, host).await,
             Some(Change::Renewal) => self.read_renewal(object, host).await?,
         };
 
@@ -294,8 +311,47 @@ impl PaymentProvider for Stripe {
         }))
     }
 
-    async fn records(&self, host: Did, since: u64, now: u64) -> Result<Records, ProviderError> {
-        self.list_records(host, since, now).await
+    async fn checkout_outcome(
+        &self,
+        host: Did,
+        id: &str,
+        now: u64,
+    ) -> Result<Option<CheckoutOutcome>, ProviderError> {
+        if !id.starts_with("cs_") {
+            return Ok(None);
+        }
+        let url = self.url(&format!("checkout/sessions/{}", encode_uri_component(id)));
+        let request = self.client.get(url).query(&[("expand[0]", "invoice")]);
+        let session = self.send(request).await?;
+
+        let charged = match session["mode"].as_str() {
+            Some("payment") => &session,
+            _ => &session["invoice"],
+        };
+        if !charged.is_null() && events::is_settled(charged) {
+            let transfer = self.read_payment(charged, host).await;
+            return Ok(transfer.ok().flatten().map(CheckoutOutcome::Paid));
+        }
+
+        let created = session["created"].as_u64().unwrap_or(0);
+        let is_pending = session["status"] == "complete"
+            && !events::has_failed(charged)
+            && now.saturating_sub(created) < records::DEBIT_SECONDS;
+        Ok(Some(if is_pending {
+            CheckoutOutcome::Pending
+        } else {
+            CheckoutOutcome::Unpaid
+        }))
+    }
+
+    async fn records(
+        &self,
+        host: Did,
+        since: u64,
+        now: u64,
+        ledgers: &dyn LedgerIndex,
+    ) -> Result<Records, jobs::Error> {
+        self.list_records(host, since, now, ledgers).await
     }
 
     async fn find_payee(

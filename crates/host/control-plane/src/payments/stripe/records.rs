@@ -1,19 +1,26 @@
 //! Lists Stripe's records, for the reconciliation.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
+use backon::{ExponentialBuilder, Retryable};
+use jobs::Error;
 use minca_hosting::retention::PaymentAttempt;
 use minca_record::did::Did;
 use serde_json::Value;
 
 use super::events::{self, Reversal};
 use super::{Stripe, unexpected_response};
-use crate::payments::{ProviderError, Records, RenewalChange, Transfer, WebhookError};
+use crate::payments::{LedgerIndex, ProviderError, Records, RenewalChange, Transfer, WebhookError};
 
 /// The most objects that Stripe returns in one page of a list.
 const PAGE_SIZE: &str = "100";
 
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often a read is repeated. The delay doubles each time.
+const RETRIES: usize = 3;
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// How many seconds further back disputes are listed than payments. Stripe lists a dispute by the
 /// time at which it was opened, and it can be decided months later.
@@ -22,7 +29,7 @@ const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 /// For how many seconds a completed but unpaid Checkout session counts as a payment under way. A
 /// time limit is needed because the session does not show when its bank debit has failed. A bank
 /// debit settles or fails within 14 business days.
-const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
+pub(super) const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
 
 /// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
 const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
@@ -42,7 +49,8 @@ impl Stripe {
         host: Did,
         since: u64,
         now: u64,
-    ) -> Result<Records, ProviderError> {
+        ledgers: &dyn LedgerIndex,
+    ) -> Result<Records, Error> {
         let mut records = Records::default();
 
         // List the unpaid Checkout sessions before the paid ones, so that a payment that settles in
@@ -55,7 +63,7 @@ impl Stripe {
         ] {
             let since = now.saturating_sub(seconds);
             for id in self
-                .list("checkout/sessions", since, Some(status), unpaid)
+                .list("checkout/sessions", since, Some(("status", status)), unpaid)
                 .await?
             {
                 records.attempts.insert(id, attempt);
@@ -70,7 +78,10 @@ impl Stripe {
             let credit = |paid: Value| {
                 events::is_settled(&paid).then(|| events::payment(&paid, host).transpose())?
             };
-            for transfer in self.list(path, since, Some(status), credit).await? {
+            for transfer in self
+                .list(path, since, Some(("status", status)), credit)
+                .await?
+            {
                 records.add(transfer);
             }
         }
@@ -81,25 +92,18 @@ impl Stripe {
         let disputes = disputes
             .iter()
             .map(|dispute| (dispute, Reversal::of_dispute(dispute)));
-        for (object, reversal) in refunds.chain(disputes) {
-            let Some(reversal) = reversal else { continue };
-            match self.read_reversal(&reversal, object, host).await {
-                Ok(None) => {}
-                Err(WebhookError::Provider(error)) => return Err(error),
-                Ok(Some(transfer)) => {
-                    if events::is_undecided(object) {
-                        records
-                            .attempts
-                            .insert(transfer.subscription, PaymentAttempt::Dispute);
-                    }
-                    records.transfers.push(transfer);
-                }
-                Err(_) => records.invalid += 1,
-            }
+        let reversals = refunds.chain(disputes);
+        let reversals = reversals.filter_map(|(object, reversal)| Some((object, reversal?)));
+        // A comparison of all records trusts no earlier one.
+        if since == 0 {
+            self.foreign_reversals.lock().clear();
         }
+        self.add_reversals(&mut records, reversals.collect(), host, ledgers)
+            .await?;
 
         let read = |object: Value| events::renewal(&object, host).transpose();
-        for renewal in self.list("subscriptions", 0, None, read).await? {
+        let with_invoice = Some(("expand[0]", "data.latest_invoice"));
+        for renewal in self.list("subscriptions", 0, with_invoice, read).await? {
             match renewal {
                 Ok((id, RenewalChange::Set(renewal))) => {
                     records.renewals.entry(id).or_default().push(renewal);
@@ -112,14 +116,62 @@ impl Stripe {
         Ok(records)
     }
 
+    /// Adds refunds and disputes to `records`. Looks up a reversal's payment only if the reversal
+    /// is new.
+    async fn add_reversals(
+        &self,
+        records: &mut Records,
+        reversals: Vec<(&Value, Reversal)>,
+        host: Did,
+        ledgers: &dyn LedgerIndex,
+    ) -> Result<(), Error> {
+        let mut foreign = HashSet::new();
+        for (object, reversal) in reversals {
+            let Some(intent) = object["payment_intent"].as_str() else {
+                continue;
+            };
+            let Ok(key) = reversal.last_key(object) else {
+                records.invalid += 1;
+                continue;
+            };
+
+            let mut payee = ledgers.holder_of(&key).await?;
+            if payee.is_some() {
+                records.known += 1;
+            } else if self.foreign_reversals.lock().contains(&key) {
+                foreign.insert(key);
+            } else {
+                let paid = with_retries(|| self.find_payment(intent)).await?;
+                if !events::is_settled(&paid) {
+                    continue;
+                }
+                match events::payment(&paid, host).transpose() {
+                    Some(payment) => {
+                        payee = payment.as_ref().ok().map(|payment| payment.subscription);
+                        records
+                            .add(payment.and_then(|payment| reversal.append_to(payment, object)));
+                    }
+                    None => drop(foreign.insert(key)),
+                }
+            }
+
+            if let Some(payee) = payee.filter(|_| events::is_undecided(object)) {
+                records.attempts.insert(payee, PaymentAttempt::Dispute);
+            }
+        }
+
+        *self.foreign_reversals.lock() = foreign;
+        Ok(())
+    }
+
     /// Lists the Stripe objects at the endpoint `path` that were created at or after `since`, in
-    /// seconds since 1970. If `status` is given, lists only the objects with that status. Applies
-    /// `read` to each object, and returns the results other than `None`, oldest first.
+    /// seconds since 1970. `parameter` is added to the query. Applies `read` to each object, and
+    /// returns the results other than `None`, oldest first.
     async fn list<T>(
         &self,
         path: &str,
         since: u64,
-        status: Option<&str>,
+        parameter: Option<(&str, &str)>,
         read: impl Fn(Value) -> Option<T>,
     ) -> Result<Vec<T>, ProviderError> {
         let since = since.to_string();
@@ -127,11 +179,11 @@ impl Stripe {
         let mut results = Vec::new();
         loop {
             let mut query = vec![("limit", PAGE_SIZE), ("created[gte]", &since)];
-            query.extend(status.map(|status| ("status", status)));
+            query.extend(parameter);
             query.extend(after.as_deref().map(|id| ("starting_after", id)));
 
-            let request = self.client.get(self.url(path)).query(&query);
-            let mut page = self.send(request.timeout(PAGE_TIMEOUT)).await?;
+            let request = || self.client.get(self.url(path)).query(&query);
+            let mut page = with_retries(|| self.send(request().timeout(PAGE_TIMEOUT))).await?;
             let Value::Array(objects) = page["data"].take() else {
                 return Err(unexpected_response());
             };
@@ -154,6 +206,19 @@ impl Stripe {
             after = last;
         }
     }
+}
+
+/// Repeats a read that Stripe refuses for the moment. HTTP 429 also reports a brief lock timeout,
+/// which must not discard a whole reconciliation.
+async fn with_retries<F>(read: impl FnMut() -> F) -> Result<Value, ProviderError>
+where
+    F: Future<Output = Result<Value, ProviderError>>,
+{
+    let backoff = ExponentialBuilder::new()
+        .with_min_delay(FIRST_RETRY_DELAY)
+        .with_max_times(RETRIES);
+    let is_temporary = |error: &ProviderError| matches!(error, ProviderError::Unavailable(_));
+    read.retry(backoff).when(is_temporary).await
 }
 
 impl Records {

@@ -3,17 +3,21 @@
 //! The handlers, the leader's jobs, the store, the Stripe client and the SMTP client are the
 //! production code. The tests stand in for the worker, which applies passes and deletes orphans.
 
+mod browser;
 mod deletion;
 mod failed_checkouts;
 mod inbox;
 mod isolation;
 mod model;
 mod money;
+mod payers;
 mod paying;
 mod payment_page;
 mod returning;
 mod rollback;
+mod standing;
 mod strangers;
+mod stripe;
 mod support;
 mod user;
 mod wallet;

@@ -52,7 +52,7 @@ pub(super) const MB: u64 = 1_000_000;
 /// Noon on some day.
 pub(super) const START: u64 = 21_000 * DAY + 12 * HOUR;
 
-const ADMIN_TOKEN: &str = "the operator's token";
+pub(super) const ADMIN_TOKEN: &str = "the operator's token";
 
 thread_local! {
     static TIME: Cell<u64> = const { Cell::new(START) };
@@ -131,6 +131,7 @@ pub(super) struct World {
     bucket: HostBucket,
     provider: Option<Arc<Stripe>>,
     smtp: SmtpClient,
+    origin: String,
     routes: Router,
     requests: Cell<u32>,
 }
@@ -221,6 +222,7 @@ impl World {
             constitutions: BTreeMap::new(),
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
+            origin: settings().url,
             routes: Router::new(),
             requests: Cell::new(0),
             policy,
@@ -243,6 +245,7 @@ impl World {
     pub(super) async fn restart(&mut self) {
         let settings = Settings {
             name: "Example".to_owned(),
+            url: self.origin.clone(),
             requests_per_minute: u32::MAX,
             ..settings()
         };
@@ -300,7 +303,22 @@ impl World {
         statement.execute(&mut self.database.sql).await.unwrap();
     }
 
-    /// By default each request comes from a new address, so that no rate limit applies.
+    /// Serves the public routes and the console on loopback, and returns the origin.
+    pub(super) async fn listen(&mut self) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        self.origin = format!("http://{address}");
+        self.restart().await;
+        let routes = self
+            .routes
+            .clone()
+            .layer(axum::Extension(AddressKey::of(address.ip())));
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        self.origin.clone()
+    }
+
+    /// Follows redirects. By default each request comes from a new address, so that no rate limit
+    /// applies.
     pub(super) async fn request(
         &self,
         (method, path): (&str, &str),
@@ -324,6 +342,10 @@ impl World {
             .clone()
             .oneshot(request.body(Body::from(body)).unwrap());
         let response = response.await.unwrap();
+        if let Some(target) = response.headers().get("location") {
+            let target = ("GET", target.to_str().unwrap().to_owned());
+            return Box::pin(self.request((target.0, &target.1), &[], String::new())).await;
+        }
         let status = response.status().as_u16();
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
         (status, String::from_utf8(body.to_vec()).unwrap())

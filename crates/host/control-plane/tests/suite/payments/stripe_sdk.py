@@ -64,7 +64,7 @@ for mode, recurrence, placement in [
     params = {
         "mode": mode,
         "client_reference_id": given["subscription"],
-        "success_url": "https://host.example/host/paid",
+        "success_url": "https://host.example/host/paid?checkout={CHECKOUT_SESSION_ID}",
         "cancel_url": "https://host.example/host/paid?cancelled=1",
         "managed_payments": {"enabled": False},
         "custom_text": {"submit": {"message": TERMS}},

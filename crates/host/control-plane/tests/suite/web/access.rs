@@ -20,9 +20,10 @@ const OPERATIONS: [&str; 3] = [
     list_audit_entries get_openapi list_transfers",
     "take_down preview_erasure erase export_account allow_account deny_account set_quota reset_quota
     set_allowances reset_allowances set_paid_until add_credit suspend lift_suspension assign_transfer
-    dismiss_transfer",
+    dismiss_transfer cancel_monthly_payment",
     "add_space remove_space import_space flush request_repair pause_bucket resume_bucket set_sign_ups sweep
-    reconcile drain_worker undrain_worker list_operators add_operator revoke_operator rescan",
+    reconcile drain_worker undrain_worker list_operators add_operator revoke_operator rescan
+    export_reminder_addresses",
 ];
 
 impl AdminPort {
@@ -137,11 +138,11 @@ async fn every_route_of_the_console_needs_its_role() {
             "/accounts",
             "/transfers",
         ];
-        for (path, required) in forms
-            .map(|path| (path, 1))
-            .into_iter()
-            .chain([("/operators", 2), ("/logout", 0)])
-        {
+        for (path, required) in forms.map(|path| (path, 1)).into_iter().chain([
+            ("/operators", 2),
+            ("/reminder-addresses.csv", 2),
+            ("/logout", 0),
+        ]) {
             let status = session.submit(&format!("/console{path}"), &[]).await.status;
             assert_eq!(
                 status == 403,

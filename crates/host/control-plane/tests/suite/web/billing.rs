@@ -40,7 +40,7 @@ async fn a_credit_is_applied_once_backed_up_and_audited() {
     assert_billing_is_backed_up(&port).await;
     assert_eq!(port.credit(id, "13", "one").await.status, 409);
     assert_eq!(
-        port.credit(id, "-2.5", "two").await.json()["balance"],
+        port.credit(id, " -$2,5 ", "two").await.json()["balance"],
         10_000_000
     );
     let audit = port.api("audit").await.json();
@@ -74,7 +74,7 @@ async fn invalid_credits_move_no_money() {
     let port = AdminPort::start(priced(), || NOW).await;
     let id = port.subscribe(1, NOW).await;
     let path = format!("/admin/subscriptions/{id}/credits");
-    let amounts = ["", "0", "-0", "--5", "1.234", "100000", "1e3", "$5"];
+    let amounts = ["", "0", "-0", "--5", "1.234", "100000", "1e3", "1,000"];
     let amounts = amounts.map(|amount| json!({ "amount": amount, "key": "one" }));
     let keys = ["", "a b", &"k".repeat(65)].map(|key| json!({ "amount": "5", "key": key }));
     let notes =
@@ -179,7 +179,7 @@ async fn the_export_has_one_row_per_subscription_across_pages() {
     assert_eq!(rows.len(), 521);
     assert!(rows.windows(2).all(|pair| pair[0][0] < pair[1][0]));
     let first = format!(
-        "{id},{},active,paid,1234,,7.25,0,2036-09-23,2026-09-26",
+        "{id},{},active,paid,1234,,7.25,0,2036-09-23,2026-09-26,active,,,",
         did(254)
     );
     assert_eq!(export.text.lines().nth(1), Some(first.as_str()));

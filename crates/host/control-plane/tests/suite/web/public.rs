@@ -5,8 +5,8 @@ use control_plane::web::{Site, public_routes};
 use minca_hosting::policy::Policy;
 use reqwest::RequestBuilder;
 
-use super::{AdminPort, HOSTILE, Reply, client, did, priced, serve, with_free_tier};
-use crate::{NOW, key, settings};
+use super::{HOSTILE, Reply, client, did, priced, serve, with_free_tier};
+use crate::settings;
 
 fn site(policy: Policy) -> Site {
     Site {
@@ -101,7 +101,7 @@ async fn every_plan_with_allowances_mentions_slowed_transfers() {
     let with_quota = |quota, policy| Policy { quota, ..policy };
     for (policy, plans) in [
         (priced(), 1),
-        (with_free_tier(), 2),
+        (with_free_tier(), 1),
         (with_quota(Some(1 << 30), Policy::paid()), 1),
         (with_quota(Some(1 << 30), Policy::free(None)), 1),
         (with_quota(None, Policy::paid()), 0),
@@ -162,15 +162,42 @@ async fn other_clients_are_told_to_open_a_websocket() {
 }
 
 #[tokio::test]
-async fn the_return_page_takes_precedence_over_the_hosting_api() {
-    let service = AdminPort::start(priced(), || NOW).await.host.service;
-    let api = control_plane::hosting::routes(service, key("host"), &settings());
-    let origin = serve(api.merge(public_routes(site(priced())))).await;
-    for (path, text) in [
-        ("/host/paid", "If you completed the checkout"),
-        ("/host/paid?cancelled=1", "Checkout cancelled"),
+async fn the_home_page_names_each_way_to_lose_data_under_its_settings() {
+    let ways = [
+        "your largest spaces, after 30 days",
+        "even if your account pays",
+        "counts in full against your account",
+        "without any sync",
+        "runs out: after up to 1 day 12 hours",
+        "no longer admits",
+        "You leave this host or a space",
+        "Offline data is deleted",
+    ];
+    let private = Policy::free(Some([did(1)].into()));
+    for (policy, expected) in [
+        (with_free_tier(), &[0, 1, 2, 3, 4, 6, 7][..]),
+        (priced(), &[2, 4, 6, 7]),
+        (Policy::paid(), &[4, 6, 7]),
+        (private, &[5, 6, 7]),
     ] {
-        let page = Reply::to(client().get(format!("{origin}{path}"))).await;
-        page.assert_page(200, &[text]);
+        let policy = Policy {
+            grace_seconds: 36 * 3_600,
+            ..policy
+        };
+        let home = Reply::to(browse(site(policy)).await).await;
+        for (number, way) in ways.into_iter().enumerate() {
+            assert_eq!(
+                home.text.contains(way),
+                expected.contains(&number),
+                "{way}: {}",
+                home.text
+            );
+        }
     }
+}
+
+#[tokio::test]
+async fn the_home_page_shows_the_price_that_apps_show_and_the_rate() {
+    let home = Reply::to(browse(site(priced())).await).await;
+    home.assert_page(200, &["$4 a month", "$0.10 per GB"]);
 }

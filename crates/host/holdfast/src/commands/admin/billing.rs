@@ -18,7 +18,7 @@ pub(super) struct CreditArgs {
     /// The subscription's DID, or the id of a space that pays for itself
     id: String,
     /// An amount such as 5 or 12.50; negative to deduct it
-    #[arg(value_name = "DOLLARS", allow_negative_numbers = true)]
+    #[arg(value_name = "DOLLARS", allow_hyphen_values = true)]
     amount: String,
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT")]

@@ -52,7 +52,13 @@ enum AdminCommand {
         config: ConfigArgs,
     },
     /// List the subscriptions
-    Subscriptions(ConfigArgs),
+    Subscriptions {
+        /// Only those in this state, or those with a deletion date, soonest first
+        #[arg(long, value_name = "STATE", value_parser = admin::subscription_filters())]
+        state: Option<String>,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
     /// Show a subscription and the state of its spaces
     Subscription {
         /// Its id, its account's DID, a payment id or a reminder address
@@ -102,6 +108,15 @@ enum AdminCommand {
     },
     /// Add dollars to a subscription's balance, or deduct them
     Credit(billing::CreditArgs),
+    /// Cancel one of a subscription's monthly payments at Stripe; its balance stays
+    CancelPayment {
+        /// The subscription's DID, or the id of a space that pays for itself
+        id: String,
+        /// The monthly payment's id, which `admin subscription` shows
+        payment: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
     /// Show the entries that explain a subscription's balance, newest first
     Ledger {
         /// The subscription's DID, or the id of a space that pays for itself
@@ -111,6 +126,8 @@ enum AdminCommand {
     },
     /// Print every subscription's usage and balance as CSV
     Usage(ConfigArgs),
+    /// Print the confirmed reminder addresses as CSV
+    ReminderAddresses(ConfigArgs),
     /// Show the tenants that use the most storage, memory, sockets, CPU, bucket writes and egress
     Top {
         /// Rank by this resource only
@@ -191,9 +208,34 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
                 runner.print(&cluster::drain(&runner.client, &path).await?)
             }
         }
-        AdminCommand::Subscriptions(_) => {
-            let after = |last: &SubscriptionView| format!("after={}", url_encode(&last.id));
-            runner.list("subscriptions", after, usize::MAX).await
+        AdminCommand::Subscriptions { state, .. } => {
+            let list = format!(
+                "subscriptions?state={}",
+                state.as_deref().unwrap_or_default()
+            );
+            let after = |last: &SubscriptionView| {
+                format!(
+                    "after={}",
+                    url_encode(last.cursor.as_ref().unwrap_or(&last.id))
+                )
+            };
+            runner.list(&list, after, usize::MAX).await
+        }
+        AdminCommand::CancelPayment { id, payment, .. } => {
+            let path = format!(
+                "{}/monthly-payments/{}",
+                subscription(id),
+                url_encode(payment)
+            );
+            runner.call::<SubscriptionView>(Method::DELETE, &path).await
+        }
+        AdminCommand::ReminderAddresses(_) => {
+            ensure!(!args.json, "the export of reminder addresses is CSV");
+            let path = "/admin/reminder-addresses.csv";
+            Ok(runner
+                .client
+                .download(Method::POST, path, std::io::stdout())
+                .await?)
         }
         AdminCommand::Subscription { id, .. } => {
             let path = subscription(id);

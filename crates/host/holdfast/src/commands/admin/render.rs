@@ -36,6 +36,12 @@ impl Render for SubscriptionView {
         if self.renews {
             out += "  renews monthly";
         }
+        if let Some(owed) = self.owed {
+            let _ = write!(out, "  owes {}", format_dollars(owed));
+        }
+        if let Some(at) = self.offline_at {
+            let _ = write!(out, "  offline from {}", format_date(at));
+        }
         if let Some(at) = self.delete_at {
             let _ = write!(out, "  data kept until {}", format_date(at));
         }
@@ -83,6 +89,14 @@ impl Render for SubscriptionDetails {
         }
         if let Some(space) = &subscription.carry_space {
             let _ = write!(out, "\nCarry space:  {space}");
+        }
+        for payment in &subscription.monthly_payments {
+            let amount = format_dollars(payment.amount);
+            let _ = write!(
+                out,
+                "\nMonthly:      {}  {amount}, {}",
+                payment.id, payment.state
+            );
         }
         for address in self.reminder_addresses.iter().flatten() {
             let _ = write!(out, "\nReminders to: {address}");

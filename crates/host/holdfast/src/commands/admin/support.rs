@@ -381,7 +381,16 @@ impl Render for AccountView {
                 "{account}  admitted by {operator} at {at}{}",
                 note_suffix(self)
             ),
-            None => format!("{account}  pending since {at}, code {}", self.code()),
+            None => {
+                let paid = self
+                    .paid
+                    .map(|paid| format!(", has paid {}", super::amounts::format_dollars(paid)));
+                format!(
+                    "{account}  pending since {at}, code {}{}",
+                    self.code(),
+                    paid.unwrap_or_default()
+                )
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::Uri;
 use minca_hosting::description::{NameTooLongError, check_name};
 use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
-use minca_hosting::reminder::{EmailAddress, EmailAddressError};
+use minca_hosting::reminder::EmailAddressError;
 use minca_record::did::Did;
 
 use super::Config;
@@ -179,7 +179,9 @@ fn web_address(text: &str) -> Result<String, &'static str> {
 }
 
 fn email_address(text: &str) -> Result<String, EmailAddressError> {
-    Ok(EmailAddress::try_from(text.to_owned())?.as_str().to_owned())
+    Ok(control_plane::smtp::parse_address(text)?
+        .as_str()
+        .to_owned())
 }
 
 /// The hosting settings are invalid.

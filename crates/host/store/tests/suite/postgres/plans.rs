@@ -348,6 +348,7 @@ async fn exercise_subscriptions(store: &Store, from: u32, count: u32) {
         }
         assert!(store.subscription(&id(number)).await.unwrap().is_some());
         store.subscriptions_to_sweep(1, None, 3).await.unwrap();
+        store.subscriptions_with_notice(None, 3).await.unwrap();
         store.subscriptions_with_renewal(None, 3).await.unwrap();
         store
             .pending_backups(None, 3, BackupFilter::WithoutDeletions)

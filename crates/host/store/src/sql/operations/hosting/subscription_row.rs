@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::error::{StoreResult, corrupt};
-use crate::model::{RecordKey, SubscriptionMatch};
+use crate::model::{RecordKey, SubscriptionMatch, SubscriptionWithNotice};
 use crate::sql::operations::backup::records;
 use crate::sql::param::Params;
 use crate::sql::row::{FromRow, Row};
@@ -161,6 +161,15 @@ impl FromRow for SubscriptionMatch {
         Ok(SubscriptionMatch {
             bytes: row.get("bytes")?,
             subscription: Subscription::from_row(row)?,
+        })
+    }
+}
+
+impl FromRow for SubscriptionWithNotice {
+    fn from_row(row: Row) -> StoreResult<SubscriptionWithNotice> {
+        Ok(SubscriptionWithNotice {
+            position: (row.get("sweep_at")?, row.get("id")?),
+            found: SubscriptionMatch::from_row(row)?,
         })
     }
 }

@@ -13,13 +13,14 @@ use super::attachments::{
     Detachment, PENDING_SUSPENSION, PENDING_SUSPENSIONS, PauseChange, attach,
 };
 use super::hosting_state::InitialContents;
-use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions};
+use super::subscription_row::{self, BY_CARRY_SPACE, select_subscriptions, subscription_columns};
 use super::{ledger, reviews};
 use crate::deletion_permit::DeletionPermit;
 use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
-    AcceptedRequest, NewSpace, RecordKey, RetainingSubscription, SubscriptionChange, WriteOutcome,
+    AcceptedRequest, NewSpace, RecordKey, RetainingSubscription, SubscriptionChange,
+    SubscriptionMatch, SubscriptionWithNotice, WriteOutcome,
 };
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -70,6 +71,19 @@ pub(crate) const RETAINING: &str = concat!(
 
 pub(crate) const TO_SWEEP: &str = "SELECT sweep_at, id FROM subscriptions
     WHERE sweep_at <= $1 AND (sweep_at, id) > ($2, $3) ORDER BY sweep_at, id LIMIT $4";
+
+/// Like [`TO_SWEEP`], for the subscriptions that have a notice. The others in that index have
+/// nothing attached, and merely expire.
+pub(crate) const WITH_NOTICE: &str = concat!(
+    "SELECT sweep_at, ",
+    subscription_columns!(),
+    " FROM subscriptions /*sqlite INDEXED BY subscriptions_to_sweep*/
+    WHERE sweep_at IS NOT NULL AND (sweep_at, id) > ($1, $2) AND carry_space IS NOT NULL
+    ORDER BY sweep_at, id LIMIT $3"
+);
+
+pub(crate) const UNATTACHED: &str =
+    select_subscriptions!(where "carry_space IS NULL AND id > $1 ORDER BY id LIMIT $2");
 
 pub(crate) const WITH_RENEWAL: &str =
     select_subscriptions!(where "has_renewal AND id > $1 ORDER BY id LIMIT $2");
@@ -394,6 +408,44 @@ impl Store {
             self.read_all(TO_SWEEP, &[&now, &sweep_at, &id, &limit])
                 .await
         })
+    }
+
+    /// Returns at most `limit` subscriptions that have a deletion date, soonest first. They start
+    /// after the [`SubscriptionWithNotice::position`] `after`.
+    pub fn subscriptions_with_notice(
+        &self,
+        after: Option<(u64, SubscriptionId)>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<SubscriptionWithNotice>> {
+        let op = Operation::new("subscriptions_with_notice", "subscriptions");
+        self.run(op, async move {
+            let (sweep_at, id) = cursor(after);
+            self.read_intact(WITH_NOTICE, &[&sweep_at, &id, &limit])
+                .await
+        })
+    }
+
+    /// Returns at most `limit` subscriptions that have neither a carry space nor a pass, with ids
+    /// after `after`, ordered by id.
+    pub fn unattached_subscriptions(
+        &self,
+        after: Option<SubscriptionId>,
+        limit: usize,
+    ) -> StoreFuture<'_, Vec<Subscription>> {
+        let op = Operation::new("unattached_subscriptions", "subscriptions");
+        self.run(op, async move {
+            let after = after.map(|id| id.to_string()).unwrap_or_default();
+            self.read_intact(UNATTACHED, &[&after, &limit]).await
+        })
+    }
+
+    /// Looks up a subscription with its size.
+    pub fn subscription_with_size<'a>(
+        &'a self,
+        id: &'a SubscriptionId,
+    ) -> StoreFuture<'a, Option<SubscriptionMatch>> {
+        let op = Operation::new("subscription", "subscriptions");
+        self.run(op, async move { self.read_optional(BY_ID, &[id]).await })
     }
 
     /// Whether a subscription's backup is known to have `revision` or a later one.

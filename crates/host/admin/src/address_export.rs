@@ -1,0 +1,66 @@
+//! Exports the confirmed reminder addresses as CSV, for announcements such as a new price.
+
+use std::sync::Arc;
+
+use axum::response::Response;
+use axum::{BoxError, Extension};
+use control_plane::hosting::SubscriptionService;
+use futures::stream;
+use minca_record::content_id::ContentId;
+
+use super::Admin;
+use super::audit_writer::AuditEvent;
+use super::error::AdminError;
+use super::usage_export::csv_download;
+
+/// Streams one CSV row per confirmed reminder address, with its subscription.
+#[utoipa::path(
+    post,
+    path = "/admin/reminder-addresses.csv",
+    responses((status = OK, body = String, content_type = "text/csv"), AdminError)
+)]
+pub(super) async fn export_reminder_addresses(
+    Extension(admin): Extension<Arc<Admin>>,
+) -> Result<Response, AdminError> {
+    let service = Arc::clone(admin.service()?);
+    // No address leaves the host before the audit log has the request.
+    admin
+        .audited(AuditEvent::new("reminder-addresses"), async { Ok(()) })
+        .await?;
+
+    let rows = stream::try_unfold(None, move |after| next_page(Arc::clone(&service), after));
+    Ok(csv_download(
+        "reminder-addresses",
+        (admin.clock)(),
+        "address,subscription\n",
+        rows,
+    ))
+}
+
+/// Returns the CSV rows that follow the recipient `after`, and the next cursor. Returns `None`
+/// after the last page.
+async fn next_page(
+    service: Arc<SubscriptionService>,
+    after: Option<ContentId>,
+) -> Result<Option<(Vec<u8>, Option<ContentId>)>, BoxError> {
+    let page = service.reminder_addresses(after.as_ref()).await?;
+    let Some((last, ..)) = page.last() else {
+        return Ok(None);
+    };
+
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for (_, subscription, address) in &page {
+        writer.serialize((address.as_deref().map(as_text), subscription.to_string()))?;
+    }
+    Ok(Some((writer.into_inner()?, Some(*last))))
+}
+
+/// Keeps a spreadsheet from reading typed text as a formula.
+fn as_text(text: &str) -> String {
+    let prefix = if text.starts_with(['=', '+', '-', '@']) {
+        "'"
+    } else {
+        ""
+    };
+    format!("{prefix}{text}")
+}

@@ -1,0 +1,251 @@
+//! Lists subscriptions by their standing. Each filter starts from an index that has its matches, so
+//! that a rare state does not read every subscription.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::Query;
+use axum::{Extension, Json};
+use minca_hosting::standing::ServiceState;
+use minca_hosting::subscription::{State, Subscription, SubscriptionId};
+use serde::Deserialize;
+use store::{DecisionContent, SubscriptionMatch, SubscriptionSearch, SuspensionTarget};
+use utoipa::IntoParams;
+
+use super::error::AdminError;
+use super::subscriptions::parse_id;
+use super::{Admin, PAGE_SIZE, SubscriptionView};
+
+/// The name of [`Filter::DeletionDate`].
+const DELETION_DATE: &str = "deletion-date";
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListQuery {
+    /// A state, or `deletion-date` for the subscriptions that have one.
+    #[serde(default)]
+    state: Option<String>,
+    /// The `cursor` of the previous page's last entry. Without `state`, that is its id.
+    #[serde(default)]
+    after: Option<String>,
+}
+
+/// Which subscriptions a list has.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Filter {
+    #[default]
+    All,
+    State(ServiceState),
+    DeletionDate,
+}
+
+/// A search, and the position of a page in its results.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Selection<'a> {
+    /// See [`SubscriptionSearch::text`].
+    pub(super) text: &'a str,
+    pub(super) filter: Filter,
+    /// The [`SubscriptionView::cursor`] of the previous page's last entry.
+    pub(super) after: Option<&'a str>,
+}
+
+/// A subscription that may match, and its cursor.
+type Candidate = (SubscriptionMatch, String);
+
+/// Lists up to 500 subscriptions, ordered by id. The filters `deletion-date`, `partly-offline`,
+/// `left` and `stopped` order them by deletion date, soonest first.
+#[utoipa::path(
+    get,
+    path = "/admin/subscriptions",
+    params(ListQuery),
+    responses((status = OK, body = Vec<SubscriptionView>), AdminError)
+)]
+pub(super) async fn list_subscriptions(
+    Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<ListQuery>,
+) -> Result<Json<Vec<SubscriptionView>>, AdminError> {
+    let selection = Selection {
+        text: "",
+        filter: Filter::parse(query.state.as_deref().unwrap_or_default())?,
+        after: query.after.as_deref(),
+    };
+    admin.list(selection, PAGE_SIZE).await.map(Json)
+}
+
+/// The names of the filters for a list of subscriptions.
+pub fn subscription_filters() -> Vec<&'static str> {
+    let states = ServiceState::ALL.map(ServiceState::as_str);
+    states.into_iter().chain([DELETION_DATE]).collect()
+}
+
+impl Filter {
+    /// Parses one of [`subscription_filters`]. An empty name selects everything.
+    pub(super) fn parse(name: &str) -> Result<Filter, AdminError> {
+        match name {
+            "" => Ok(Filter::All),
+            DELETION_DATE => Ok(Filter::DeletionDate),
+            _ => ServiceState::parse(name).map(Filter::State).ok_or_else(|| {
+                let names = subscription_filters().join(", ");
+                AdminError::invalid(format!("expected one of these states: {names}"))
+            }),
+        }
+    }
+}
+
+impl Admin {
+    /// Returns at most `limit` subscriptions of `selection`.
+    pub(super) async fn list(
+        &self,
+        selection: Selection<'_>,
+        limit: usize,
+    ) -> Result<Vec<SubscriptionView>, AdminError> {
+        let service = self.service()?;
+        let policy = service.policy();
+        let now = service.time().subscription_time().await?;
+        let is_match = |subscription: &Subscription| match selection.filter {
+            Filter::All => true,
+            Filter::State(state) => ServiceState::of(subscription, &policy, now) == state,
+            Filter::DeletionDate => subscription.lifecycle.retention.delete_at().is_some(),
+        };
+
+        let mut views = Vec::new();
+        let mut after = selection.after.map(str::to_owned);
+        while views.len() < limit {
+            let page = Selection {
+                after: after.as_deref(),
+                ..selection
+            };
+            let candidates = Box::pin(self.candidates(page, limit, now)).await?;
+            let Some((_, last)) = candidates.last() else {
+                break;
+            };
+            after = Some(last.clone());
+
+            let matches = candidates
+                .into_iter()
+                .filter(|(found, _)| is_match(&found.subscription));
+            let matches: Vec<Candidate> = matches.take(limit - views.len()).collect();
+            for (found, cursor) in matches {
+                views.push(SubscriptionView {
+                    bytes: Some(found.bytes),
+                    cursor: Some(cursor),
+                    ..SubscriptionView::load(service, &found.subscription, now).await?
+                });
+            }
+        }
+        Ok(views)
+    }
+
+    /// Returns the next subscriptions from the smallest index that has all of `selection`.
+    async fn candidates(
+        &self,
+        selection: Selection<'_>,
+        limit: usize,
+        now: u64,
+    ) -> Result<Vec<Candidate>, AdminError> {
+        let payment_state = match selection.filter {
+            Filter::State(ServiceState::Active) => Some(State::Active),
+            Filter::State(ServiceState::Grace) => Some(State::Grace),
+            Filter::State(ServiceState::Lapsed) => Some(State::Lapsed),
+            Filter::All => None,
+            _ if !selection.text.is_empty() => None,
+            Filter::State(ServiceState::Suspended) => {
+                return self.suspended(selection.after, limit).await;
+            }
+            Filter::State(
+                ServiceState::PartlyOffline | ServiceState::Left | ServiceState::Stopped,
+            )
+            | Filter::DeletionDate => return self.with_notice(selection.after, limit).await,
+        };
+
+        let search = SubscriptionSearch {
+            text: selection.text,
+            state: payment_state,
+            after: selection.after.map(parse_id).transpose()?,
+        };
+        let policy = self.service()?.policy();
+        let found = self
+            .store
+            .search_subscriptions(&search, &policy, now, limit)
+            .await?;
+        Ok(found.into_iter().map(with_id).collect())
+    }
+
+    /// The cursor is the time at which a notice comes due, a dot, and the id.
+    async fn with_notice(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Candidate>, AdminError> {
+        let parse = |cursor: &str| {
+            let (due_at, id) = cursor.split_once('.')?;
+            Some((due_at.parse().ok()?, id.parse().ok()?))
+        };
+        let invalid = || AdminError::invalid("expected the `cursor` of an entry of this list");
+        let after = after
+            .map(|cursor| parse(cursor).ok_or_else(invalid))
+            .transpose()?;
+
+        let rows = self.store.subscriptions_with_notice(after, limit).await?;
+        let candidates = rows.into_iter().map(|row| {
+            let (due_at, id) = row.position;
+            (row.found, format!("{due_at}.{id}"))
+        });
+        Ok(candidates.collect())
+    }
+
+    async fn suspended(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<Candidate>, AdminError> {
+        let mut ids = BTreeSet::new();
+        let mut last = None;
+        loop {
+            let decisions = self.store.suspensions(last.as_ref(), PAGE_SIZE).await?;
+            let is_last_page = decisions.len() < PAGE_SIZE;
+            for decision in decisions {
+                if let DecisionContent::Suspension(target, _) = decision.content {
+                    let affected = self.subscriptions_under(target).await?;
+                    ids.extend(affected.iter().map(ToString::to_string));
+                    last = Some(target);
+                }
+            }
+            if is_last_page {
+                break;
+            }
+        }
+
+        let mut candidates = Vec::new();
+        ids.retain(|id| Some(id.as_str()) > after);
+        for id in ids {
+            let found = self.store.subscription_with_size(&parse_id(&id)?).await?;
+            candidates.extend(found.map(with_id));
+            if candidates.len() == limit {
+                break;
+            }
+        }
+        Ok(candidates)
+    }
+
+    /// The subscriptions that a suspension of `target` puts on hold. They need not exist.
+    async fn subscriptions_under(
+        &self,
+        target: SuspensionTarget,
+    ) -> Result<Vec<SubscriptionId>, AdminError> {
+        Ok(match target {
+            SuspensionTarget::Account(account) => {
+                let found = self.store.subscriptions_of(&account).await?;
+                found.iter().map(|subscription| subscription.id).collect()
+            }
+            SuspensionTarget::Subscription(key) => vec![SubscriptionId::Account(key)],
+            SuspensionTarget::Space(space) => vec![SubscriptionId::Space(space)],
+            SuspensionTarget::Address(_) => Vec::new(),
+        })
+    }
+}
+
+fn with_id(found: SubscriptionMatch) -> Candidate {
+    let cursor = found.subscription.id.to_string();
+    (found, cursor)
+}
