@@ -305,10 +305,15 @@ impl Bucket {
         delete(&*self.store, &self.path(key)).await
     }
 
+    /// The metadata of an object, or `None` if it does not exist.
+    pub async fn head(&self, key: &str) -> Result<Option<ObjectMeta>, BucketError> {
+        head(self.store(), &self.path(key)).await
+    }
+
     async fn delete_foreign(&self, key: &str) -> Result<(), BucketError> {
         // A versioned bucket would keep a delete marker even for an object that never existed.
         match self.foreign_path(key) {
-            Some(path) if exists(&*self.verbatim, &path).await? => {
+            Some(path) if head(&*self.verbatim, &path).await?.is_some() => {
                 delete(&*self.verbatim, &path).await
             }
             _ => Ok(()),
@@ -388,7 +393,7 @@ impl Bucket {
             let store = Arc::clone(&store);
             async move {
                 Ok(match recognized {
-                    Some((_, Some(native))) if exists(&*store, &native).await? => None,
+                    Some((_, Some(native))) if head(&*store, &native).await?.is_some() => None,
                     recognized => recognized.map(|(value, _)| value),
                 })
             }
@@ -501,11 +506,16 @@ async fn get_parsed<T>(
     Ok(ReadOutcome::Corrupt)
 }
 
-async fn exists(store: &dyn ObjectBackend, path: &Path) -> Result<bool, BucketError> {
-    let found = store.head(path).await;
+async fn head(store: &dyn ObjectBackend, path: &Path) -> Result<Option<ObjectMeta>, BucketError> {
+    let found = match store.head(path).await {
+        Err(error) if crate::error::hides_its_code(&error) => {
+            store.get(path).await.map(|object| object.meta)
+        }
+        found => found,
+    };
     match found.map_err(|error| BucketError::from_request(error, path)) {
-        Err(BucketError::NotFound) => Ok(false),
-        found => found.map(|_| true),
+        Err(BucketError::NotFound) => Ok(None),
+        found => found.map(Some),
     }
 }
 

@@ -69,8 +69,20 @@ impl Minio {
         assert!(output.status.success(), "{output:?}");
     }
 
+    pub fn address(&self) -> std::net::SocketAddr {
+        self.port.address()
+    }
+
+    /// Flips a bit on the disk in the content of a small object, given as `BUCKET/KEY`.
+    pub fn damage(&self, object: &str) {
+        let file = self.folder.path().join("data").join(object).join("xl.meta");
+        let mut bytes = std::fs::read(&file).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        std::fs::write(file, bytes).unwrap();
+    }
+
     /// Runs a shell script, in which `mc` knows this server as `server`.
-    fn client(&self, script: &str) -> Output {
+    pub fn client(&self, script: &str) -> Output {
         let folder: &Path = self.folder.path();
         let address = self.port.address();
         let url = format!("http://{}:{}@{address}", OWNER.0, OWNER.1);

@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use minca_record::files::{CHUNK_SIZE, ChunkList, MAX_FILE_SIZE};
 use minca_record::hash::sha256;
-use object_store::{GetOptions, GetRange, ObjectStoreExt};
+use object_store::{GetOptions, GetRange};
 
 use super::FileLocation;
 use crate::error::BucketError;
@@ -82,13 +82,8 @@ impl HostBucket {
         &self,
         location: &FileLocation,
     ) -> Result<Option<u64>, BucketError> {
-        let path = self.objects().path(&keys::file(location));
-        let found = self.objects().store().head(&path).await;
-        match found.map_err(|error| BucketError::from_request(error, &path)) {
-            Ok(meta) => Ok(Some(meta.size)),
-            Err(BucketError::NotFound) => Ok(None),
-            Err(error) => Err(error),
-        }
+        let found = self.objects().head(&keys::file(location)).await?;
+        Ok(found.map(|meta| meta.size))
     }
 
     /// Recomputes a file's chunk list from its content. Returns `None` if the content is

@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, HashSet};
 
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
-use object_store::{ObjectMeta, ObjectStoreExt};
+use object_store::ObjectMeta;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use store::{KeptSpace, SpaceListing, Store};
 
-use crate::error::{BackupError, BucketError};
+use crate::error::BackupError;
 use crate::fingerprints::{Hashes, fingerprint, hash};
 use crate::host_bucket::HostBucket;
 use crate::keys;
@@ -168,11 +168,9 @@ pub async fn survey_space(
         .map(|writer| keys::writer_marker(space, writer));
     let metadata = keys::space_metadata(space);
     for key in markers.chain([metadata.clone()]) {
-        let path = bucket.objects().path(&key);
-        let found = bucket.objects().store().head(&path).await;
-        match found.map_err(|error| BucketError::from_request(error, &path)) {
-            Err(BucketError::NotFound) => survey.checked.markers &= key == metadata,
-            found => survey.add_to_digest(fingerprint(&found?)),
+        match bucket.objects().head(&key).await? {
+            None => survey.checked.markers &= key == metadata,
+            Some(found) => survey.add_to_digest(fingerprint(&found)),
         }
     }
 

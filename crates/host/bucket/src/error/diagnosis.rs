@@ -10,6 +10,12 @@ pub(crate) const THROTTLING_CODES: [&str; 4] = [
     "status code: 429",
 ];
 
+/// MinIO's answer if too few drives have an intact copy of an object. Waiting does not help.
+pub(crate) const UNREADABLE_CODE: &str = "SlowDownRead";
+
+/// The cause of a bulk job's failed HEAD request, whose answer has no body to explain a 503.
+pub(crate) const HIDDEN_CODE: &str = "a HEAD request got status code: 503";
+
 /// Text in a provider's response, and its meaning. `object_store` exposes responses only as text.
 /// The first match wins, so specific entries come first.
 const RESPONSES: &[(&[&str], &str)] = &[
@@ -52,7 +58,8 @@ const RESPONSES: &[(&[&str], &str)] = &[
             "Invalid signature",
             "AuthenticationFailed",
         ],
-        "the secret key is wrong: check `bucket.secret` or `bucket.secret-file`",
+        "the secret key is wrong, or a proxy before the bucket changes the `Host` header or the path, which are \
+         signed: check `bucket.secret` or `bucket.secret-file`, and the proxy",
     ),
     (
         &[
@@ -74,6 +81,10 @@ const RESPONSES: &[(&[&str], &str)] = &[
     (
         &["AccessDenied", "status code: 403"],
         "the credentials lack a permission: allow get, put, list, delete and multipart uploads",
+    ),
+    (
+        &[UNREADABLE_CODE],
+        "MinIO has too few intact copies of the object: check its drives, and heal the object",
     ),
     (
         &THROTTLING_CODES,

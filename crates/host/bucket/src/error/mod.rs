@@ -6,7 +6,9 @@ use std::fmt;
 
 use object_store::path::Path;
 
-pub(crate) use diagnosis::{THROTTLING_CODES, diagnose_folder, is_transient};
+pub(crate) use diagnosis::{
+    HIDDEN_CODE, THROTTLING_CODES, UNREADABLE_CODE, diagnose_folder, is_transient,
+};
 
 /// A failed bucket operation. Messages never contain an object key.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -163,6 +165,11 @@ const MISSING_KEY_CODE: &str = "NoSuchKey";
 
 /// The error codes of S3, Google and Azure for a missing bucket.
 const MISSING_BUCKET_CODES: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+
+/// Whether only a GET request can tell why the bucket has refused a HEAD request.
+pub(crate) fn hides_its_code(error: &object_store::Error) -> bool {
+    format_error_chain(error).contains(HIDDEN_CODE)
+}
 
 fn is_archived(error: &object_store::Error) -> bool {
     let text = format_error_chain(error);

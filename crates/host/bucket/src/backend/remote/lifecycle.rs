@@ -18,6 +18,9 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 /// The storage classes whose objects cannot be read without a request to restore them.
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
+/// The keys that the host rewrites most often.
+const CHECKPOINTS: &str = "host/checkpoint/";
+
 /// What the bucket does to the host's objects by itself. Each text is for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lifecycle {
@@ -66,6 +69,7 @@ struct Filter {
 struct NoncurrentExpiration {
     /// The number of old versions that stay.
     newer_noncurrent_versions: u64,
+    noncurrent_days: u64,
 }
 
 #[derive(Default, Deserialize)]
@@ -80,6 +84,7 @@ struct Tag {
 struct Expiration {
     days: Option<String>,
     date: Option<String>,
+    expired_object_delete_marker: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -127,17 +132,55 @@ impl Rule {
         }
     }
 
-    fn expires_old_versions(&self, root: &str) -> bool {
+    /// Whether the rule applies to every object below `root`.
+    fn covers(&self, root: &str) -> bool {
         let filter = self.filter();
         let sizes = [
             &filter.object_size_greater_than,
             &filter.object_size_less_than,
         ];
-        let expiration = self.noncurrent_version_expiration.as_ref();
-        expiration.is_some_and(|expiration| expiration.newer_noncurrent_versions == 0)
-            && sizes.into_iter().flatten().all(|size| size == "0")
+        sizes.into_iter().flatten().all(|size| size == "0")
             && self.scope().is_some_and(|scope| root.starts_with(scope))
     }
+}
+
+/// What a versioned bucket with these rules keeps for too long, and the remedy.
+fn missing_rules(rules: &[Rule], root: &str) -> Vec<String> {
+    let covering =
+        |root: &str| -> Vec<&Rule> { rules.iter().filter(|rule| rule.covers(root)).collect() };
+    let expires = |root: &str, is_enough: fn(&NoncurrentExpiration) -> bool| {
+        let rules = covering(root).into_iter();
+        rules
+            .filter_map(|rule| rule.noncurrent_version_expiration.as_ref())
+            .any(is_enough)
+    };
+
+    let mut missing = Vec::new();
+    if !expires(root, |old| old.newer_noncurrent_versions == 0) {
+        missing.push(
+            "no lifecycle rule expires old versions of all the host's objects: add one with only \
+             `NoncurrentVersionExpiration`"
+                .to_owned(),
+        );
+    }
+    if !covering(root)
+        .iter()
+        .any(|rule| rule.expiration.expired_object_delete_marker)
+    {
+        missing.push(
+            "delete markers stay for ever, with the keys of erased accounts: add a rule with \
+             `ExpiredObjectDeleteMarker`"
+                .to_owned(),
+        );
+    }
+    let checkpoints = format!("{root}{CHECKPOINTS}");
+    if !expires(&checkpoints, |old| old.noncurrent_days <= 1) {
+        missing.push(format!(
+            "the checkpoints gather many versions: add a rule that expires the old versions below \
+             `{checkpoints}` after one day"
+        ));
+    }
+    missing
 }
 
 /// `rules` is `None` if they cannot be read. `prefix` is the host's, without a final slash.
@@ -156,18 +199,17 @@ fn judge(rules: Option<&[Rule]>, prefix: &str, is_versioned: bool) -> Lifecycle 
         }
     }
     let finding = match rules {
-        Some(rules)
-            if !is_versioned || rules.iter().any(|rule| rule.expires_old_versions(&root)) =>
-        {
-            return Lifecycle::Safe;
-        }
-        Some(_) => {
-            "no lifecycle rule expires old versions of all the host's objects: add one with only \
-                    `NoncurrentVersionExpiration`"
+        Some(rules) => {
+            let missing = missing_rules(rules, &root);
+            if !is_versioned || missing.is_empty() {
+                return Lifecycle::Safe;
+            }
+            missing.join("; ")
         }
         None if is_versioned => {
-            "its lifecycle rules cannot be read: check that one expires old versions, and that none \
-                                 expires or archives current objects"
+            "its lifecycle rules cannot be read: check that they expire old versions and delete markers, \
+             and that none expires or archives current objects"
+                .to_owned()
         }
         None => {
             return Lifecycle::Unknown(
@@ -326,7 +368,13 @@ mod tests {
 
     #[test]
     fn old_versions_must_expire_in_the_whole_prefix() {
-        assert_eq!(judge_rule(&[OLD_VERSIONS], true), Lifecycle::Safe);
+        let markers =
+            "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>";
+        let daily = OLD_VERSIONS.replace('7', "1");
+        assert_eq!(judge_rule(&[&daily, markers], true), Lifecycle::Safe);
+        let warns = |parts: &[&str], cause| matches!(judge_rule(parts, true), Lifecycle::KeepsVersions(text) if text.contains(cause));
+        assert!(warns(&[&daily], "delete markers"));
+        assert!(warns(&[OLD_VERSIONS, markers], "data/a/host/checkpoint/"));
         for parts in [
             ["<Prefix>data/a/files/</Prefix>", OLD_VERSIONS],
             [
@@ -338,10 +386,7 @@ mod tests {
                 &OLD_VERSIONS.replace("NoncurrentDays", "NewerNoncurrentVersions"),
             ],
         ] {
-            assert!(
-                matches!(judge_rule(&parts, true), Lifecycle::KeepsVersions(_)),
-                "{parts:?}"
-            );
+            assert!(warns(&parts, "old versions of all"), "{parts:?}");
         }
     }
 }

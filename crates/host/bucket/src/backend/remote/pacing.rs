@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 
 use super::listing;
-use crate::error::THROTTLING_CODES;
+use crate::error::{HIDDEN_CODE, THROTTLING_CODES, UNREADABLE_CODE};
 
 /// Providers limit the requests per second, so the rate is measured and lowered once per second.
 const WINDOW: Duration = Duration::from_secs(1);
@@ -241,18 +241,23 @@ async fn classify(
 ) -> Result<(HttpResponse, Option<Refusal>), HttpError> {
     match response.status().as_u16() {
         429 => Ok((response, Some(Refusal::Throttled))),
-        // The answer to a HEAD request has no body in which to give the reason.
-        503 if request.method() == "HEAD" => Ok((response, Some(Refusal::Throttled))),
+        // `object_store` does not repeat this kind of error, and the caller then sends a GET.
+        503 if request.method() == "HEAD" => {
+            let cause = std::io::Error::other(HIDDEN_CODE);
+            Err(HttpError::new(HttpErrorKind::Unknown, cause))
+        }
         503 => {
             let (parts, body) = response.into_parts();
             let body = body.bytes().await?;
             let text = String::from_utf8_lossy(&body);
-            let refusal = if THROTTLING_CODES.iter().any(|code| text.contains(code)) {
-                Refusal::Throttled
+            let refusal = if text.contains(UNREADABLE_CODE) {
+                None
+            } else if THROTTLING_CODES.iter().any(|code| text.contains(code)) {
+                Some(Refusal::Throttled)
             } else {
-                Refusal::Unexplained
+                Some(Refusal::Unexplained)
             };
-            Ok((HttpResponse::from_parts(parts, body.into()), Some(refusal)))
+            Ok((HttpResponse::from_parts(parts, body.into()), refusal))
         }
         _ => Ok((response, None)),
     }

@@ -188,6 +188,14 @@ async fn an_object_that_is_always_refused_fails_while_the_bucket_serves_the_othe
 }
 
 #[tokio::test(start_paused = true)]
+async fn unreadable_objects_neither_wait_nor_slow_the_other_reads() {
+    let client = client(Limiter::Every(3), "<Code>SlowDownRead</Code>");
+    let (successes, seconds) = read(&client, 3 * CONCURRENT_READS).await;
+    assert_eq!(successes.len(), 2 * CONCURRENT_READS);
+    assert!(seconds < 4.0 * LATENCY.as_secs_f64(), "{seconds}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_without_an_answer_times_out() {
     #[derive(Debug)]
     struct Silent;
