@@ -115,6 +115,12 @@ pub async fn delete_space(
         }
     }
 
+    // Only an erasure leaves its tombstone before the row is deleted.
+    let tombstone = store.tombstones(&[*space]).await?.remove(space);
+    if tombstone > store.space_revision(space).await? {
+        bucket.note_leftovers(space, &own).await?;
+    }
+
     store.begin_deleting(lease, space).await?;
     bucket.delete_writer_markers(space, own.iter()).await?;
     store.delete_rows(lease, space).await?;

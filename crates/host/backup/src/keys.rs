@@ -126,6 +126,9 @@ pub(crate) fn quarantined_metadata(space: &ContentId) -> String {
     format!("{QUARANTINE}/{space}")
 }
 
+/// Notes on the unknown writers whose objects an erasure has left, by space.
+pub(crate) const LEFTOVERS: &str = "host/leftovers";
+
 /// Markers of spaces that are being deleted.
 pub(crate) const PURGE: &str = "host/purge";
 

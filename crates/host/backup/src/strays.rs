@@ -46,12 +46,13 @@ const LISTED_FOLDERS: [&str; 12] = [
 /// The valid names directly below `host/` other than those in [`LISTED_FOLDERS`]. Some are written
 /// by the protocol's reference implementation of a host. A restore parses no names inside these
 /// folders, so any name inside them is accepted.
-const OTHER_HOST_NAMES: [&str; 11] = [
+const OTHER_HOST_NAMES: [&str; 12] = [
     "owner.json",
     "account.json",
     "migration",
     "checkpoint",
     "heartbeats",
+    "leftovers",
     "quarantine",
     "probe",
     "wallet",

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use minca_record::hash::sha256;
 use minca_record::hex;
-use store::{Store, Watermark};
+use store::{Milestone, Store, Watermark};
 use tokio::sync::Mutex;
+use tokio::time::{Duration, sleep};
 
 use super::small_objects::MAX_SMALL_OBJECT_BYTES;
 use super::{HostBucket, ReadOutcome};
@@ -24,6 +25,13 @@ use crate::keys;
 /// object would not be enough, for two reasons. Providers rate-limit the writes to one key. And a
 /// delayed write could overwrite a later checkpoint of another process.
 const SLOTS: u64 = 16;
+
+/// The time between the checkpoints of different processes. R2 and Google allow one write a second
+/// to a key, and this gives each slot two seconds.
+const TURN_SPACING: Duration = Duration::from_millis(2_000 / SLOTS);
+
+/// How often a process looks for a free turn, or for another process's checkpoint.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Whether more than one process writes to a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +55,8 @@ pub(super) struct Checkpointer {
     store: Arc<Store>,
     sharing: DatabaseSharing,
     requests: AtomicU64,
+    /// The last checkpoint that this process took.
+    taken: AtomicU64,
     /// The last attempt to write a checkpoint. Locked while a checkpoint is being written.
     last: Mutex<Attempt>,
 }
@@ -63,6 +73,7 @@ impl Checkpointer {
             store,
             sharing,
             requests: AtomicU64::new(0),
+            taken: AtomicU64::new(0),
             last: Mutex::new(Attempt {
                 covered_requests: 0,
                 result: Ok(()),
@@ -76,7 +87,11 @@ impl Checkpointer {
         let mut last = self.last.lock().await;
         if last.covered_requests <= request {
             let covered_requests = self.requests.load(Ordering::SeqCst);
-            let result = self.write(bucket).await.map_err(BucketError::from);
+            let result = match self.sharing {
+                DatabaseSharing::Exclusive => self.write(bucket).await.map(drop),
+                DatabaseSharing::Shared => self.share_or_write(bucket).await,
+            };
+            let result = result.map_err(BucketError::from);
             *last = Attempt {
                 covered_requests,
                 result,
@@ -85,7 +100,33 @@ impl Checkpointer {
         last.result.clone()
     }
 
-    async fn write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
+    /// Waits for any process's next checkpoint, and writes one if this process gets the turn.
+    async fn share_or_write(&self, bucket: &HostBucket) -> Result<(), BackupError> {
+        let mut turn = self.store.checkpoint_turn().await?;
+        let earlier = turn.taken;
+        // The only busy process needs no turns, because it writes one checkpoint at a time.
+        if turn.is_free(TURN_SPACING) && earlier == self.taken.load(Ordering::Relaxed) {
+            return self.write(bucket).await.map(drop);
+        }
+
+        while !(turn.is_free(TURN_SPACING) && self.store.claim_checkpoint_turn(turn).await?) {
+            sleep(TURN_POLL_INTERVAL).await;
+            turn = self.store.checkpoint_turn().await?;
+            // After a rollback, a process may have saved a checkpoint that the database lacks.
+            if earlier < turn.written && turn.written <= turn.taken {
+                return Ok(self.store.share_checkpoint(turn.written).await?);
+            }
+        }
+
+        if let Some(written) = self.write(bucket).await? {
+            let milestone = Milestone::BucketCheckpoint;
+            self.store.set_milestone(milestone, written).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the checkpoint that it has written, or `None` if its slot has a later one already.
+    async fn write(&self, bucket: &HostBucket) -> Result<Option<u64>, BackupError> {
         // If a rollback lost only another process's commits, this process can detect it only by
         // finding that the bucket's checkpoint is ahead of the database's. Compare the two before
         // incrementing the database's counter. Otherwise every failed attempt would increment the
@@ -110,6 +151,7 @@ impl Checkpointer {
         }
 
         let checkpoint = self.store.advance_checkpoint().await?;
+        self.taken.store(checkpoint, Ordering::Relaxed);
         let slot = checkpoint % SLOTS;
         // If another process advanced the counter after the comparison, this checkpoint goes to a
         // slot that was not compared, so check that slot too.
@@ -121,7 +163,8 @@ impl Checkpointer {
             if found == checkpoint || status.needs_recovery() {
                 status.begin_recovery(&self.store).await?;
             }
-            return Ok(self.store.check_counters().await?);
+            self.store.check_counters().await?;
+            return Ok(None);
         }
 
         // A late arrival can replace a newer checkpoint only after a whole rotation of the slots.
@@ -131,7 +174,7 @@ impl Checkpointer {
         if let Some(guard) = &bucket.guard {
             guard.record_checkpoint(checkpoint);
         }
-        Ok(())
+        Ok(Some(checkpoint))
     }
 }
 

@@ -2,7 +2,7 @@
 //! markers, and the heartbeat.
 
 mod heartbeat;
-
+mod leftovers;
 mod purge;
 mod spaces;
 mod writers;

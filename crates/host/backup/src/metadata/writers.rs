@@ -13,6 +13,7 @@ use minca_record::content_id::ContentId;
 use minca_record::json::{Object, Value};
 use store::{Lease, Store, StoreWriter};
 
+use super::leftovers::Leftovers;
 use super::{encode_document, parse_document};
 use crate::error::{BackupError, BucketError};
 use crate::host_bucket::{DeletionKind, HostBucket, ReadOutcome};
@@ -78,6 +79,8 @@ pub struct Writers {
     /// Whether the space was hosted again after its deletion. The proof is a writer marker whose
     /// revision is at least that of the space's tombstone.
     pub is_hosted_again: bool,
+    /// The unknown writers whose objects an erasure of the space has left.
+    leftovers: Leftovers,
 }
 
 impl Writers {
@@ -104,6 +107,7 @@ impl Writers {
             return Ok(writers);
         };
 
+        writers.leftovers = bucket.leftovers(space).await?;
         in_use.extend(
             store
                 .segment_keys(space)
@@ -145,7 +149,17 @@ impl Writers {
 
     /// Whether the writer's objects must not be restored.
     pub fn is_excluded(&self, writer: &WriterId) -> bool {
-        self.deleted.contains(writer) || self.undecided.contains(writer)
+        self.deleted.contains(writer)
+            || self.undecided.contains(writer)
+            || self.leftovers.contains_key(writer)
+    }
+
+    /// Whether a segment is another client's, and was written after any erasure of the space.
+    pub fn may_pull(&self, writer: &WriterId, counter: u64) -> bool {
+        let erased_up_to = self.leftovers.get(writer);
+        let known = [&self.own, &self.deleted, &self.undecided];
+        known.iter().all(|writers| !writers.contains(writer))
+            && erased_up_to.is_none_or(|erased| counter > *erased)
     }
 }
 

@@ -158,7 +158,13 @@ impl Kind for Subscriptions {
             .store
             .is_subscription_backed_up(&row.id, lower)
             .await?;
-        Ok(Some(document::merge(row, backup, is_linear)).filter(|merged| merged != row))
+        let key = store::RecordKey::subscription(&row.id);
+        let merged = if !is_linear && records.store.is_record_deferred(&key).await? {
+            document::merge_deferred(row, backup)
+        } else {
+            document::merge(row, backup, is_linear)
+        };
+        Ok(Some(merged).filter(|merged| merged != row))
     }
 
     /// Handles a subscription that has a row although the bucket has a tombstone for it. Keeps the

@@ -64,3 +64,37 @@ async fn checkpoints_are_coalesced_and_stop_every_process_after_a_postgres_rollb
     assert_eq!(plain.list_segments(&space).await.unwrap(), segments);
     eventually!(bystander.check_counters().await.is_err() && bystander.detector().has_tripped());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Postgres"]
+async fn sixty_busy_processes_share_checkpoints_that_follow_their_commits() {
+    let server = Server::with_settings(&["max_connections=300"]);
+    let plain = HostBucket::new(Arc::new(InMemory::new()), "").unwrap();
+    let mut processes = Vec::new();
+    for _ in 0..60 {
+        processes.push(process(&server, &plain).await);
+    }
+
+    let started = std::time::Instant::now();
+    let space = ContentId::of(b"space");
+    let flushes = (0..)
+        .zip(&processes)
+        .map(async |(writer, (store, bucket))| {
+            for counter in 1..=10 {
+                let before = store.watermark().await.unwrap().checkpoint;
+                bucket
+                    .put_segment(&space, &[writer; 16], counter, "a")
+                    .await?;
+                assert!(store.watermark().await.unwrap().checkpoint > before);
+            }
+            Ok::<(), BucketError>(())
+        });
+    try_join_all(flushes).await.unwrap();
+
+    // A slower machine only allows more. Each of the 16 keys may be written once a second.
+    let status = plain.checkpoint_status(&processes[0].0).await.unwrap();
+    let allowed = 16 * (started.elapsed().as_secs() + 1);
+    let taken = status.watermark().checkpoint;
+    assert!(taken <= allowed, "{taken} checkpoints, {allowed} allowed");
+    assert!(!status.needs_recovery());
+}

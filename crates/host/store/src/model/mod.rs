@@ -55,7 +55,8 @@ pub use record::{
     RecordRow, RecordScrub, RecordState,
 };
 pub use recovery::{
-    IntegrityCheck, InvalidatedPage, RollbackDetector, SpaceRecoveryState, Watermark,
+    CheckpointTurn, IntegrityCheck, InvalidatedPage, RollbackDetector, SpaceRecoveryState,
+    Watermark,
 };
 pub use reference::{
     ChangedPass, HostingState, PassTarget, RetainingSubscription, SpaceReferences,

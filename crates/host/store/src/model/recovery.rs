@@ -38,6 +38,25 @@ pub struct Watermark {
     pub is_recovering: bool,
 }
 
+/// What a process needs to know to share checkpoints with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CheckpointTurn {
+    /// The database's checkpoint.
+    pub taken: u64,
+    /// A recent checkpoint that has reached the bucket, or 0.
+    pub written: u64,
+    /// When the last turn began, and when this value was read, in milliseconds since 1970.
+    pub(crate) last_at: u64,
+    pub(crate) now: u64,
+}
+
+impl CheckpointTurn {
+    /// Whether the last turn began at least `spacing` ago, or the clock has been set back.
+    pub fn is_free(&self, spacing: std::time::Duration) -> bool {
+        u128::from(self.now.abs_diff(self.last_at)) >= spacing.as_millis()
+    }
+}
+
 /// The result of one call of [`Store::invalidate_spaces`](crate::Store::invalidate_spaces).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InvalidatedPage {

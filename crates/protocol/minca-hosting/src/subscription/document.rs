@@ -139,6 +139,20 @@ pub fn merge(row: &Subscription, backup: &Subscription, is_linear: bool) -> Subs
     merged
 }
 
+/// Like [`merge`], for a row that was changed while its backup could not be read. Credits raise
+/// such a row's revision, so that revision does not show that its attachment and quota are newer.
+pub fn merge_deferred(row: &Subscription, backup: &Subscription) -> Subscription {
+    let mut merged = merge(row, backup, false);
+    if row.revision > backup.revision && row.created_at == backup.created_at {
+        merged.quota = backup.quota;
+        merged.carry.clone_from(&backup.carry);
+        merged.pass.clone_from(&backup.pass);
+        merged.revision = row.revision;
+        merged.revision += u64::from(merged != *row);
+    }
+    merged
+}
+
 /// Serializes a subscription as a bucket document.
 ///
 /// If `secret` is given, the members that grant access to hosted spaces or identify the payer are

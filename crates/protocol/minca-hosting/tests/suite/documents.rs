@@ -1,6 +1,8 @@
 //! Encoding, decoding and merging subscription documents (08 §14.2).
 
-use minca_hosting::document::{BucketSecret, DocumentError, decode, document_name, encode, merge};
+use minca_hosting::document::{
+    BucketSecret, DocumentError, decode, document_name, encode, merge, merge_deferred,
+};
 use minca_hosting::subscription::{
     Carry, JsonText, ReferenceInvoice, Subscription, SubscriptionId, UnknownMember,
 };
@@ -183,6 +185,25 @@ fn merging_a_backup_keeps_paid_time_and_is_idempotent() {
     let recreated = Subscription::new(full().id, NOW);
     let merged = merge(&recreated, &full(), false);
     assert_eq!((merged.paid_until, merged.carry), (NOW, full().carry));
+}
+
+#[test]
+fn credits_during_a_deferral_keep_the_backups_attachment_and_quota() {
+    let backup = Subscription {
+        quota: Some(5),
+        ..full()
+    };
+    let credited = Subscription {
+        revision: backup.revision + 2,
+        carry: None,
+        quota: None,
+        ..full()
+    };
+    let merged = merge_deferred(&credited, &backup);
+    assert_eq!((&merged.carry, merged.quota), (&backup.carry, Some(5)));
+    assert!(merged.revision > credited.revision);
+    assert_eq!(merge_deferred(&merged, &backup), merged);
+    assert_eq!(merge(&credited, &backup, false).carry, None);
 }
 
 proptest! {

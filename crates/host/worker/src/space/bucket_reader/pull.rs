@@ -58,10 +58,9 @@ async fn pull_all(feed: &SegmentFeed) -> Result<(), BackupError> {
     // marker that is read, so none is mistaken for another writer's segment.
     let mut listed = source.bucket.list_segments(space).await?;
     let writers = Writers::read(&source.store, &source.bucket, space).await?;
-    let is_foreign = |writer| !writers.own.contains(&writer) && !writers.is_excluded(&writer);
-    listed.retain(|segment| is_foreign(segment.writer));
+    listed.retain(|segment| writers.may_pull(&segment.writer, segment.name.counter));
     let mut known = source.store.segment_keys(space).await?;
-    known.retain(|segment| is_foreign(segment.writer));
+    known.retain(|segment| writers.may_pull(&segment.writer, segment.counter));
     let present: HashSet<SegmentKey> = listed.iter().map(SegmentKey::from).collect();
     let missing = known.iter().filter(|key| !present.contains(key)).cloned();
     let missing: HashSet<SegmentKey> = missing.collect();

@@ -233,6 +233,14 @@ impl Store {
         })
     }
 
+    /// Whether the merge of the host record `key` is deferred.
+    pub fn is_record_deferred<'a>(&'a self, key: &'a RecordKey) -> StoreFuture<'a, bool> {
+        self.run(operation("is_record_deferred"), async move {
+            let sql = "SELECT EXISTS (SELECT 1 FROM deferred_records WHERE key = $1)";
+            self.read_one(sql, &[&key.to_string()]).await
+        })
+    }
+
     /// Whether the restore of a subscription, of its ledger or of its carry space is deferred. The
     /// database may then lack a payment or a pass.
     pub fn is_subscription_deferred<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, bool> {

@@ -1,5 +1,6 @@
 //! The state of the backups in the bucket: flushes, compaction, scrubs, restores and host records.
 
+mod checkpoint_turns;
 pub(crate) mod compaction;
 pub(crate) mod deferrals;
 pub(crate) mod flush;
