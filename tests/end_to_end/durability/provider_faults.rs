@@ -16,11 +16,12 @@ use minca_record::content_id::ContentId;
 use tempfile::TempDir;
 use testkit::bucket_proxy::BucketProxy;
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
+use testkit::port::{ReservedPort, reserve_port};
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     LOG, RunningHost, Tenant, add_space, assert_not_a_reader, body, expect_failure, expect_success,
-    holdfast, member, new_account_with_space, new_device, now, try_sync,
+    holdfast, member, new_account_with_space, new_device, now, try_member, try_sync,
 };
 
 struct Deployment {
@@ -31,6 +32,8 @@ struct Deployment {
     flags: Vec<String>,
     data: PathBuf,
     folder: TempDir,
+    /// Devices find the host at the same address after a restart.
+    port: ReservedPort,
 }
 
 impl Deployment {
@@ -58,11 +61,18 @@ impl Deployment {
             flags,
             data: folder.path().join("data"),
             folder,
+            port: reserve_port(),
         }
     }
 
     fn start(&self) -> RunningHost {
-        let flags: Vec<_> = self.flags.iter().map(String::as_str).collect();
+        let listen = format!("--listen={}", self.port.address());
+        let flags: Vec<_> = self
+            .flags
+            .iter()
+            .chain([&listen])
+            .map(String::as_str)
+            .collect();
         RunningHost::start(&self.data, &flags)
     }
 
@@ -419,6 +429,11 @@ async fn assert_suspension_outlasts_deferral(pattern: fn(&str, &str) -> String) 
     let erase = format!("admin erase {erased} --yes");
     until(async || deployment.succeeds(&erase), RETRIES).await;
     assert!(!deployment.succeeds("doctor"));
+    let archive = deployment.folder.path().join("account.tar");
+    let export = format!("admin export {id} --to {}", archive.display());
+    let refusal = expect_failure(&mut deployment.command(&export));
+    assert!(refusal.contains("restore"), "{refusal}");
+    assert!(!archive.exists());
 
     deployment.proxy.heal();
     until(async || deployment.succeeds("doctor"), RETRIES).await;
@@ -475,4 +490,81 @@ async fn a_failing_decision_stops_the_recovery_until_the_operator_removes_and_re
     assert!(audit.contains(&suspended.space.id().to_string()), "{audit}");
     expect_success(&mut deployment.command(&suspend));
     assert!(!is_admitted(&host, &mut suspended.device()).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_prefix_is_waited_for_and_not_deferred() {
+    let deployment = Deployment::new();
+    let host = deployment.start();
+    let tenant = Tenant::add(deployment.command("carry add"));
+    tenant.write(&host.url, "a").await;
+    assert!(host.stop());
+    deployment.lose_database();
+    expect_success(&mut deployment.command("bucket take-over"));
+
+    deployment.proxy.fail_reads("host/carried/", 503);
+    let mut restore = deployment.command("restore").spawn().unwrap();
+    // Longer than the retries of any other failure.
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    deployment.proxy.heal();
+    assert!(restore.wait().unwrap().success());
+    let host = deployment.start();
+    assert_eq!(tenant.read(&host.url).await, "a");
+}
+
+/// A failover has lost a writer's row and its marker, and the bucket has that writer's segments.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_restore_reads_what_an_erasure_has_left_of_an_unknown_writer() {
+    let deployment = Deployment::new();
+    let mut host = deployment.start();
+    let id = deployment.subscribe(&host, "device").await;
+    let [device, spare] = ["device", "spare"].map(|name| deployment.folder.path().join(name));
+    let card = deployment.folder.path().join("card");
+    let card = card.to_str().unwrap();
+    member(&device, &["card", "--with-account", card]).await;
+    member(&device, &["write", "app.note", "\"erased\""]).await;
+    member(&device, &["sync"]).await;
+    let space: serde_json::Value =
+        serde_json::from_str(&member(&device, &["space"]).await).unwrap();
+    let space = space["id"].as_str().unwrap();
+    let stop_and_start = |host: RunningHost| {
+        assert!(host.stop());
+        deployment.start()
+    };
+    host = stop_and_start(host);
+
+    let unknown = format!("{space}/{}", "ab".repeat(16));
+    for key in deployment.keys(&format!("{space}/")).await {
+        if let Some(name) = key.rsplit('/').next().filter(|name| name.ends_with(".seg")) {
+            let copy = format!("{unknown}/{name}");
+            deployment.bucket.objects().copy(&key, &copy).await.unwrap();
+        }
+    }
+    expect_success(&mut deployment.command(&format!("admin erase {id} --yes")));
+    let is_reported = async || expect_success(&mut deployment.command("doctor")).contains(&unknown);
+    until(is_reported, RETRIES).await;
+    assert!(!deployment.keys(&unknown).await.is_empty());
+
+    // A device that never had the record signs up again.
+    member(&spare, &["join", card]).await;
+    let subscribe = ["host", "use", &format!("http://{}", host.address)];
+    until(
+        async || try_member(&spare, &subscribe).await.is_ok(),
+        RETRIES,
+    )
+    .await;
+    member(&spare, &["write", "app.note", "\"new\""]).await;
+    member(&spare, &["sync"]).await;
+    assert!(host.stop());
+    deployment.lose_database();
+    expect_success(&mut deployment.command("bucket take-over"));
+    expect_success(&mut deployment.command("restore"));
+
+    let _host = deployment.start();
+    member(&spare, &["sync"]).await;
+    let records = member(&spare, &["list"]).await;
+    assert!(
+        records.contains("new") && !records.contains("erased"),
+        "{records}"
+    );
 }

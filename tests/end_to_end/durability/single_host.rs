@@ -160,7 +160,8 @@ async fn a_stale_host_syncs_without_its_bucket_does_nothing_final_and_recovers_w
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn doctor_and_the_bucket_check_warn_about_versioning_without_expiry() {
-    let rule = "<Rule><Status>Enabled</Status><NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule>";
+    let rule = "<Rule><Status>Enabled</Status><NoncurrentVersionExpiration></NoncurrentVersionExpiration>\
+        <Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule>";
     let disabled = "<Rule><Status>Disabled</Status><NoncurrentVersionExpiration></NoncurrentVersionExpiration></Rule>";
     for (rules, warns) in [(None, false), (Some(rule), false), (Some(disabled), true)] {
         let deployment = Deployment::new().await;

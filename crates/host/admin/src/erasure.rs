@@ -8,7 +8,7 @@ use control_plane::web::{FormatMoney, FormatNumber};
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
-use store::{Deletion, DeletionPermit, ErasurePlan, KeepReason, PlannedSpace, Scope, may_delete};
+use store::{DeletionPermit, ErasurePlan, KeepReason, PlannedSpace, Scope};
 use utoipa::ToSchema;
 
 use super::Admin;
@@ -117,16 +117,12 @@ impl Admin {
         text: &str,
     ) -> Result<(DeletionPermit, ErasurePlan, ErasureView), AdminError> {
         let service = self.service()?;
+        let permit = self.ensure_restored().await?;
         let id = self.resolve(text).await?;
-        let Some(permit) = may_delete(&self.store, Deletion::Erasure).await? else {
-            return Err(AdminError::unavailable(
-                "a restore is running, so the other subscribers of a space are not known yet: try \
-                 again when it has finished",
-            ));
-        };
 
         let mut plan = self.store.plan_erasure(&[id]).await?;
-        self.ensure_not_deferred(&plan).await?;
+        let spaces: Vec<_> = plan.spaces.iter().map(|planned| planned.space).collect();
+        self.ensure_not_deferred(&plan.ids, &spaces).await?;
         self.keep_spaces_of_others(&mut plan).await?;
         if plan.subscriptions.is_empty() && plan.recipients.is_empty() && plan.spaces.is_empty() {
             return Err(AdminError::not_found(
@@ -158,26 +154,6 @@ impl Admin {
         }
         view.warnings = self.erasure_warnings(&plan, &view.addresses).await?;
         Ok((permit, plan, view))
-    }
-
-    /// Fails if a restore has deferred anything that `plan` names, because the plan may then be
-    /// incomplete or may rest on an outdated list of members.
-    async fn ensure_not_deferred(&self, plan: &ErasurePlan) -> Result<(), AdminError> {
-        let mut is_deferred = false;
-        for id in &plan.ids {
-            is_deferred |= self.store.is_subscription_deferred(id).await?;
-        }
-        for planned in &plan.spaces {
-            is_deferred |= self.store.deferred_space(&planned.space).await?.is_some();
-        }
-
-        if is_deferred {
-            return Err(AdminError::unavailable(
-                "the restore of this account waits for an object that the bucket fails to read: \
-                 `holdfast doctor` prints its key",
-            ));
-        }
-        Ok(())
     }
 
     /// Excludes from the erasure the spaces that may belong to other people, by setting their

@@ -43,6 +43,8 @@ static EXPORT_PERMITS: Semaphore = Semaphore::const_new(2);
 
 const CHUNK_BYTES: usize = 64 << 10;
 
+const RESTORING: &str = "one of the spaces is being restored: try again when that has finished";
+
 #[derive(Clone, Copy, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ExportQuery {
@@ -66,7 +68,9 @@ pub(super) async fn export_account(
     Path(id): Path<String>,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
+    admin.ensure_restored().await?;
     let ids = [admin.resolve(&id).await?];
+    admin.ensure_not_deferred(&ids, &[]).await?;
     let (spaces, description) = admin.describe_account(&ids).await?;
     let event = AuditEvent::new("export").target(ids[0]);
     stream_archive(admin, event, "account", spaces, description, query)
@@ -79,6 +83,7 @@ pub(super) async fn export_space(
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, AdminError> {
     let space = parse_space(&space)?;
+    admin.ensure_not_deferred(&[], &[space]).await?;
     let status = admin.store.space_status(&space).await?;
     let status =
         status.ok_or_else(|| AdminError::not_found("this host has no data of the space"))?;
@@ -198,6 +203,10 @@ impl Admin {
             return Ok(selection);
         };
 
+        // The other spaces are known only from this one's passes.
+        if self.store.needs_restore(&referrer).await? {
+            return Err(AdminError::unavailable(RESTORING));
+        }
         let usage = self.store.usage(&referrer).await?;
         let mut read_keys: BTreeMap<String, String> = self
             .store
@@ -225,6 +234,7 @@ impl Admin {
             candidates.push(referrer);
         }
 
+        self.ensure_not_deferred(&[], &candidates).await?;
         let account = subscription.carry.as_ref().map(|carry| &carry.account);
         for space in candidates {
             let takedown = SuspensionTarget::Space(space);
@@ -235,9 +245,7 @@ impl Admin {
                 continue;
             };
             if status.needs_restore {
-                let message =
-                    "one of the spaces is being restored: try again when that has finished";
-                return Err(AdminError::unavailable(message));
+                return Err(AdminError::unavailable(RESTORING));
             }
 
             let read_key = read_keys.get(&pass_key(&space));

@@ -24,6 +24,7 @@ mod openapi;
 mod operators;
 mod payers;
 mod proof;
+mod restore_guard;
 mod search;
 mod space_state;
 mod spaces;

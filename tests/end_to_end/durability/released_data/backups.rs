@@ -17,6 +17,10 @@ impl Site {
     pub(super) fn populate_backups(&self, flags: &[&str]) {
         let host = self.serve(&[flags, &["--bucket-scrub-interval=1s"]].concat());
         self.run("host", "holdfast verify --repair");
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "nothing else runs on this thread"
+        )]
         std::thread::sleep(Duration::from_secs(10));
         let subscription = self.read("subscription");
         self.run(
