@@ -81,25 +81,28 @@ impl Transfers<'_> {
     }
 
     /// Stores and backs up the transfers that are not known yet. `found` has transfers of some safe
-    /// blocks. Returns `false` if it left out a transfer whose backup cannot be read, so that the
-    /// caller must offer that transfer again.
+    /// blocks. Returns `false` if it left out a transfer because its backup or its invoice's cannot be
+    /// read. The caller must offer that transfer again.
     pub(super) async fn record(&self, found: &[TokenTransfer]) -> Result<bool, WalletError> {
         let mut is_complete = true;
         for transfer in found {
             let key = WalletKey::Transfer(transfer.id());
-            match self.records.latest(key).await {
-                Ok(Some(known)) => self.check_known(&known).await?,
-                Ok(None) => self.record_new(*transfer, found).await?,
+            let recorded = match self.records.latest(key).await {
+                Ok(Some(known)) => self.check_known(&known).await,
+                Ok(None) => self.record_new(*transfer, found).await,
+                Err(error) => Err(error),
+            };
+            match recorded {
                 // One failing backup must not delay the later payments.
                 Err(error) if error.is_failing_object() => {
                     let is_known = self.store.wallet_record(&key.id()).await?.is_some()
                         || self.ledger_with(transfer).await?.is_some();
                     if !is_known {
-                        tracing::warn!(%error, "skipping a wallet transfer whose backup fails");
+                        tracing::warn!(%error, "skipping a wallet transfer until a backup can be read");
                         is_complete = false;
                     }
                 }
-                Err(error) => return Err(error),
+                recorded => recorded?,
             }
         }
         Ok(is_complete)
@@ -228,7 +231,6 @@ impl Transfers<'_> {
         {
             // An operator can assign this transfer, so one invoice must not stop the scan.
             Err(WalletError::Store(StoreError::Corrupt(_))) => Ok(None),
-            Err(error) if error.is_failing_object() => Ok(None),
             record => Ok(record?.and_then(|record| record.content.as_invoice())),
         }
     }

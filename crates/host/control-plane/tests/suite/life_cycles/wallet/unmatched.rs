@@ -3,7 +3,7 @@
 use control_plane::hosting::ALERT_AMOUNT;
 
 use super::*;
-use crate::life_cycles::world::DAY;
+use crate::life_cycles::world::{DAY, HOUR};
 
 #[tokio::test]
 #[ignore = "needs Anvil"]
@@ -91,7 +91,7 @@ async fn an_unpaid_invoice_is_likelier_than_a_nearer_one_that_is_paid() {
 #[tokio::test]
 #[ignore = "needs Anvil"]
 async fn an_invoice_that_the_bucket_fails_to_read_delays_no_other_payment() {
-    let (world, node) = wallet_host().await;
+    let (mut world, node) = wallet_host().await;
     let [ada, bob] = [User::new(1), User::new(2)];
     let keys = async || {
         let listed = object_store::ObjectStore::list(&world.objects, None);
@@ -112,7 +112,11 @@ async fn an_invoice_that_the_bucket_fails_to_read_delays_no_other_payment() {
     settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, bob.id()).await, [other]);
 
-    let [waiting] = unmatched(&world).await.try_into().unwrap();
-    assert_eq!(assign(&world, &waiting.id, &ada).await, 200);
+    assert!(unmatched(&world).await.is_empty());
+
+    world.objects.allow_reads();
+    world.advance(4 * HOUR).await;
+    settle_and_scan(&world, &node).await;
     assert_eq!(payments(&world, ada.id()).await, [failing]);
+    assert_eq!(payments(&world, bob.id()).await, [other]);
 }
