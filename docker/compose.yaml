@@ -13,7 +13,7 @@ x-holdfast: &holdfast
   volumes: ["key:/data:ro"]
   environment: &settings
     HOLDFAST_HOST_KEY: /data/host.key
-    HOLDFAST_STORE_URL: postgres://holdfast:holdfast@postgres/holdfast
+    HOLDFAST_STORE_URL: postgres://holdfast:holdfast@postgres/holdfast?sslmode=disable
     HOLDFAST_BUCKET_URL: s3://holdfast/host
     HOLDFAST_BUCKET_ENDPOINT: http://s3:8333
     HOLDFAST_BUCKET_ALLOW_HTTP: "true"

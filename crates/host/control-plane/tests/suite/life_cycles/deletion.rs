@@ -547,3 +547,19 @@ async fn support_sees_every_space_of_a_lapsed_subscription_as_blocked() {
         assert_eq!(space["severity"], "blocking", "{details}");
     }
 }
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn open_idle_notices_are_withdrawn_when_idle_accounts_are_kept() {
+    let mut world = World::start(free_tier()).await;
+    let idle = User::sign_up(&mut world, 1, 0, 50_000).await;
+    world.run_until(200).await;
+    assert_eq!(idle.mails(&world).len(), 2);
+
+    world.policy.free_tier.as_mut().unwrap().idle_days = None;
+    world.restart().await;
+    world.run_until(400).await;
+    assert!(world.is_hosted(idle.space).await);
+    assert_eq!(world.deleted_on(idle.space), None);
+    assert_eq!(idle.deletion_day(&world).await, None);
+}

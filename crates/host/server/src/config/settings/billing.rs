@@ -56,7 +56,7 @@ table! {
         pub grace_days: u32,
 
         /// Days without a sync or a request after which a free account ends, or 0 to keep it
-        #[arg(value_name = "DAYS", default_value = "180", value_parser = units::days(0..=3_650))]
+        #[arg(value_name = "DAYS", default_value = "0", value_parser = units::days(0..=3_650))]
         pub idle_days: u32,
     }
 }

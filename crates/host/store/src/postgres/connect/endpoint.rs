@@ -22,6 +22,9 @@ use crate::postgres::error::login_failed;
 const PREPARED_STATEMENTS: usize = 256;
 const NO_TLS: &str =
     "`sslmode` requires TLS, but the server does not offer it; enable `ssl` on the server";
+const NO_TLS_BY_DEFAULT: &str = "the server offers no TLS, which is required for a server on another \
+    machine; enable `ssl` on it. If the network is private, or a service mesh or a proxy encrypts \
+    the connection, add sslmode=disable to the URL";
 
 /// One server and its credentials.
 pub(super) struct Endpoint {
@@ -31,6 +34,8 @@ pub(super) struct Endpoint {
     /// The ways to connect, in the order in which they are tried. `Some` connects with TLS, and
     /// `None` connects in plaintext.
     transports: Vec<Option<TlsConnector>>,
+    /// Whether nothing sets `sslmode`. Only a loopback address is then tried in plaintext.
+    has_default_mode: bool,
     driver: PgConnectOptions,
 }
 
@@ -98,6 +103,7 @@ impl Endpoint {
             address: address.to_owned(),
             tls_name,
             transports,
+            has_default_mode: info.get("sslmode").is_none(),
             driver: driver_options(info, passfile_host.unwrap_or("localhost"), port)?,
         })
     }
@@ -120,9 +126,11 @@ impl Endpoint {
             let driver = self.driver.clone().socket(&self.address);
             return C::login(&driver).await.map_err(login_failed);
         };
+        let needs_tls = self.has_default_mode && !address.ip().to_canonical().is_loopback();
         let mut failures = Vec::new();
         for transport in &self.transports {
             let (label, result) = match transport {
+                None if needs_tls => continue,
                 None => (
                     "without TLS",
                     C::login(&self.driver.clone().hostaddr(address.ip())).await,
@@ -140,7 +148,8 @@ impl Endpoint {
                 result => return result,
             }
         }
-        Err(combine(failures).unwrap_or_else(|| OpenError::Rejected(NO_TLS.to_owned())))
+        let no_tls = if needs_tls { NO_TLS_BY_DEFAULT } else { NO_TLS };
+        Err(combine(failures).unwrap_or_else(|| OpenError::Rejected(no_tls.to_owned())))
     }
 }
 

@@ -26,7 +26,7 @@ use crate::postgres::OpenError;
 /// The `SSLRequest` message: its length, then the code 80877103.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-/// The effective `sslmode`.
+/// The effective `sslmode`. The endpoint limits the default, `prefer`, to loopback addresses.
 pub(super) fn mode(info: &ConnInfo) -> Result<&str, OpenError> {
     match (info.get("sslrootcert"), info.get("sslmode")) {
         (Some("system"), None | Some("verify-full")) => Ok("verify-full"),
