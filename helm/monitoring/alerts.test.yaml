@@ -1124,6 +1124,21 @@ tests:
           - {labels: '{alertname="HoldfastDeletionStalled", severity="warning", job="holdfast"}', value: 1}
       - {expr: *firing, eval_time: 31m, exp_samples: []}
 
+  - name: a disk fills, and is enlarged
+    interval: 1m
+    input_series:
+      - *up
+      - *role
+      - *shards
+      - {series: 'minca_host_setup_fault{job="holdfast", instance="a", cause="disk"}', values: 0x4 1x20 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 19m, exp_samples: []}
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - {labels: '{alertname="HoldfastSetupFault", severity="warning", job="holdfast", cause="disk"}', value: 1}
+      - {expr: *firing, eval_time: 27m, exp_samples: []}
+
   - name: a standby holds a snapshot on a busy host
     interval: 1m
     input_series:

@@ -862,6 +862,17 @@ groups:
           description: The erasure or deletion of a space of {{ $labels.job }} has made no progress for {{ $value | humanizeDuration }}.
           runbook_url: docs/operations/runbooks.md#holdfastdeletionstalled
 
+      - alert: HoldfastSetupFault
+        expr: |
+          max by (job, cause) (minca_host_setup_fault{job=~"holdfast.*"}) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The host sees a fault in its set-up
+          description: "{{ $labels.job }} has signs of the fault `{{ $labels.cause }}`. `holdfast doctor` has the remedy."
+          runbook_url: docs/operations/runbooks.md#holdfastsetupfault
+
       - alert: HoldfastLongSnapshot
         expr: |
           max by (job) (minca_host_database_snapshot_age_transactions{job=~"holdfast.*"}) > 100000

@@ -10,5 +10,6 @@ mod readiness;
 mod reload;
 mod reverse_proxies;
 mod roles;
+mod set_ups;
 mod tls;
 mod traces;

@@ -1,4 +1,4 @@
-//! Runs nginx and Caddy in front of the binary, with the configurations of
+//! Runs nginx, Caddy and Apache in front of the binary, with the configurations of
 //! `docs/operations/tls.md`.
 //!
 //! The tests replace only the guide's host name, ports and certificate.
@@ -21,7 +21,8 @@ use testkit::tls_proxy::{SelfSigned, self_signed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{
-    BINARY, LOG, RunningHost, expect_failure, expect_success, holdfast, http_get,
+    BINARY, LOG, Process, RunningHost, expect_failure, expect_success, holdfast, http_get,
+    output_text,
 };
 
 const GUIDE: &str = include_str!("../../../docs/operations/tls.md");
@@ -48,6 +49,7 @@ fn replace(text: &str, from: &str, to: &str) -> String {
 enum Proxy {
     Nginx(String),
     Caddy(String),
+    Apache(String),
 }
 
 impl Proxy {
@@ -78,6 +80,12 @@ impl Proxy {
                 command.env("XDG_DATA_HOME", folder);
                 caddy_configuration(block, port)
             }
+            Proxy::Apache(block) => {
+                testkit::services::require("apache");
+                command.args(["apache2", "-X", "-f", "proxy.conf", "-d"]);
+                command.arg(folder);
+                apache_configuration(block, port)
+            }
         };
         let configuration = replace(&configuration, UPSTREAM, &upstream.to_string());
         std::fs::write(folder.join("proxy.conf"), configuration).unwrap();
@@ -99,6 +107,18 @@ fn nginx_configuration(block: &str, port: u16) -> String {
              uwsgi_temp_path uwsgi; scgi_temp_path scgi;
              {block}
          }}"
+    )
+}
+
+fn apache_configuration(block: &str, port: u16) -> String {
+    let block = replace(block, "*:443", &format!("*:{port}"));
+    let block = replace(&block, "/etc/letsencrypt/live/host.example/", "");
+    let modules = ["mpm_event", "authz_core", "ssl", "proxy", "proxy_http"]
+        .map(|name| format!("LoadModule {name}_module /usr/lib/apache2/modules/mod_{name}.so\n"));
+    format!(
+        "{}Listen 127.0.0.1:{port}\nServerName localhost\nPidFile apache.pid\nDefaultRuntimeDir .\n\
+         ErrorLog proxy.log\n{block}",
+        modules.concat()
     )
 }
 
@@ -137,10 +157,13 @@ impl Deployment {
         let origin = format!("https://localhost:{port}");
         let public_authority = format!("host.example:{port}");
 
+        let settings = settings.replace("https://localhost", &origin);
         let settings = settings.replace("host.example", &public_authority);
         std::fs::write(path("holdfast.toml"), settings).unwrap();
         let flag = format!("--config={}", path("holdfast.toml").display());
-        let host = RunningHost::start(&path("data"), &[&flag]);
+        let mut serve = holdfast(&path("data"), "serve");
+        serve.env("SSL_CERT_FILE", path("fullchain.pem"));
+        let host = Process::spawn(serve, &path("data"), &[&flag]).until_serving();
         let deployment = Deployment {
             proxy: proxy.spawn(folder.path(), port, host.address),
             host,
@@ -168,6 +191,14 @@ impl Deployment {
 
     fn host_log(&self) -> String {
         self.read(&format!("data/{LOG}"))
+    }
+
+    /// The report of `doctor`, and whether it passed.
+    fn doctor(&self) -> (String, bool) {
+        let mut doctor = holdfast(Path::new("data"), "doctor --config=holdfast.toml");
+        doctor.current_dir(self.folder.path());
+        let output = doctor.output().unwrap();
+        (output_text(&output), output.status.success())
     }
 
     fn client_builder(&self) -> ClientBuilder {
@@ -413,4 +444,69 @@ async fn the_host_explains_common_mistakes() {
 
     eventually!(deployment.host_log().contains(cause));
     eventually!(deployment.host_log().contains("`proxy.addresses`"));
+}
+
+/// The guide's settings, with a public address that the host itself can reach.
+fn checked_settings() -> String {
+    replace(&guide_block("toml"), "host.example", "localhost")
+}
+
+#[tokio::test]
+#[ignore = "needs Apache"]
+async fn apps_work_behind_apache_and_doctor_notices_a_missing_nocanon() {
+    let block = guide_block("apache");
+    let deployment = Deployment::start(&Proxy::Apache(block.clone()), &checked_settings()).await;
+    assert_devices_subscribe_and_sync(&deployment);
+    eventually!(deployment.doctor().1);
+
+    let decoding = Proxy::Apache(replace(&block, " nocanon", ""));
+    let deployment = Deployment::start(&decoding, &checked_settings()).await;
+    eventually!(matches!(deployment.doctor(), (text, false) if text.contains("`nocanon`")));
+    expect_success(&mut deployment.member("init"));
+    let refusal =
+        expect_failure(&mut deployment.member(&format!("host use {}", deployment.origin)));
+    assert!(
+        refusal.contains("nocanon") && !refusal.contains("clock"),
+        "{refusal}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn doctor_and_the_log_name_a_proxy_that_sends_another_header() {
+    let block = replace(&guide_block("nginx"), "X-Forwarded-For", "X-Real-IP");
+    let deployment = Deployment::start(&Proxy::Nginx(block), &checked_settings()).await;
+    eventually!(deployment.doctor().0.contains("warn  proxy "));
+    assert_eq!(
+        deployment.host_log().matches("such as X-Real-IP").count(),
+        1
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs nginx and MinIO"]
+async fn doctor_suspects_a_proxy_before_the_bucket() {
+    let host = super::set_ups::OnMinio::new();
+    let folder = host.folder.path();
+    let certificate = self_signed();
+    std::fs::write(folder.join("fullchain.pem"), certificate.certificate.pem()).unwrap();
+    std::fs::write(folder.join("privkey.pem"), &certificate.key_pem).unwrap();
+    let block = replace(
+        &guide_block("nginx"),
+        "proxy_set_header Host $http_host;",
+        "",
+    );
+    let reserved = reserve_port();
+    let port = reserved.address().port();
+    let mut proxy = Proxy::Nginx(block).spawn(folder, port, host.minio.address());
+
+    let mut doctor = host.command("doctor");
+    doctor.env(
+        "HOLDFAST_BUCKET_ENDPOINT",
+        format!("https://localhost:{port}"),
+    );
+    doctor.env("SSL_CERT_FILE", folder.join("fullchain.pem"));
+    eventually!(expect_failure(&mut doctor).contains("changes the `Host` header"));
+    proxy.kill().unwrap();
+    proxy.wait().unwrap();
 }

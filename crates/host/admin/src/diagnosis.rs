@@ -261,6 +261,10 @@ pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<F
         };
         findings.push(FindingView::new(severity, text));
     }
+    for symptom in &status.symptoms {
+        let text = format!("Check the set-up on {}: {symptom}.", status.machine);
+        findings.push(FindingView::new(Severity::Warning, text));
+    }
     for warning in &cluster.warnings {
         findings.push(FindingView::new(Severity::Warning, warning));
     }

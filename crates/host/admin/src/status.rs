@@ -32,10 +32,13 @@ pub struct HostStatus {
     /// Why the process could not reach the host at `url`. Devices on another network may still
     /// reach it.
     pub url_warning: Option<String>,
-    /// Whether the host answered a plain request to `url` but not a WebSocket upgrade, so that no
-    /// device can sync there. `url_warning` then has the cause and the remedy.
+    /// Whether the host answered a plain request to `url`, but a proxy there damages WebSocket
+    /// upgrades or signed requests. `url_warning` then has the cause and the remedy.
     #[serde(default)]
     pub is_upgrade_damaged: bool,
+    /// The faults of the set-up that the process has noticed while it serves, with their remedies.
+    #[serde(default)]
+    pub symptoms: Vec<String>,
 }
 
 impl HostStatus {
@@ -62,6 +65,7 @@ impl HostStatus {
             outages: self.outages,
             url_warning: self.url_warning,
             is_upgrade_damaged: self.is_upgrade_damaged,
+            symptoms: self.symptoms,
             ..HostStatus::default()
         }
     }

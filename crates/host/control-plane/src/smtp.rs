@@ -19,6 +19,8 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio::time::timeout;
 
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// How long to wait for the reply to `QUIT`. The wait is short, because the reply changes nothing.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -66,8 +68,16 @@ pub enum SmtpError {
     #[error("the SMTP server did not accept a mail: {0}")]
     Failed(String),
     /// The server did not answer in time.
-    #[error("the SMTP server timed out")]
+    #[error(
+        "the SMTP server timed out; if its port expects TLS from the start, as 465 does, begin \
+         `mail.url` with smtps://"
+    )]
     Timeout,
+    /// The server refuses mail from this host to other domains. The string has its reply.
+    #[error(
+        "the SMTP server refuses to deliver mail (check the login, and that `mail.from` is verified): {0}"
+    )]
+    Refused(String),
 }
 
 impl From<smtp::Error> for SmtpError {
@@ -178,6 +188,36 @@ impl SmtpClient {
         let command = Mail::new(Some(sender.email.clone()), Vec::new());
         connection.command(command).await?;
         Ok(Session { connection, sender })
+    }
+
+    /// Goes as far as naming a recipient in another domain, and sends nothing. Returns false if the
+    /// server rejects that recipient only because it does not exist.
+    ///
+    /// # Errors
+    /// The server cannot be used, or would refuse the host's mails.
+    pub async fn check(&self) -> Result<bool, SmtpError> {
+        let check = async {
+            let mut session = self.connect().await?;
+            let to = Address::new("postmaster", "check.example");
+            let to = to.map_err(|error| SmtpError::Failed(error.to_string()))?;
+            let answer = session.connection.command(Rcpt::new(to, Vec::new())).await;
+            session.close().await;
+            let Err(error) = answer else {
+                return Ok(true);
+            };
+            // Postfix reports a domain without a mail server with one of these codes.
+            let has_no_server = |text| matches!(enhanced_code(text), Some("4.1.2" | "5.1.10"));
+            match &reply(&error) {
+                Some((code, text)) if is_unknown_mailbox(*code, text) || has_no_server(text) => {
+                    Ok(false)
+                }
+                Some((code, text)) => Err(SmtpError::Refused(format!("{code} {text}"))),
+                None => Err(error.into()),
+            }
+        };
+        timeout(CHECK_TIMEOUT, check)
+            .await
+            .unwrap_or(Err(SmtpError::Timeout))
     }
 }
 

@@ -39,6 +39,8 @@ pub struct FrontConfig {
     pub tls: Option<Tls>,
     /// The reverse proxies in front of the host, if any.
     pub trusted_proxy: Option<TrustedProxy>,
+    /// Receives the signs of a broken proxy, and the responses' [`Evidence`](instrumentation::Evidence).
+    pub symptoms: instrumentation::Symptoms,
     /// Addresses whose requests get `429`.
     pub suspended: SuspendedAddresses,
     /// Omits `readKey` from the challenge (04 §5.3).
@@ -92,6 +94,9 @@ pub struct Limits {
     pub message_memory: usize,
     /// Budget in bytes for one address's buffered messages.
     pub message_memory_per_address: usize,
+    /// Bytes that peers may pin in the kernel's socket buffers, beside half the unused part of
+    /// `message_memory`. Above it, the heaviest address loses connections.
+    pub socket_memory: usize,
     /// Maximum concurrent signature verifications, and maximum concurrent compressions.
     pub signature_threads: usize,
 }
@@ -153,6 +158,7 @@ impl Default for Limits {
             min_send_rate: 4096,
             message_memory: 1 << 30,
             message_memory_per_address: 512 << 20,
+            socket_memory: 512 << 20,
             signature_threads: 2,
         }
     }

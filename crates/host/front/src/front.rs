@@ -61,6 +61,7 @@ impl Front {
 
         let mut tasks = vec![
             tokio::spawn(Arc::clone(&shared.router).run()),
+            tokio::spawn(watch_kernel_buffers(Arc::clone(&shared))),
             tokio::spawn(close_suspended(
                 Arc::clone(&shared),
                 shared.suspended.changes(),
@@ -174,6 +175,12 @@ async fn close_suspended(shared: Arc<Shared>, mut changes: watch::Receiver<HashS
     }
 }
 
+async fn watch_kernel_buffers(shared: Arc<Shared>) {
+    // The other half is for what arrives between two samples, and what the estimates miss.
+    let spare = || shared.sockets.memory.spare_bytes() / 2;
+    shared.kernel_buffers.watch(spare).await;
+}
+
 async fn accept(
     listener: TcpListener,
     tls: Option<Tls>,
@@ -230,8 +237,10 @@ async fn accept(
 
         let shared = Arc::clone(&shared);
         let router = router.clone();
+        let io = shared.kernel_buffers.meter(io, AddressKey::of(from.ip()));
         let accepted = Accepted {
             from,
+            buffers: io.buffers(),
             predates_shutdown: shared.phase() == Phase::Serving,
         };
         match tls.clone() {

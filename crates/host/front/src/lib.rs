@@ -26,7 +26,9 @@ pub use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 pub use crate::front::{Front, FrontHandle};
 pub use crate::http::listener::tcp;
 pub use crate::http::proxy::{ProxyRange, ProxyRangeError, TrustedProxy};
-pub use crate::http::server::{ADDRESS_CHECK_AGENT, HOST_DID_HEADER, upgrade_required};
+pub use crate::http::server::{
+    ADDRESS_CHECK_AGENT, HOST_DID_HEADER, RECEIVED_PATH_HEADER, upgrade_required,
+};
 pub use crate::http::tls::{Certificate, Tls, TlsError};
 pub use crate::limits::rate::Rate;
 pub use crate::limits::suspended::SuspendedAddresses;

@@ -84,6 +84,7 @@ const LIMITS: &[&str] = &[
     "sockets",
     "http_connections",
     "message_memory",
+    "socket_memory",
     "sockets_per_address",
     "message_memory_per_address",
     "handshakes_per_address",

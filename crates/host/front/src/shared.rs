@@ -3,16 +3,18 @@
 use crate::config::{FrontConfig, HostIdentity, Limits, Timeouts};
 use crate::connection::file_watch::Failures;
 use crate::http::proxy::TrustedProxy;
+use crate::http::set_up::SetUpWatch;
 use crate::limits::address::AddressHasher;
 use crate::limits::http::HttpConnections;
+use crate::limits::kernel_buffers::KernelBuffers;
 use crate::limits::sockets::SocketRegistry;
 use crate::limits::suspended::SuspendedAddresses;
 use crate::mailbox::Mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::{Directory, Router};
 use instrumentation::gauge_value;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
@@ -31,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) timeouts: Timeouts,
     pub(crate) trusted_proxy: Option<TrustedProxy>,
-    pub(crate) undeclared_proxy_warning: Once,
+    pub(crate) set_up: SetUpWatch,
     pub(crate) suspended: SuspendedAddresses,
     pub(crate) hide_read_key: bool,
     /// See [`FrontConfig::is_unverified`].
@@ -46,6 +48,7 @@ pub(crate) struct Shared {
     /// One permit per concurrent compression.
     pub(crate) compression_threads: Arc<Semaphore>,
     pub(crate) http_connections: Arc<HttpConnections>,
+    pub(crate) kernel_buffers: Arc<KernelBuffers>,
     pub(crate) phase: watch::Sender<Phase>,
     /// Set by [`FrontHandle::announce_shutdown`](crate::FrontHandle::announce_shutdown).
     pub(crate) is_stopping: AtomicBool,
@@ -73,7 +76,7 @@ impl Shared {
             limits,
             timeouts: config.timeouts,
             trusted_proxy: config.trusted_proxy.clone(),
-            undeclared_proxy_warning: Once::new(),
+            set_up: SetUpWatch::new(config),
             suspended: config.suspended.clone(),
             hide_read_key: config.hide_read_key,
             is_unverified: config.is_unverified,
@@ -100,6 +103,7 @@ impl Shared {
             signature_threads: Semaphore::new(limits.signature_threads.max(1)),
             compression_threads: Arc::new(Semaphore::new(limits.signature_threads.max(1))),
             http_connections: Arc::new(HttpConnections::new(&limits)),
+            kernel_buffers: Arc::new(KernelBuffers::new(limits.socket_memory, metrics.clone())),
             phase: watch::Sender::new(Phase::Serving),
             is_stopping: AtomicBool::new(false),
             held_writes: TaskTracker::new(),

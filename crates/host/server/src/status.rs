@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::{ClusterView, HostStatus};
-use front::{ADDRESS_CHECK_AGENT, Tls};
+use front::{ADDRESS_CHECK_AGENT, RECEIVED_PATH_HEADER, Tls};
 use futures::future::BoxFuture;
+use instrumentation::Symptoms;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::device::ParsedDescription;
 use minca_record::did::Did;
@@ -45,6 +46,7 @@ struct State {
     identity: HostStatus,
     phase: Phase,
     has_retried: bool,
+    symptoms: Symptoms,
 }
 
 #[derive(Clone)]
@@ -80,7 +82,12 @@ impl StatusMonitor {
             identity: identity(config, did.as_ref()),
             phase: Phase::Unready("starting".to_owned()),
             has_retried: false,
+            symptoms: Symptoms::default(),
         })))
+    }
+
+    pub(crate) fn symptoms(&self) -> Symptoms {
+        self.0.lock().symptoms.clone()
     }
 
     pub(crate) fn set_unready(&self, cause: &str) {
@@ -159,6 +166,11 @@ impl StatusMonitor {
             status.outages = findings.outages;
             status.url_warning = findings.url_warning;
             status.is_upgrade_damaged = findings.is_upgrade_damaged;
+            // Read last, because the check's own requests may reveal one.
+            let symptoms = monitor.symptoms().current().into_iter();
+            status.symptoms = symptoms
+                .map(|symptom| symptom.advice().to_owned())
+                .collect();
             status
         })
     }
@@ -175,7 +187,7 @@ async fn find_problems(url: Option<String>, serving: Serving) -> Findings {
     let (url_result, outages) = tokio::join!(url_check, cluster_outages(&serving.store));
     let mut findings = Findings {
         outages,
-        is_upgrade_damaged: matches!(url_result, Err(UrlError::NoWebSockets { .. })),
+        is_upgrade_damaged: url_result.as_ref().is_err_and(UrlError::is_proxy_fault),
         ..Findings::default()
     };
     match url_result {
@@ -284,6 +296,23 @@ pub enum UrlError {
         /// What happened to the upgrade.
         cause: String,
     },
+    /// A path arrived without its percent-encoding.
+    #[error(
+        "the proxy at {url} decodes the paths of requests, which are signed, so nobody can \
+         subscribe; in Apache, add `nocanon` to `ProxyPass`. In nginx, remove the slash after the \
+         port in `proxy_pass`"
+    )]
+    DecodedPath {
+        /// The public address.
+        url: String,
+    },
+}
+
+impl UrlError {
+    /// Whether the host was reached, through a proxy that damages requests.
+    pub fn is_proxy_fault(&self) -> bool {
+        matches!(self, Self::NoWebSockets { .. } | Self::DecodedPath { .. })
+    }
 }
 
 /// Requests the host's description from `url`, as an app does first, and compares its DID with
@@ -298,15 +327,17 @@ pub async fn check_url(url: &str, did: &Did) -> Result<(), UrlError> {
         Err(cause) => return Err(UrlError::Unreachable { url, cause }),
     };
 
-    let (found, upgraded) = tokio::join!(
+    let (found, upgraded, is_decoded) = tokio::join!(
         fetch_did(&client, &url),
-        check_upgrade(&client, &url, did, CHECK_TIMEOUT)
+        check_upgrade(&client, &url, did, CHECK_TIMEOUT),
+        is_path_decoded(&client, &url)
     );
     match found {
         Ok(found) if found != *did => Err(UrlError::OtherHost {
             url,
             did: found.to_string(),
         }),
+        Ok(_) if is_decoded && upgraded.is_ok() => Err(UrlError::DecodedPath { url }),
         Ok(_) => upgraded.map_err(|error| UrlError::NoWebSockets {
             url,
             cause: error.to_string(),
@@ -322,6 +353,16 @@ fn check_client() -> Result<reqwest::Client, String> {
     let builder = builder.pool_max_idle_per_host(0);
     let client = builder.no_proxy().timeout(CHECK_TIMEOUT).build();
     client.map_err(|error| outbound::describe(&error))
+}
+
+/// False if the answer is not the host's, because a proxy may answer `OPTIONS` itself.
+async fn is_path_decoded(client: &reqwest::Client, url: &str) -> bool {
+    let url = format!("{url}/host/subscriptions/did%3Akey");
+    let response = client.request(reqwest::Method::OPTIONS, url).send().await;
+    response.is_ok_and(|response| {
+        let path = response.headers().get(RECEIVED_PATH_HEADER);
+        path.is_some_and(|path| path.as_bytes().ends_with(b"did:key"))
+    })
 }
 
 async fn fetch_did(client: &reqwest::Client, url: &str) -> Result<Did, String> {

@@ -4,11 +4,13 @@
 
 mod operation;
 mod registry;
+mod symptoms;
 
 use prometheus::IntGauge;
 
 pub use operation::{OperationMetrics, OperationTimer};
 pub use registry::{Description, Label, Registry};
+pub use symptoms::{Evidence, Symptom, Symptoms};
 #[doc(hidden)]
 pub use tracing;
 

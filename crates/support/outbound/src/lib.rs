@@ -33,6 +33,11 @@ pub fn system_roots() -> RootCertStore {
     roots
 }
 
+/// The certificates of [`system_roots`].
+pub fn system_certificates() -> &'static [CertificateDer<'static>] {
+    &SYSTEM_ROOTS.certs
+}
+
 /// A TLS client configuration that trusts [`system_roots`] and `extra_roots`. Having no CAs is not
 /// an error, so plain HTTP works without them.
 ///
@@ -148,7 +153,10 @@ fn diagnose_tls(error: &rustls::Error) -> String {
             None if SYSTEM_ROOTS.certs.is_empty() => {
                 "is not trusted, and the system has no CAs: install ca-certificates or set SSL_CERT_FILE"
             }
-            None => "is not trusted: add its CA to the system store or to SSL_CERT_FILE",
+            None => {
+                "is not trusted: the server must also send its intermediate certificate, as in \
+                 fullchain.pem. For a private CA, add its CA to the system store or to SSL_CERT_FILE"
+            }
         },
         NotValidForNameContext { .. } => "is for another host name: use a name that it lists",
         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => {

@@ -348,7 +348,11 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
     };
     Some(match status {
         300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
-        401 => "Check this device's clock: it must be within 5 minutes of the host's".to_owned(),
+        401 if text.contains("timestamp") => {
+            "Check this device's clock: it must be within 5 minutes of the host's. If it is right, \
+             tell the host's operator"
+                .to_owned()
+        }
         402 => format!(
             "Pay for the subscription {} with `holdfast member host pay` or through the host's \
              operator, and run this command again",

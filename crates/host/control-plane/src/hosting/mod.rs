@@ -146,7 +146,15 @@ async fn handle(
     Extension(client): Extension<AddressKey>,
     request: Request,
 ) -> Response {
-    respond(handler.handle(client, request).await)
+    let is_signed = request
+        .headers()
+        .contains_key(axum::http::header::AUTHORIZATION);
+    let mut response = respond(handler.handle(client, request).await);
+    if is_signed && response.status().is_success() {
+        let evidence = instrumentation::Evidence(instrumentation::Symptom::Clock, false);
+        response.extensions_mut().insert(evidence);
+    }
+    response
 }
 
 async fn receive_webhook(

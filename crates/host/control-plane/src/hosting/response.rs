@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use instrumentation::RouteLabel;
+use instrumentation::{Evidence, RouteLabel, Symptom};
 use minca_hosting::attach::AttachError;
 use minca_hosting::call::RouteError;
 use minca_hosting::payment::PayError;
@@ -20,6 +20,8 @@ pub(super) struct ApiError {
     pub(super) message: String,
     /// The `Retry-After` delay.
     retry_after: Option<Duration>,
+    /// A fault of the host's set-up that could be the cause.
+    pub(super) symptom: Option<Symptom>,
 }
 
 impl ApiError {
@@ -28,6 +30,7 @@ impl ApiError {
             status,
             message: message.to_string(),
             retry_after: None,
+            symptom: None,
         }
     }
 
@@ -64,6 +67,9 @@ impl ApiError {
                 retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0),
             );
             response.headers_mut().insert(RETRY_AFTER, seconds);
+        }
+        if let Some(symptom) = self.symptom {
+            response.extensions_mut().insert(Evidence(symptom, true));
         }
         response
     }

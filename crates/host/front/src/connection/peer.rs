@@ -2,6 +2,7 @@
 
 use crate::config::Timeouts;
 use crate::inbox::CloseCommand;
+use crate::limits::kernel_buffers::Buffers;
 use crate::limits::memory::{MemoryShare, MemoryUsage};
 use crate::limits::rate_timer::RateTimer;
 use crate::limits::sockets::SocketPermit;
@@ -15,7 +16,7 @@ use link::{LinkSender, Slot};
 use minca_sync::close::Close;
 use std::future::poll_fn;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -134,6 +135,9 @@ pub(crate) struct Peer<S> {
     pub(crate) held_input: usize,
     /// All bytes read and written.
     pub(crate) moved_bytes: u64,
+    pub(crate) kernel_buffers: Weak<Buffers>,
+    pub(crate) is_admitted: bool,
+    is_waiting_for_host: bool,
     is_close_postponed: bool,
     /// False once the connection is lost.
     can_send: bool,
@@ -157,6 +161,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             written: 0,
             held_input: 0,
             moved_bytes: 0,
+            kernel_buffers: Weak::new(),
+            is_admitted: false,
+            is_waiting_for_host: false,
             is_close_postponed: false,
             can_send: true,
             heartbeat: Heartbeat::new(now),
@@ -194,6 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             None
         };
         let may_read = reading && paused_until.is_none();
+        self.set_waiting_for_host(!may_read && self.is_paused_by_host(reading, now));
         if may_read {
             match self.decode(now)? {
                 Decoded::Message(message) => return Ok(Event::Message(message)),
@@ -274,6 +282,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     pub(crate) fn stop_sending(&mut self) {
         self.can_send = false;
         self.permit.inbox.discard_outgoing();
+    }
+
+    /// Whether a backlog at the host, and no limit of the peer's, has stopped the reading.
+    fn is_paused_by_host(&self, reading: bool, now: Instant) -> bool {
+        let inbox = &self.permit.inbox;
+        let is_limited = inbox.is_throttled() || self.throttled_until.is_some_and(|at| at > now);
+        // An honest device sends nothing more until its welcome.
+        let is_peers_fault = is_limited || inbox.output_bytes() > 0 || !self.is_admitted;
+        !is_peers_fault && (!reading || self.memory.is_backlogged())
+    }
+
+    fn set_waiting_for_host(&mut self, is_waiting: bool) {
+        if std::mem::replace(&mut self.is_waiting_for_host, is_waiting) != is_waiting
+            && let Some(buffers) = self.kernel_buffers.upgrade()
+        {
+            buffers.set_waiting_for_host(is_waiting);
+        }
     }
 
     /// Reports the socket's buffered bytes to the memory budget.

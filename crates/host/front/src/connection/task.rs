@@ -23,6 +23,7 @@ where
         upgrade.io,
         upgrade.unread,
     );
+    peer.kernel_buffers = upgrade.buffers;
     if request.is_compressed {
         let threads = Arc::clone(&shared.compression_threads);
         let compressor = Compressor::new(peer.permit.compression_turns(), threads);
@@ -48,6 +49,7 @@ where
         Ok(admitted) => admitted,
         Err(end) => return close(peer, end, None).await,
     };
+    peer.is_admitted = true;
     let mut attachment = Attachment::new(applicant, route, &peer.shared);
     let mut end = serve_admitted(peer, &mut attachment).await;
     // The worker is notified when the delivery is dropped, so keep it until the socket has closed.

@@ -14,8 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Unsent bytes that the kernel buffers per connection. Without this limit, megabytes of a file
 /// would queue ahead of the next small message.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const MAX_UNSENT: u32 = 16 << 10;
+pub(crate) const MAX_UNSENT: u32 = 16 << 10;
 
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -6,5 +6,6 @@ mod head;
 pub(crate) mod listener;
 pub(crate) mod proxy;
 pub(crate) mod server;
+pub(crate) mod set_up;
 pub(crate) mod tls;
 mod upgrade;

@@ -94,21 +94,6 @@ impl TrustedProxy {
     }
 }
 
-/// Whether `peer` seems to be a proxy that `declared` does not list. Public addresses are ignored,
-/// because any client can send the header.
-pub(crate) fn is_undeclared_proxy(
-    declared: Option<&TrustedProxy>,
-    peer: IpAddr,
-    headers: &HeaderMap,
-) -> bool {
-    let is_private = match peer.to_canonical() {
-        IpAddr::V4(address) => address.is_loopback() || address.is_private(),
-        IpAddr::V6(address) => address.is_loopback() || address.is_unique_local(),
-    };
-    let is_declared = declared.is_some_and(|proxy| proxy.trusts(peer));
-    is_private && !is_declared && headers.contains_key("x-forwarded-for")
-}
-
 /// Splits from the right at separators outside quoted strings.
 fn rsplit_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
@@ -204,28 +189,6 @@ mod tests {
             ("", "10.0.0.1"),
         ] {
             assert_eq!(client("10.0.0.1", XFF, lines), expected, "{lines}");
-        }
-    }
-
-    #[test]
-    fn an_unlisted_private_peer_that_names_a_client_is_an_undeclared_proxy() {
-        let declared = TrustedProxy {
-            addresses: vec!["10.0.0.1".parse().unwrap()],
-            header: HeaderName::from_static(XFF),
-        };
-        let mut headers = HeaderMap::new();
-        let loopback = IpAddr::from([127, 0, 0, 1]);
-        assert!(!is_undeclared_proxy(None, loopback, &headers));
-        headers.insert(XFF, HeaderValue::from_static("192.0.2.7"));
-        assert!(is_undeclared_proxy(None, loopback, &headers));
-        for (peer, expected) in [
-            ("10.0.0.1", false),
-            ("::ffff:10.0.0.2", true),
-            ("fd00::1", true),
-            ("198.51.100.1", false),
-        ] {
-            let found = is_undeclared_proxy(Some(&declared), peer.parse().unwrap(), &headers);
-            assert_eq!(found, expected, "{peer}");
         }
     }
 

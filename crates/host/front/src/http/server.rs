@@ -1,10 +1,10 @@
 //! Serves HTTP on the public port (04 §3), up to the WebSocket upgrade.
 
 use super::head::{MAX_HEAD, MAX_HEADERS, MAX_TARGET};
-use crate::http::proxy::is_undeclared_proxy;
 use crate::http::upgrade::{is_websocket_request, validate};
 use crate::http::{body, cors};
 use crate::limits::http::HttpPermit;
+use crate::limits::kernel_buffers::Buffers;
 use crate::limits::sockets::{Rejection, SocketPermit};
 use crate::mailbox::Mailbox;
 use crate::metrics::HandshakeResult;
@@ -30,8 +30,8 @@ use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
@@ -53,12 +53,16 @@ pub const ADDRESS_CHECK_AGENT: &str = "holdfast-address-check";
 /// The header that gives the host's DID in each answer to [`ADDRESS_CHECK_AGENT`].
 pub const HOST_DID_HEADER: &str = "holdfast-did";
 
+/// The header in which a host tells an `OPTIONS` request of the address check which path arrived.
+pub const RECEIVED_PATH_HEADER: &str = "holdfast-path";
+
 /// A connection that was upgraded.
 pub(crate) struct Upgrade<S> {
     pub(crate) io: S,
     /// Bytes read past the end of the request.
     pub(crate) unread: Vec<u8>,
     pub(crate) permit: SocketPermit,
+    pub(crate) buffers: Weak<Buffers>,
 }
 
 /// The protocol of an upgraded connection.
@@ -87,9 +91,9 @@ struct Outcome {
 }
 
 /// Facts about a connection when it was accepted, before any TLS handshake.
-#[derive(Clone, Copy)]
 pub(crate) struct Accepted {
     pub(crate) from: SocketAddr,
+    pub(crate) buffers: Weak<Buffers>,
     /// Whether the connection was accepted before shutdown began. If so, it may still upgrade.
     pub(crate) predates_shutdown: bool,
 }
@@ -203,7 +207,14 @@ where
 
     if let (Ok(()), Some((permit, endpoint))) = (&result, outcome.upgraded) {
         let unread = parts.read_buf.to_vec();
-        return Some((Upgrade { io, unread, permit }, endpoint));
+        let buffers = Weak::clone(&connection.accepted.buffers);
+        let upgrade = Upgrade {
+            io,
+            unread,
+            permit,
+            buffers,
+        };
+        return Some((upgrade, endpoint));
     }
 
     if let Err(error) = &result {
@@ -238,16 +249,12 @@ impl Connection {
     fn client_address(&self, headers: &HeaderMap) -> AddressKey {
         let peer = self.accepted.from.ip();
         let proxy = self.shared.trusted_proxy.as_ref();
-        if is_undeclared_proxy(proxy, peer, headers) {
-            self.shared.undeclared_proxy_warning.call_once(|| {
-                tracing::warn!(
-                    "a request came from a private address with an X-Forwarded-For header (logged \
-                     once): if a proxy sent it, add the proxy to `proxy.addresses`, or all of its \
-                     clients share one address's rate limits"
-                );
-            });
+        let client = proxy.map_or(peer, |proxy| proxy.client_address(peer, headers));
+        let address = AddressKey::of(client);
+        if let Some(buffers) = self.accepted.buffers.upgrade() {
+            buffers.set_address(address);
         }
-        AddressKey::of(proxy.map_or(peer, |proxy| proxy.client_address(peer, headers)))
+        address
     }
 
     /// Applies the per-client limits to a plain request and routes it.
@@ -436,10 +443,19 @@ async fn respond(
         .path_and_query()
         .map_or(0, |target| target.as_str().len());
     let is_address_check = is_address_check(&parts);
+    let set_up = &connection.shared.set_up;
+    // A load balancer's probes carry no client's address.
+    if parts.uri.path() != "/health" {
+        set_up.observe_request(connection.accepted.from.ip(), &parts.headers);
+    }
 
     let mut response = if parts.method == Method::OPTIONS {
         // Preflights are never refused, because the page could then not see why its request failed.
-        cors::preflight()
+        let mut response = cors::preflight();
+        if is_address_check && let Ok(path) = HeaderValue::try_from(parts.uri.path()) {
+            response.headers_mut().insert(RECEIVED_PATH_HEADER, path);
+        }
+        response
     } else if target_length > MAX_TARGET {
         refusal(StatusCode::URI_TOO_LONG)
     } else if headers_size(&parts.headers) > MAX_HEADERS {
@@ -451,6 +467,9 @@ async fn respond(
             .route(Request::from_parts(parts, Body::new(body)))
             .await
     };
+    if let Some(evidence) = response.extensions().get() {
+        set_up.observe(*evidence);
+    }
     cors::allow_any_origin(response.headers_mut());
     if is_address_check
         && let Ok(did) = HeaderValue::try_from(connection.shared.identity.did.to_string())

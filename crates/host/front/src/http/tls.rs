@@ -113,6 +113,24 @@ impl Certificate {
         both.is_some_and(|(leaf, name)| verify_server_name(&leaf, &name).is_ok())
     }
 
+    /// Whether the chain is a single certificate that neither it itself nor a root among `trusted`
+    /// has issued. An intermediate in `trusted` does not count, because devices lack it.
+    pub fn lacks_intermediate(&self, trusted: &[CertificateDer<'_>]) -> bool {
+        let names = |der: &CertificateDer<'_>| {
+            let certificate = x509_cert::Certificate::from_der(der).ok()?;
+            let fields = certificate.tbs_certificate();
+            Some((fields.subject().clone(), fields.issuer().clone()))
+        };
+        let [leaf] = self.pair.cert.as_slice() else {
+            return false;
+        };
+        names(leaf).is_some_and(|(_, issuer)| {
+            let root = (issuer.clone(), issuer);
+            let mut candidates = trusted.iter().chain([leaf]).filter_map(names);
+            !candidates.any(|names| names == root)
+        })
+    }
+
     /// When the first certificate of the chain is valid, in seconds since 1970.
     pub fn validity(&self) -> Range<u64> {
         self.validity.clone()

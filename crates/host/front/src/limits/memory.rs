@@ -155,6 +155,11 @@ impl MemoryBudget {
         inner.total >= self.limit && !self.is_light(&inner, address)
     }
 
+    /// The unused part of the budget, in bytes.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.limit.saturating_sub(self.inner.lock().total)
+    }
+
     fn is_light(&self, inner: &Inner, address: AddressKey) -> bool {
         inner.address_bytes(address) < self.limit / 256
     }
@@ -334,6 +339,15 @@ impl MemoryShare {
         self.usage = usage;
         self.memory.metrics.message_memory.set(inner.total as i64);
         self.memory.evict_if_needed(inner, self.address);
+    }
+
+    /// Whether a quarter of what the socket's address or the process buffers waits for the host.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        let inner = self.memory.inner.lock();
+        match inner.addresses.get(&self.address) {
+            Some(usage) if inner.total < self.memory.limit => usage.backlog > usage.bytes / 4,
+            _ => inner.backlog > inner.total / 4,
+        }
     }
 
     /// Whether both the global and the address's budget allow reading.

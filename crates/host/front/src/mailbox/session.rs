@@ -55,7 +55,9 @@ pub(crate) async fn serve<S>(upgrade: Upgrade<S>, mailbox: Arc<Mailbox>, shared:
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let Upgrade { io, unread, permit } = upgrade;
+    let Upgrade {
+        io, unread, permit, ..
+    } = upgrade;
     let _gauge = GaugeGuard::new(mailbox.metrics.sockets.clone());
     let mut peer = Peer::new(Arc::clone(&shared), permit, io, unread);
     peer.socket.decoder = Decoder::new(MAX_MESSAGE_BYTES);

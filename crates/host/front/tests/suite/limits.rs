@@ -106,6 +106,31 @@ async fn a_worker_that_sends_beyond_the_window_loses_the_connection() {
     assert_eq!(client.closed().await, Some(1011));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ./test core"]
+async fn a_crowd_that_waits_for_a_stalled_worker_keeps_its_sockets() {
+    let behavior = Behavior {
+        returns_credit: false,
+        ..Behavior::default()
+    };
+    let configure = |config: &mut front::FrontConfig| {
+        config.limits.socket_memory = 1 << 20;
+        config.limits.message_memory = 8 << 20;
+    };
+    let mut host = Host::with(configure, behavior).await;
+    let mut clients = Vec::new();
+    for session in 2..40 {
+        clients.push(host.admitted(session).await.0);
+    }
+    let uploads = clients.iter_mut().map(async |client| {
+        loop {
+            client.send(FIN | BINARY, &[0; 20_000]).await;
+        }
+    });
+    let _ = timeout(Duration::from_secs(3), futures::future::join_all(uploads)).await;
+    assert_eq!(host.limit_hits("socket_memory"), 0);
+}
+
 #[tokio::test]
 #[ignore = "slow: ./test core"]
 async fn exhausted_credit_applies_backpressure() {

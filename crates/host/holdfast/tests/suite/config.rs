@@ -265,7 +265,8 @@ fn the_output_of_config_check_loads_to_the_same_configuration() {
         let mut loaded = load_all(flags, &[]).unwrap();
         let _ = loaded.fit(Resources::detect());
         let mut reloaded = load_file(&loaded.to_toml()).unwrap().config;
-        // This budget is no setting, and follows from the memory limit alone.
+        // These budgets are no settings, and follow from the memory limit alone.
+        reloaded.limits.socket_memory = loaded.config.limits.socket_memory;
         reloaded.files.download_memory = loaded.config.files.download_memory;
         assert_eq!(reloaded, loaded.config);
     }

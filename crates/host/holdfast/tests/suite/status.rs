@@ -380,7 +380,7 @@ async fn only_the_hosts_own_answer_to_an_upgrade_passes() {
     assert!(
         overview(&data)
             .await
-            .contains("danger\">WebSockets blocked<")
+            .contains("danger\">Blocked by the proxy<")
     );
 
     assert!(check_through(address, &data).await.is_ok());

@@ -33,6 +33,7 @@ impl Config {
     /// The front-end's configuration, without extra routes, suspended addresses or mailbox.
     pub fn front(&self) -> FrontConfig {
         FrontConfig {
+            symptoms: instrumentation::Symptoms::default(),
             extra_routes: None,
             tls: None,
             trusted_proxy: trusted_proxy(&self.proxy),
@@ -118,6 +119,7 @@ fn limits(limits: &LimitsConfig) -> Limits {
         },
         message_memory: count(limits.message_memory),
         message_memory_per_address: count(MIN_MESSAGE_MEMORY.max(limits.message_memory / 2)),
+        socket_memory: count(limits.socket_memory),
         signature_threads: defaults.signature_threads.min(count(cores())),
         ..defaults
     }

@@ -291,6 +291,8 @@ impl LoadedConfig {
 
     fn fit_memory(&mut self, limit: u64) {
         self.config.files.download_memory = download_memory(limit);
+        // The other budgets leave this much free, because they are counted at their worst.
+        self.config.limits.socket_memory = limit / 8;
 
         let spare = limit.saturating_sub(memory_needed(&self.config, |budget| {
             if self.is_default(budget.key) {

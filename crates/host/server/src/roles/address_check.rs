@@ -75,7 +75,7 @@ impl AddressGauges {
             }
 
             let is_healthy = result.is_ok();
-            let is_reachable = matches!(result, Ok(()) | Err(UrlError::NoWebSockets { .. }));
+            let is_reachable = result.as_ref().err().is_none_or(UrlError::is_proxy_fault);
             let set = |gauges: &IntGaugeVec, value: bool| {
                 gauges.with_label_values(&[url]).set(value.into());
             };

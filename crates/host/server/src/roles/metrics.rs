@@ -12,6 +12,7 @@ use worker::WorkerMetrics;
 use super::address_check::AddressGauges;
 use super::health::StorageGauges;
 use super::process::ProcessState;
+use super::symptoms::SymptomGauges;
 use super::totals::TotalsMetrics;
 use crate::config::Role;
 
@@ -26,6 +27,7 @@ pub(super) struct Metrics {
     pub(super) outdated_bucket: IntCounter,
     pub(super) differing_settings: IntGauge,
     pub(super) recovering: IntGauge,
+    pub(super) symptoms: SymptomGauges,
     pub(super) front: Option<FrontMetrics>,
     /// `None` without a front-end.
     pub(super) public_address: Option<AddressGauges>,
@@ -116,6 +118,7 @@ impl Metrics {
                 "1 while this process cannot start, because it or another process is merging the \
                  bucket into a database that has lost commits.",
             )?,
+            symptoms: SymptomGauges::register(registry)?,
             public_address: public_address.transpose()?,
             unreachable_shards: unreachable_shards.transpose()?,
             certificate_expiry,

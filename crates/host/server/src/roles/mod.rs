@@ -15,6 +15,7 @@ mod repair_worker;
 mod rollback;
 mod services;
 mod shard_directory;
+mod symptoms;
 mod totals;
 mod transport;
 mod worker_role;
@@ -62,6 +63,7 @@ pub struct Host {
     front: Option<FrontRole>,
     certificate: Option<CertificateUpdater>,
     address_check: Option<AbortOnDropHandle<()>>,
+    symptom_watch: AbortOnDropHandle<()>,
     secrets: SecretHashes,
     worker: Option<WorkerRole>,
     operator: OperatorPorts,
@@ -186,6 +188,7 @@ impl Host {
         let front = FrontConfig {
             tls: tls.as_ref().map(|(_, tls)| tls.clone()),
             mailbox: FrontRole::mailbox(config, &services)?,
+            symptoms: operator.status().symptoms(),
             ..config.front()
         };
 
@@ -246,6 +249,7 @@ impl Host {
             front,
             certificate,
             address_check,
+            symptom_watch: metrics.symptoms.spawn(config, operator.status().symptoms()),
             secrets,
             worker,
             operator,
@@ -339,6 +343,7 @@ impl Host {
                 front.announce_shutdown();
             }
             drop((self.admin_files, self.certificate, self.address_check));
+            drop(self.symptom_watch);
             // After a rollback, the worker's answers may be wrong.
             let is_stale = self.services.database.store().detector().has_tripped()
                 || self.services.guard.is_lost();

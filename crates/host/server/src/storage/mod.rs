@@ -11,6 +11,7 @@ pub mod host_key;
 pub mod leases;
 pub mod ownership;
 pub mod recovery;
+pub mod volume;
 
 pub(crate) use error::is_store_outage;
 pub use error::{OwnershipError, StorageError};

@@ -1,5 +1,5 @@
 //! Visitors without an account make a host hold memory. Each process has the Helm chart's memory
-//! limit, and its resident size must stay below 80% of that.
+//! limit, and its resident size and its sockets' buffers must stay below 80% of that.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ use testkit::cluster::{Cluster, NodeId, Role};
 use testkit::signer::{Draft, VersionSigner, key, version_id};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::{Barrier, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::peak_memory;
@@ -40,6 +41,25 @@ static FILLER: LazyLock<Vec<u8>> = LazyLock::new(|| vec![b' '; LARGE_MESSAGE]);
 /// JSON that takes the most memory when it is parsed, without counting as dense.
 static NUMBERS: LazyLock<Vec<u8>> = LazyLock::new(|| b"1234567,".repeat(LARGE_MESSAGE / 8));
 
+static PONGS: LazyLock<Vec<u8>> = LazyLock::new(|| [0x8a, 0x80, 0, 0, 0, 0].repeat(30_000));
+
+/// The resident size of the process `pid`, and what the kernel charges for the sockets that it has
+/// accepted at `port`, in MiB.
+async fn charged_memory(pid: u32, port: u16) -> u64 {
+    let mut ss = tokio::process::Command::new("ss");
+    let sockets = ss
+        .args(["-tmnH", &format!("sport = :{port}")])
+        .output()
+        .await;
+    let sockets = String::from_utf8(sockets.unwrap().stdout).unwrap();
+    let charged = |field: &str| field.strip_prefix(['r', 'f', 'w'])?.parse::<u64>().ok();
+    let buffers: u64 = sockets.split(['(', ',']).filter_map(charged).sum();
+
+    let sizes = std::fs::read_to_string(format!("/proc/{pid}/statm")).unwrap();
+    let pages: u64 = sizes.split(' ').nth(1).unwrap().parse().unwrap();
+    (buffers + pages * 4_096) >> 20
+}
+
 /// The header of a frame whose mask is zero, so that its payload needs no masking.
 fn header(first: u8, length: usize) -> Vec<u8> {
     [&[first, 0xff][..], &(length as u64).to_be_bytes(), &[0; 4]].concat()
@@ -56,6 +76,8 @@ enum Attack {
     UnreadOutput,
     /// Sends whole messages, and breaks the protocol before the worker has parsed them.
     AbandonedMessages,
+    /// Sends empty pongs on many sockets, until the rate limit leaves them in the kernel.
+    UnreadInput,
 }
 
 impl Attack {
@@ -64,6 +86,7 @@ impl Attack {
         match self {
             Attack::ReusedPages => (2, 1),
             Attack::UnfinishedBodies => (20, 12),
+            Attack::UnreadInput => (4, 800),
             _ => (20, 3),
         }
     }
@@ -73,6 +96,7 @@ impl Attack {
         match self {
             Attack::ReusedPages => 70,
             Attack::UnfinishedBodies => 500,
+            Attack::UnreadInput => 10_000,
             _ => 150,
         }
     }
@@ -84,11 +108,19 @@ struct Target<'a> {
     large_version: ContentId,
     sessions: AtomicU64,
     rounds: AtomicU64,
+    dials: Semaphore,
+    all_connected: Barrier,
 }
 
 impl Target<'_> {
     async fn visit(&self, attack: Attack, origin: Origin) {
         let mut kept = Vec::new();
+        if let Attack::UnreadInput = attack {
+            let turn = self.dials.acquire().await;
+            kept.push(self.dial(origin).await);
+            drop(turn);
+            self.all_connected.wait().await;
+        }
         loop {
             // A visitor gives up a round that the host neither ends nor serves.
             let round = timeout(50 * PAUSE, self.round(attack, origin, &mut kept));
@@ -143,6 +175,10 @@ impl Target<'_> {
                 peer.send(|out| write_want(out, RequestId::from(1), &ids))
                     .await?;
                 pending::<()>().await;
+            }
+            Attack::UnreadInput => {
+                let _ = kept[0].send_raw(&PONGS).await;
+                sleep(20 * PAUSE).await;
             }
             Attack::AbandonedMessages => {
                 let mut peer = self.dial(origin).await;
@@ -214,14 +250,18 @@ async fn attack(roles: &[(Role, u64)]) {
     drop(peer);
     let honest = Tenant::sign_up(origin(2), 1).await.unwrap();
     let mut signer = VersionSigner::new(honest.key.clone(), &honest.spaces[0]);
+    let (addresses, each) = Attack::UnreadInput.visitors();
     let target = Target {
         space,
         large_version: version_id(&bait),
         sessions: AtomicU64::new(0),
         rounds: AtomicU64::new(0),
+        dials: Semaphore::new(50),
+        all_connected: Barrier::new((addresses * each) as usize),
     };
 
     for (attack, has_slow_device) in [
+        (Attack::UnreadInput, true),
         (Attack::ReusedPages, true),
         (Attack::UnfinishedMessages, true),
         (Attack::UnfinishedBodies, true),
@@ -243,12 +283,22 @@ async fn attack(roles: &[(Role, u64)]) {
             }
             Outcome::Ok(())
         };
+        let mut charged = 0;
+        let sample = async {
+            loop {
+                charged = charged.max(charged_memory(cluster[nodes[0]].pid(), front.port()).await);
+                sleep(3 * PAUSE).await;
+            }
+        };
         let outcome = tokio::select! {
+            () = sample => unreachable!(),
             _ = join_all(visitors) => unreachable!(),
             outcome = timeout(ATTACK_TIMEOUT, end) => outcome,
         };
 
         cluster.assert_healthy();
+        log(format_args!("{attack:?}: {charged} MiB with the sockets"));
+        assert!(charged < roles[0].1 * 4 / 5, "{attack:?}: {charged} MiB");
         for (node, (role, limit)) in nodes.iter().zip(roles) {
             let peak = peak_memory(&cluster[*node]);
             log(format_args!("{attack:?}: {role:?} peaked at {peak} MiB"));
@@ -257,8 +307,10 @@ async fn attack(roles: &[(Role, u64)]) {
         assert_eq!(outcome, Ok(Ok(())), "{attack:?}");
     }
 
-    let evictions = r#"minca_host_connection_limit_hits_total{limit="message_memory"}"#;
-    assert!(cluster[nodes[0]].metric(evictions).await > 0.0);
+    for limit in ["message_memory", "socket_memory"] {
+        let evictions = format!(r#"minca_host_connection_limit_hits_total{{limit="{limit}"}}"#);
+        assert!(cluster[nodes[0]].metric(&evictions).await > 0.0, "{limit}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

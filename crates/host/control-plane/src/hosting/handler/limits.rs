@@ -166,10 +166,11 @@ impl RateLimits {
     pub(super) async fn charge_creation(&self, client: AddressKey) -> Result<(), ApiError> {
         let name = format!("creation {}", client.site().address());
         let wait = self.shared_wait(self.creations, &name).await?;
-        self.reject_sign_up(
-            wait,
-            "too many accounts have signed up from this network today",
-        )
+        let reason = "too many accounts have signed up from this network today";
+        self.reject_sign_up(wait, reason).map_err(|mut error| {
+            error.symptom = Some(instrumentation::Symptom::SharedAddress);
+            error
+        })
     }
 
     /// Counts a request for a checkout page against the daily limit of the client's address. Call

@@ -47,7 +47,8 @@ const MAX_CONCURRENT_SIGNATURES: usize = 2;
 /// The error for a request whose signature is valid only for the percent-encoded form of its path.
 const DECODED_PATH: &str = "invalid signature: a proxy decoded the request's path, which is signed. The \
                             host's operator must configure the proxy to forward paths unchanged. In \
-                            nginx, remove the slash after the port in `proxy_pass`";
+                            nginx, remove the slash after the port in `proxy_pass`. In Apache, add \
+                            `nocanon` to `ProxyPass`";
 
 /// The state behind the hosting routes.
 pub(super) struct Handler {
@@ -260,10 +261,13 @@ impl Handler {
     fn unauthorized(&self, client: AddressKey, error: RequestAuthError) -> ApiError {
         // A request whose timestamp is out of range does not count as a bad signature. A wrong
         // clock is an honest mistake, and the host detects it before the costly signature check.
-        if error != RequestAuthError::Stale {
+        let mut refusal = ApiError::new(StatusCode::UNAUTHORIZED, error);
+        if error == RequestAuthError::Stale {
+            refusal.symptom = Some(instrumentation::Symptom::Clock);
+        } else {
             self.limits.record_bad_signature(client);
         }
-        ApiError::new(StatusCode::UNAUTHORIZED, error)
+        refusal
     }
 
     /// Rejects a request whose path a proxy decoded. The request does not count as a bad signature,

@@ -113,4 +113,9 @@ table! {
         )]
         pub drain_timeout: Duration,
     }
+    derived {
+        /// The bytes that peers may pin in the kernel's socket buffers. It follows the memory
+        /// limit, and is no setting.
+        socket_memory: u64 = Limits::default().socket_memory as u64,
+    }
 }

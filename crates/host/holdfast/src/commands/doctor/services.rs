@@ -1,0 +1,133 @@
+//! Checks the mail server, Stripe and the chain's node.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use control_plane::chain::Chain;
+use control_plane::hosting::{ALERT_AMOUNT, ScanStatus};
+use control_plane::payments::PaymentProvider;
+use control_plane::smtp::SmtpClient;
+use store::{ChainRead, Milestone};
+
+use super::{Finding, Storage};
+
+/// An older safe block, or an older last block of the scan, is a warning.
+const CHAIN_LAG_WARNING_SECONDS: u64 = 60 * 60;
+
+pub(super) async fn check_mail(smtp: SmtpClient) -> Result<Finding> {
+    Ok(if smtp.check().await? {
+        Finding::Ok(
+            "the SMTP server accepts the sender and a recipient; no mail was sent".to_owned(),
+        )
+    } else {
+        Finding::Warn(
+            "the SMTP server accepts the login, but not the test's recipient, so delivery is not \
+             checked: request a reminder on the payment page"
+                .to_owned(),
+        )
+    })
+}
+
+impl Storage {
+    /// Tests the key, and that the leader reconciles every hour.
+    pub(super) async fn payments(
+        self: Arc<Self>,
+        provider: Arc<dyn PaymentProvider>,
+    ) -> Result<Finding> {
+        let mode = if provider.check().await? {
+            "live"
+        } else {
+            "test"
+        };
+
+        let mut reconciled_at = None;
+        if let Some(database) = &self.database {
+            reconciled_at = database
+                .store()
+                .milestone(Milestone::Reconciliation)
+                .await?;
+        }
+
+        let hours = reconciled_at.map(|at| clock::unix_seconds().saturating_sub(at) / 3_600);
+        Ok(match hours {
+            Some(..3) => Finding::Ok(format!(
+                "the {mode} key works, and the ledgers are reconciled"
+            )),
+            Some(hours) => Finding::Warn(format!(
+                "the {mode} key works, but the ledgers were last reconciled {hours} hours ago: check \
+                 that the workers run and have the Stripe secrets"
+            )),
+            None => Finding::Warn(format!(
+                "the {mode} key works, but the ledgers were never reconciled: start the host, and \
+                 give its workers the Stripe secrets"
+            )),
+        })
+    }
+
+    pub(super) async fn wallet(self: Arc<Self>, chain: Chain) -> Result<Finding> {
+        chain.check().await?;
+        let receiver = chain.receiver();
+        let safe = chain.safe_block().await?;
+        chain
+            .transfers(receiver, safe.number..=safe.number, 0)
+            .await?;
+
+        let works = format!(
+            "the node serves USDC on {}, for {}",
+            chain.name(),
+            receiver.address
+        );
+
+        let is_old = |time| clock::unix_seconds().saturating_sub(time) > CHAIN_LAG_WARNING_SECONDS;
+        if is_old(safe.timestamp) {
+            let time = units::format_time(safe.timestamp);
+            return Ok(Finding::Warn(format!(
+                "{works}, but its safe block is from {time}: check that the node is in sync"
+            )));
+        }
+
+        let mut status = None;
+        let mut unmatched = 0;
+        if let Some(database) = &self.database {
+            let store = database.store();
+            status = ScanStatus::load(store, receiver).await?;
+            unmatched = store.count_unmatched_transfers(ALERT_AMOUNT).await?;
+        }
+
+        if let Some((read, failure)) = status.as_ref().and_then(|status| status.failures.first()) {
+            let task = match read {
+                ChainRead::First => "the scan for new payments",
+                ChainRead::Second => "the second read of the chain",
+            };
+            let cause = &failure.message;
+            return Ok(Finding::Warn(format!(
+                "{works}, but {task} makes no progress: {cause}"
+            )));
+        }
+
+        let read_until = status.as_ref().and_then(|status| status.read_until);
+        Ok(
+            if let Some(skipped) = status.and_then(|status| status.skipped) {
+                Finding::Warn(format!(
+                    "{works}, but it has refused the transfers of blocks from {} to {}, for a cause that the leader has logged. \
+                 The host retries them: set another node if this persists. If they have no payment, run `holdfast admin rescan 1 \
+                 --give-up-skipped`",
+                    units::format_time(skipped.since),
+                    units::format_time(skipped.until)
+                ))
+            } else if read_until.is_none_or(is_old) {
+                Finding::Warn(format!(
+                    "{works}, but the host has not read the recent blocks: check that the workers run and \
+                 have the `wallet` settings, and look for the job `wallet_scan` in their logs"
+                ))
+            } else if unmatched > 0 {
+                let transfers = units::plural(unmatched, "transfer");
+                Finding::Warn(format!(
+                    "{works}, but {transfers} matched no invoice: run `holdfast admin transfers`"
+                ))
+            } else {
+                Finding::Ok(format!("{works}, and the host reads the chain"))
+            },
+        )
+    }
+}
