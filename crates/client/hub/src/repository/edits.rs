@@ -5,9 +5,10 @@ use std::fs;
 use anyhow::{Context, Result, bail, ensure};
 use hub_core::{Draft, Kind, NodeId, Projection, Tree};
 
-use super::changes::{Change, RecordOptions};
+use super::changes::Change;
 use super::conflicts::settle;
 use super::open::Repository;
+use super::record::RecordOptions;
 use super::removal::{remove, untrack};
 use crate::worktree::{is_at_or_below, join, split};
 

@@ -6,8 +6,8 @@ use std::fmt;
 use serde::Serialize;
 use units::plural;
 
-use super::changes::Recording;
 use super::open::Repository;
+use super::recording::Recording;
 use crate::worktree::Reason;
 
 /// What a command has left undone. The text form omits the [errors](Self::errors), which belong on

@@ -10,10 +10,11 @@ use hub_core::{Draft, DraftError, Kind, NodeId, Tree, sibling_original};
 use units::{describe_size, plural};
 
 use super::arguments::{added_paths, is_within, refuse_new, select};
-use super::changes::{Change, RecordOptions};
+use super::changes::Change;
 use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
+use super::record::RecordOptions;
 use crate::text::path_word;
 use crate::worktree::{
     ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, join, rule_for, split,

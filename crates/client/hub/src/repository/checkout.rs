@@ -1,0 +1,335 @@
+//! Checks out versions of the folder. Afterwards, the files match the *projection* of the
+//! checked-out version, which is its mapping from paths to contents (hub §1.5).
+
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+
+use anyhow::{Context, Result, ensure};
+use hub_core::{BlobId, ConflictKind, Frontier, NodeId, Projection, Tree};
+
+use super::changes::Change;
+use super::disk::DiskSpace;
+use super::exclusions::Exclusions;
+use super::files::list_files;
+use super::labels::add_checkpoint;
+use super::open::Repository;
+use super::set_aside::{keep_displaced_files, keep_omitted_files};
+use super::standing::REMOVED;
+use super::switch::has_unfinished_prune;
+use crate::console::{Progress, short_id};
+use crate::file_time::FileTime;
+use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
+use crate::worktree::{BlobSource, LocalChanges, Omissions, Reason, Target, split};
+
+/// The modification time that a checkout gives to a file at a new path. A file that replaces
+/// another always gets the current time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewFileTime {
+    /// The time that the file had on the device that recorded it.
+    Recorded,
+    /// The current time, so that build tools notice the file.
+    Current,
+}
+
+impl Repository {
+    /// Updates the files on disk to `version`, or to the folder's latest version if `version` is
+    /// `None`. A file whose content is not downloaded is not updated. Returns the number of files
+    /// written, moved or removed.
+    pub(crate) fn checkout(
+        &mut self,
+        version: Option<Frontier>,
+        local_changes: LocalChanges,
+    ) -> Result<usize> {
+        let resumed = self.resume_checkout()?;
+        self.check_base()?;
+        // If the account was removed from the space, the latest version (head) lacks the account's
+        // last changes. A checkout of head would undo those changes on disk.
+        let follows_head = version.is_none() && !self.index.is_pinned();
+        ensure!(!(follows_head && self.is_removed()), REMOVED);
+
+        let history = self.store.history();
+        let head = self.store.head();
+        let base = self.index.base();
+        let version = version.unwrap_or_else(|| head.clone());
+        let pinned = version != *head;
+        let is_shrinking = !pinned && !self.index.is_pinned() && !history.includes(head, base)?;
+        let previous = short_id(base);
+
+        if is_shrinking {
+            // The checkout will remove withdrawn changes from the files. Add a checkpoint of the
+            // current version first, because withdrawn changes survive a rebuild of the caches only
+            // if a checkpoint or ref refers to them.
+            add_checkpoint(self, "before changes were withdrawn")?;
+        }
+
+        let updated = self.apply(&Target { version, pinned }, local_changes)?;
+        if is_shrinking {
+            self.login.console.warn(format!(
+                "some changes were withdrawn (see `hub warnings`), so the files no longer show \
+                 them. Read them with `hub ls {previous}` and `hub cat PATH --at {previous}`. \
+                 `hub reid --rescue` restores those that this device made"
+            ));
+        }
+        Ok(resumed + updated)
+    }
+
+    /// Checks out a version that a command has just written, and returns its changes from `before`.
+    pub(crate) fn show(&mut self, version: Frontier, before: &Projection) -> Result<Vec<Change>> {
+        let after = self.tree(&version)?.projection();
+        let target = Target {
+            version,
+            pinned: false,
+        };
+        self.apply_with_times(&target, LocalChanges::Keep, NewFileTime::Current)
+            .context("the change was recorded, but not applied to the files")?;
+        let describe = |change: hub_core::Change<'_>| {
+            // An untracked node has no path in `after`, so the change is a removal.
+            if after.is_untracked(change.entry.node) {
+                return Change::new("untracked", change.path.to_owned());
+            }
+            Change::from(change)
+        };
+        Ok(before.diff(&after).into_iter().map(describe).collect())
+    }
+
+    /// Completes an interrupted adoption or checkout. Returns the number of files written, moved or
+    /// removed.
+    pub(crate) fn resume_checkout(&mut self) -> Result<usize> {
+        self.finish_adoption()?;
+        let target = self.location().worktree().interrupted_checkout()?;
+        target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
+    }
+
+    /// Updates the files on disk to `target`, and returns the number of files written, moved or
+    /// removed. New files get their recorded times only if the working directory follows head, as
+    /// it does in a sync.
+    pub(crate) fn apply(&mut self, target: &Target, local_changes: LocalChanges) -> Result<usize> {
+        // `hub checkout` never passes `Keep`, but resuming an interrupted checkout does.
+        let follows_head =
+            local_changes == LocalChanges::Keep && !target.pinned && !self.index.is_pinned();
+        let new_file_time = if follows_head {
+            NewFileTime::Recorded
+        } else {
+            NewFileTime::Current
+        };
+        self.apply_with_times(target, local_changes, new_file_time)
+    }
+
+    pub(super) fn apply_with_times(
+        &mut self,
+        target: &Target,
+        local_changes: LocalChanges,
+        new_file_time: NewFileTime,
+    ) -> Result<usize> {
+        let tree = self.tree(&target.version)?;
+        let mut exclusions = Exclusions::load(self.location())?;
+        if exclusions.resolve(&tree) {
+            exclusions.save(self.location())?;
+        }
+
+        let omissions = match local_changes {
+            LocalChanges::Discard => self.excluded(&tree)?,
+            _ => self.omissions(&tree)?,
+        };
+        self.set_old_files_aside(&tree, &omissions)?;
+        self.hold_back_excluded_files(&exclusions, &tree)?;
+        let leaving = self.omitted_files(&tree, &omissions);
+        keep_omitted_files(self, &leaving)?;
+
+        let updated = self.update_files(target, &omissions, local_changes, new_file_time)?;
+
+        let paths = leaving.iter().map(|(path, _)| path);
+        let removed: Vec<&String> = paths
+            .filter(|path| self.index.node_at(path).is_none())
+            .collect();
+        if !removed.is_empty() {
+            self.login.console.notify(&format!(
+                "Removed from this device, because they are now in a directory that it leaves out: {}",
+                list_files(&removed)
+            ));
+        }
+        Ok(updated)
+    }
+
+    /// Returns the paths and contents of the files that `exclusions` would remove from the disk.
+    pub(crate) fn files_leaving(
+        &mut self,
+        exclusions: &Exclusions,
+    ) -> Result<Vec<(String, BlobId)>> {
+        let tree = self.base_tree()?;
+        Ok(self.omitted_files(&tree, &exclusions.locate(&tree)))
+    }
+
+    /// Applies new exclusions. The caller must have found another copy of each
+    /// [leaving file](Self::files_leaving).
+    pub(crate) fn remove_excluded_files(&mut self) -> Result<()> {
+        let tree = self.base_tree()?;
+        let omissions = self.omissions(&tree)?;
+        self.update_files(
+            &self.target(),
+            &omissions,
+            LocalChanges::Keep,
+            NewFileTime::Recorded,
+        )?;
+        Ok(())
+    }
+
+    fn omitted_files(&self, tree: &Tree, omissions: &Omissions) -> Vec<(String, BlobId)> {
+        if omissions.is_empty() {
+            return Vec::new();
+        }
+        let files = self.index.tracked_files();
+        files
+            .filter(|(_, node, _)| {
+                tree.path(*node)
+                    .is_some_and(|path| omissions.contains(&path))
+            })
+            .map(|(path, _, blob)| (path.to_owned(), blob))
+            .collect()
+    }
+
+    fn update_files(
+        &mut self,
+        target: &Target,
+        omissions: &Omissions,
+        local_changes: LocalChanges,
+        new_file_time: NewFileTime,
+    ) -> Result<usize> {
+        let tree = self.tree(&target.version)?;
+        let projection = tree.projection();
+        if has_unfinished_prune(&self.login) {
+            keep_displaced_files(&self.login, &self.index, &projection)?;
+        }
+
+        let follows_head = local_changes == LocalChanges::Keep && !target.pinned;
+        let files = self.index.files();
+        let mut unmerged: HashSet<_> = files
+            .filter(|&(node, blob)| follows_head && tree.awaits_merge(node, blob))
+            .filter_map(|(node, _)| Some(tree.node(node)?.blob))
+            .collect();
+        if !unmerged.is_empty() && check_writable(&mut self.replica).is_err() {
+            unmerged.clear();
+        }
+
+        let mut blobs = Blobs {
+            unmerged,
+            tree: &tree,
+            space: DiskSpace::measure(&self.login.disks(), &self.index),
+            forecast: PackForecast::default(),
+            store: &self.store,
+            new_file_time,
+            reader: self.store.reader(&mut self.replica),
+            progress: Progress::files("Checking out"),
+        };
+        let worktree = self.login.location.worktree();
+        let checkout = worktree.checkout(
+            &self.index,
+            target,
+            &projection,
+            omissions,
+            local_changes,
+            &mut blobs,
+        )?;
+        drop(blobs);
+
+        let console = &self.login.console;
+        for path in &checkout.set_aside {
+            console.warn(format!("kept an unrecorded edit as {path:?}"));
+        }
+        match checkout.relaxations.as_slice() {
+            [] => {}
+            [relaxation] => console.warn(relaxation),
+            _ => console.warn(
+                "this device keeps ignoring some paths that the folder would now sync: see `hub status`",
+            ),
+        }
+
+        let kept = checkout.index.kept_directories();
+        let known = self.index.kept_directories();
+        for path in kept.iter().filter(|path| !known.contains(path)) {
+            if !kept.iter().any(|other| other == split(path).0) {
+                console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
+            }
+        }
+
+        self.index = checkout.index;
+        Ok(checkout.written + checkout.moved + checkout.removed)
+    }
+
+    /// Sets the recorded modification times of the files that were created before those times
+    /// arrived.
+    pub(crate) fn correct_times(&self) {
+        let files = self.index.files_with_estimated_times();
+        let times = self.store.file_times(&self.replica, files);
+        let worktree = self.location().worktree();
+        worktree.correct_times(&self.index, &times);
+    }
+
+    /// Returns whether every file on disk has been updated to the folder's latest version or, if
+    /// the working directory is pinned to another version, to that version.
+    pub(crate) fn is_checked_out(&self) -> bool {
+        (self.index.is_pinned() || self.index.base() == self.store.head())
+            && self.index.unmaterialized().next().is_none()
+    }
+}
+
+struct Blobs<'a> {
+    tree: &'a Tree,
+    /// The contents that are not written, because this device has yet to merge them with the files
+    /// on disk.
+    unmerged: HashSet<BlobId>,
+    space: DiskSpace,
+    forecast: PackForecast,
+    store: &'a Store,
+    new_file_time: NewFileTime,
+    reader: BlobReader<'a>,
+    progress: Progress,
+}
+
+impl Blobs<'_> {
+    /// Returns why `blob` is unavailable. A content that does not fit on the disk is not
+    /// downloaded.
+    fn explain_absence(&mut self, blob: BlobId) -> Reason {
+        let size = self.store.blob_size(&blob).unwrap_or_default();
+        match self.forecast.largest_completed(&mut self.reader, &blob) {
+            Ok(pack_bytes) if self.space.take_in_turn(size, pack_bytes) => Reason::NotDownloaded,
+            Ok(_) => Reason::NoSpace,
+            Err(error) => error.into(),
+        }
+    }
+}
+
+impl BlobSource for Blobs<'_> {
+    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
+        if self.unmerged.contains(&blob) {
+            return Err(self.explain_absence(blob));
+        }
+        match self.reader.read(&blob, file) {
+            Ok(_) => Ok(()),
+            Err(SpaceError::NotDownloaded) => Err(self.explain_absence(blob)),
+            Err(SpaceError::Io(error)) => Err(error.into()),
+            Err(_) => Err(Reason::InvalidContent),
+        }
+    }
+
+    fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
+        match self.new_file_time {
+            NewFileTime::Recorded => self.store.file_times(self.reader.replica(), files),
+            NewFileTime::Current => HashMap::new(),
+        }
+    }
+
+    fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {
+        let mut originals = HashMap::new();
+        for conflict in self.tree.conflicts() {
+            if let ConflictKind::Sibling { sibling, .. } = conflict.kind {
+                originals.insert(sibling, self.tree.merged_nodes(conflict.node)[0]);
+            }
+        }
+        originals
+    }
+
+    fn progress(&mut self, done: usize, total: usize) {
+        self.progress.set(done as u64, total as u64);
+    }
+}

@@ -1,0 +1,119 @@
+//! The result of recording the working directory, and the messages about what it has left out.
+
+use minca_record::version::Version;
+
+use super::changes::Change;
+use super::files::{describe_ignored_deletions, list_files};
+use crate::text::path_word;
+use crate::worktree::{MassDeletion, Relaxation, SkipReason, SkippedPath};
+
+/// The result of recording the working directory.
+#[derive(Default)]
+pub(crate) struct Recording {
+    pub(crate) changes: Vec<Change>,
+    /// The number of files that `changes` delete, including those in deleted directories.
+    pub(crate) deleted_files: usize,
+    pub(crate) skipped: Vec<SkippedPath>,
+    /// A mass deletion that was not recorded, because the user has not confirmed it.
+    pub(crate) unconfirmed_deletion: Option<MassDeletion>,
+    /// The paths that only a former ignore rule holds back.
+    pub(crate) still_ignored: Vec<String>,
+    /// The former rules, if `still_ignored` has any path.
+    pub(super) relaxations: Vec<Relaxation>,
+    /// The tracked paths that are ignored and missing.
+    pub(super) ignored_deletions: Vec<String>,
+    /// Which disk is full, if a file was skipped for that reason.
+    pub(super) disk_advice: Option<String>,
+    /// The signed Minca versions that were written to the space to store `changes`.
+    pub(crate) records: Vec<Version>,
+}
+
+impl Recording {
+    /// Returns whether every change was recorded, apart from the kinds of files that hub never
+    /// tracks.
+    pub(crate) fn is_complete(&self) -> bool {
+        use SkipReason::{NotUtf8, SpecialFile, Symlink};
+        let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
+        self.unconfirmed_deletion.is_none()
+            && self.still_ignored.is_empty()
+            && self.ignored_deletions.is_empty()
+            && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
+    }
+
+    /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failed = self
+            .skipped
+            .iter()
+            .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::HeldBack));
+        let failed = failed.map(|SkippedPath { path, reason }| match reason {
+            SkipReason::HeldBack => format!(
+                "{path:?} is not recorded: this device was ignoring its path when it arrived. In the top \
+                 directory, `hub rm --cached {}` stops syncing it, and `hub unignore {}` syncs your edits",
+                path_word(path),
+                path_word(format!("/{path}"))
+            ),
+            _ => format!("{path:?} is not recorded: {reason}"),
+        });
+
+        self.unconfirmed_deletion
+            .iter()
+            .map(ToString::to_string)
+            .chain(failed)
+            .chain(self.disk_advice.clone())
+            .chain(self.describe_still_ignored())
+            .chain(describe_ignored_deletions(&self.ignored_deletions))
+            .collect()
+    }
+
+    /// Returns a sentence about the paths that are ignored without a rule, and one about those that
+    /// earlier rules match.
+    fn describe_still_ignored(&self) -> Vec<String> {
+        let root_of = |path: &str| self.relaxations.iter().find(|root| root.covers(path));
+        let (by_path, by_rule): (Vec<_>, Vec<_>) =
+            (self.still_ignored.iter()).partition(|path| root_of(path).is_some());
+
+        let mut sentences = Vec::new();
+        if let Some(root) = by_path.first().and_then(|path| root_of(path)) {
+            sentences.push(format!(
+                "not synced, because this device keeps ignoring these paths (see `hub status`): {}. \
+                 To keep a path private, add it to .hubignore or move it out of the folder. To sync \
+                 it, run a command such as `hub unignore {}`",
+                list_files(&by_path),
+                path_word(root.name())
+            ));
+        }
+        if !by_rule.is_empty() {
+            let has = |kind: fn(&Relaxation) -> bool| self.relaxations.iter().any(kind);
+            let has_rule = has(|relaxation| matches!(relaxation, Relaxation::Rule(_)));
+            let has_negation = has(|relaxation| matches!(relaxation, Relaxation::Negation(_)));
+            let remedy = match (has_rule, has_negation) {
+                (_, false) => "Put the rules back in .hubignore",
+                (false, true) => "Remove the new `!` lines from .hubignore to keep the rules",
+                (true, true) => "Put the rules back in .hubignore and remove its new `!` lines",
+            };
+            sentences.push(format!(
+                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
+                 {remedy}, or end them with `hub unignore`",
+                list_files(&by_rule)
+            ));
+        }
+        sentences
+    }
+
+    /// Returns a warning if files have appeared in excluded directories.
+    pub(crate) fn describe_excluded_files(&self) -> Option<String> {
+        let excluded = self
+            .skipped
+            .iter()
+            .filter(|skipped| skipped.reason == SkipReason::Excluded);
+        let paths: Vec<&str> = excluded.map(|skipped| skipped.path.as_str()).collect();
+        (!paths.is_empty()).then(|| {
+            format!(
+                "not synced, because their directory is excluded on this device: {}. Move them elsewhere, or \
+                 run `hub include` on that directory",
+                list_files(&paths)
+            )
+        })
+    }
+}
