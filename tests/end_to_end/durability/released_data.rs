@@ -175,6 +175,7 @@ impl Site {
         self.populate_devices();
         self.populate_imported_edit();
         self.populate_hub_state();
+        self.populate_git_rules();
 
         self.run(
             "host",
@@ -396,6 +397,9 @@ impl Site {
         if has_export {
             self.check_imported_edit();
             self.check_hub_state();
+        }
+        if self.root.join("project").exists() {
+            self.check_git_rules();
         }
         if is_after_first_release {
             self.check_accounts();

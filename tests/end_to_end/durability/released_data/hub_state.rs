@@ -33,6 +33,26 @@ impl Site {
         self.interrupt("-C switching prune --yes", "switching/.hub/next-space");
     }
 
+    /// A rule that has left a `.gitignore`, and an included directory.
+    pub(super) fn populate_git_rules(&self) {
+        let nora = |line: &str| self.run("nora", &format!("hub {line}"));
+        nora(&format!("init project --host {}", self.url()));
+        self.write("project/.gitignore", "*.key\ndist/\n");
+        self.write("project/private.key", "private\n");
+        std::fs::create_dir(self.root.join("project/dist")).unwrap();
+        nora("-C project sync");
+        nora("-C project unignore dist");
+        self.write("project/.gitignore", "dist/\n");
+        nora("-C project sync");
+    }
+
+    pub(super) fn check_git_rules(&self) {
+        let nora = |line: &str| self.run("nora", &format!("hub {line}"));
+        self.write("project/dist/site.txt", "site\n");
+        nora("-C project sync");
+        assert_eq!(nora("-C project ls"), ".gitignore\ndist/\ndist/site.txt\n");
+    }
+
     /// Runs hub, and kills it just before it deletes `journal`.
     fn interrupt(&self, line: &str, journal: &str) {
         let journal = self.root.join(journal);

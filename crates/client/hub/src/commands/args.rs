@@ -152,15 +152,18 @@ pub(super) enum Command {
         #[arg(value_name = "DIR", required = true)]
         directories: Vec<PathBuf>,
     },
-    /// Accept changes that make this device sync files that it has ignored so far.
+    /// Sync ignored paths from this device, or end ignore rules that no file has any more.
     ///
-    /// An ignore rule that another device removes or negates stays in force here. `hub status`
-    /// lists such rules.
+    /// A path is included by itself, even below an ignored directory. A rule that has applied on
+    /// this device stays in force until you end it here. `hub status` lists such rules.
     Unignore {
-        /// Rules or paths, as `hub status` prints them.
-        #[arg(value_name = "RULE", required_unless_present = "all")]
+        /// Paths, or rules as `hub status` prints them.
+        #[arg(value_name = "PATH|RULE", required_unless_present = "all")]
         names: Vec<String>,
-        /// Accept all of them.
+        /// Take the arguments for rules, even if files have those names.
+        #[arg(long, conflicts_with = "all")]
+        rule: bool,
+        /// End all rules that no file has any more, and release all held-back paths.
         #[arg(long, conflicts_with = "names")]
         all: bool,
     },
@@ -258,6 +261,10 @@ pub(super) struct CloneArgs {
     pub(super) source: String,
     /// Defaults to the current directory, if that is empty.
     pub(super) dir: Option<PathBuf>,
+    /// Add the files that are already in the directory to the folder, which shares them with all
+    /// its members.
+    #[arg(long)]
+    pub(super) merge: bool,
     /// Get the folder from this directory, for example on a USB drive, and keep syncing through it.
     #[arg(long, value_name = "DIR")]
     pub(super) mirror: Option<PathBuf>,

@@ -238,9 +238,11 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             };
             console.print(&status::status(session, *ignored, detail).await?)
         }
-        Command::Unignore { names, all } => {
+        Command::Unignore { names, rule, all } => {
             let selection = if *all {
                 unignore::Selection::All
+            } else if *rule {
+                unignore::Selection::Rules(names)
             } else {
                 unignore::Selection::Named(names)
             };

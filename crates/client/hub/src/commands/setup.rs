@@ -1,5 +1,6 @@
 //! `init` and `clone`.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
 
@@ -20,8 +21,9 @@ use super::folders::SPACE_NAME;
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{
-    Adoption, ConflictReport, Exclusions, IfNoAccount, Location, Login, MirrorReport,
-    ProblemReport, Repository, describe_unread_rules, list_files, unread_ignore_files,
+    Adoption, ConflictReport, EVERYTHING_IGNORED, Exclusions, IfNoAccount, Location, Login,
+    MirrorReport, ProblemReport, Repository, announce_new_rules, describe_unread_rules, list_files,
+    unread_ignore_files,
 };
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
@@ -93,7 +95,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
     let mirror = args.mirror.as_deref();
     let host = super::sync::fetch_host(args.host.as_deref()).await?;
 
-    let location = Location::open(create_directory(args.dir.as_deref())?)?;
+    let location = Location::open(create_directory(args.dir.as_deref(), 0o777)?)?;
     if location.known_space().is_some() {
         location.config()?;
         let root = location.root();
@@ -126,7 +128,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
     )?;
     repository.save_caches()?;
     // The first recording reports a directory that cannot be scanned.
-    warn_of_existing_files(&repository).ok();
+    warn_of_existing_files(&mut repository).ok();
 
     repository = use_mirror(repository, mirror)
         .await
@@ -204,7 +206,8 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         );
     }
 
-    let location = Location::open(create_directory(directory)?)?;
+    // Files arrive with default permissions, so only the directory can keep them private.
+    let location = Location::open(create_directory(directory, 0o700)?)?;
     if let Some(mirror) = mirror {
         location.check_new_mirror(mirror)?;
     }
@@ -215,11 +218,12 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
             "{root:?} is the working directory of another space"
         ),
         None => ensure!(
-            directory.is_some()
+            args.merge
+                || (directory.is_some() && invite.is_none())
                 || fs::read_dir(root)?
                     .all(|entry| entry.is_ok_and(|entry| entry.file_name() == STATE_DIRECTORY)),
-            "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`, or name `.` to \
-             add this directory's files to the folder"
+            "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`, or add `--merge` \
+             to share this directory's files with every member of the folder"
         ),
     }
     warn_if_nested(&location, &session.console);
@@ -313,26 +317,26 @@ async fn folder_named(session: &Session<'_>, name: &str) -> Result<Option<Conten
         .transpose()?)
 }
 
-/// Names the ignore rules that the first recording will not obey, and the paths that it will skip.
-fn warn_of_existing_files(repository: &Repository) -> Result<()> {
-    let scan = repository.worktree().scan(repository.index())?;
-    let changes = scan.changes();
-    let mut unread = unread_ignore_files(&changes);
+/// Names the rules that leave files out, and the other paths that the first recording will skip.
+fn warn_of_existing_files(repository: &mut Repository) -> Result<()> {
+    let base = repository.base_tree()?;
+    let worktree = repository.worktree().clone();
+    let index = repository.index().clone();
+    let console = repository.console().clone();
+    let scan = worktree.scan(&index)?;
+    scan.start_following()?;
 
-    // git also applies the rules above this directory, up to the top of its repository.
-    let root = repository.location().root();
-    if let Some(top) = root.ancestors().position(|at| at.join(".git").exists()) {
-        let above = root.ancestors().take(top + 1).skip(1);
-        let files = above.map(|at| at.join(".gitignore"));
-        unread.extend(
-            files
-                .filter(|file| file.is_file())
-                .map(|file| file.display().to_string()),
-        );
+    announce_new_rules(
+        &scan,
+        &base,
+        &repository.store,
+        &mut repository.replica,
+        &console,
+    );
+    if scan.ignores_everything() {
+        console.warn(EVERYTHING_IGNORED);
     }
-
-    let console = repository.console();
-    if let Some(warning) = describe_unread_rules(&unread) {
+    if let Some(warning) = describe_unread_rules(&unread_ignore_files(&scan.changes())) {
         console.warn(format!("{warning}. Do that before the first `hub sync`"));
     }
     let skipped = scan.skipped().iter();
@@ -354,10 +358,14 @@ fn warn_if_nested(location: &Location, console: &Console) {
     }
 }
 
-/// Creates `directory` if it is missing, and returns its canonical path. `None` means the current
-/// directory.
-fn create_directory(directory: Option<&Path>) -> Result<PathBuf> {
+/// Creates `directory` with `mode` if it is missing, and returns its canonical path. `None` means
+/// the current directory.
+fn create_directory(directory: Option<&Path>, mode: u32) -> Result<PathBuf> {
     let directory = directory.unwrap_or(Path::new("."));
-    let created = fs::create_dir_all(directory).and_then(|()| directory.canonicalize());
+    let created = fs::DirBuilder::new()
+        .recursive(true)
+        .mode(mode)
+        .create(directory);
+    let created = created.and_then(|()| directory.canonicalize());
     created.with_context(|| format!("cannot create {directory:?}"))
 }

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use anyhow::Result;
 use serde::{Serialize, Serializer};
 use terminal::escape_control;
-use units::plural;
+use units::{describe_size, plural};
 
 use super::Session;
 use super::listing::{Detail, Row, Sections};
@@ -13,16 +13,17 @@ use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
 use crate::console::{short, short_id};
 use crate::repository::{
-    Adoption, Change, ConflictReport, DiskSpace, Location, Lock, MirrorReport, Repository, Summary,
-    UnsentFile, describe_ignored_deletions, describe_set_aside,
+    Adoption, Change, ConflictReport, DiskSpace, EVERYTHING_IGNORED, Location, Lock, MirrorReport,
+    Repository, Summary, UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::sync::describe_withdrawn;
 use crate::text::list_some;
 use crate::watch::watch_problems;
-use crate::worktree::{Reason, SkipReason, split};
+use crate::worktree::{IgnoredPath, Reason, Rule, SkipReason, split};
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
+const MAX_LEFT_OUT_LISTED: usize = 3;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -52,6 +53,11 @@ pub(super) struct Status {
     ignored: Vec<String>,
     /// The paths that are ignored only until the user accepts a change of the rules.
     still_ignored: Vec<String>,
+    left_out: LeftOut,
+    /// The paths that `hub unignore` has included on this device.
+    included: Vec<String>,
+    /// The tracked files whose edits stay on this device.
+    held_files: Vec<String>,
     /// The number of editor and system files that the default rules match.
     hidden_by_defaults: usize,
     /// The paths named `.git`, unless a rule in `.hubignore` matches them.
@@ -71,6 +77,58 @@ pub(super) struct Status {
 
 fn flatten<S: Serializer>(groups: &[Vec<String>], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(groups.iter().flatten())
+}
+
+/// What the rules leave out, apart from the default rules. A directory's contents are not counted,
+/// because listing them could take longer than the rest of the command.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct LeftOut {
+    files: usize,
+    file_bytes: u64,
+    directories: usize,
+    #[serde(skip)]
+    paths: Vec<String>,
+}
+
+impl LeftOut {
+    fn new(ignored: &[IgnoredPath]) -> LeftOut {
+        let mut left_out = LeftOut::default();
+        for ignored in ignored.iter().filter(|path| path.rule != Rule::Default) {
+            if ignored.is_directory {
+                left_out.directories += 1;
+            } else {
+                left_out.files += 1;
+                left_out.file_bytes = left_out.file_bytes.saturating_add(ignored.size);
+            }
+            left_out
+                .paths
+                .push(escape_control(&ignored.path).to_string());
+        }
+        left_out
+    }
+}
+
+impl Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::new();
+        if self.files > 0 {
+            let size = describe_size(self.file_bytes);
+            parts.push(format!("{} ({size})", plural(self.files, "file")));
+        }
+        match self.directories {
+            0 => {}
+            1 => parts.push("1 whole directory".to_owned()),
+            count => parts.push(format!("{count} whole directories")),
+        }
+        write!(
+            f,
+            "Ignore rules leave out {}: {}. `hub status --ignored` lists them, and `hub unignore PATH` \
+             includes one.",
+            parts.join(" and "),
+            list_some(&self.paths, MAX_LEFT_OUT_LISTED)
+        )
+    }
 }
 
 #[derive(Serialize)]
@@ -179,6 +237,11 @@ impl Display for Status {
             &self.tracked_but_ignored,
         )?;
         sections.paths(
+            "Held, so edits stay on this device (`hub unignore PATH` syncs them)",
+            &self.held_files,
+        )?;
+        sections.paths("Included on this device by `hub unignore`", &self.included)?;
+        sections.paths(
             "Still ignored on this device (see the warnings)",
             &self.still_ignored,
         )?;
@@ -189,6 +252,9 @@ impl Display for Status {
             .filter(|path| !self.git_repositories.contains(path))
             .collect();
         sections.lines("Ignored", &ignored)?;
+        if !self.left_out.paths.is_empty() {
+            sections.sentence(&self.left_out.to_string())?;
+        }
         if self.hidden_by_defaults > 0 && self.ignored.is_empty() {
             let files = plural(self.hidden_by_defaults, "editor or system file");
             sections.sentence(&format!(
@@ -216,7 +282,8 @@ pub(super) async fn status(
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;
     let cached = Summary::load(&location.state_directory());
-    let summary = match cached.filter(|summary| !summary.is_outdated()) {
+    let is_upgraded = worktree.held_before_upgrade().is_none() || Lock::is_held(&location);
+    let summary = match cached.filter(|summary| !summary.is_outdated() && is_upgraded) {
         Some(summary) if summary.target.version == *index.base() => summary,
         // The cached summary is behind, but another command holds the lock and will update it.
         // Use the summary instead of waiting for that command.
@@ -228,6 +295,7 @@ pub(super) async fn status(
         }
         _ => {
             let rebuild = |repository: &mut Repository| {
+                repository.upgrade_held_files()?;
                 Ok((repository.save_caches()?, repository.index().clone()))
             };
             let summary;
@@ -248,6 +316,8 @@ pub(super) async fn status(
         ));
     }
     warnings.extend(describe_set_aside(&location));
+    let ignores_everything = scan.ignores_everything();
+    warnings.extend(ignores_everything.then(|| EVERYTHING_IGNORED.to_owned()));
 
     let mut ignored_deletions = worktree.ignored_deletions(&index)?;
     ignored_deletions.extend(scan.spared(Reason::IgnoredAndDeleted));
@@ -285,15 +355,19 @@ pub(super) async fn status(
     let ignored = scan.ignored().iter();
     let (git_repositories, hidden_by_defaults): (Vec<_>, Vec<_>) = ignored
         .clone()
-        .filter(|ignored| ignored.by_default)
+        .filter(|ignored| ignored.rule == Rule::Default)
         .map(|ignored| ignored.path.clone())
         .partition(|path| split(path).1 == ".git");
-    let has_held_back_edit = skipped
-        .clone()
-        .any(|skipped| matches!(skipped.reason, SkipReason::HeldBack | SkipReason::Excluded));
+    let has_held_back_edit = skipped.clone().any(|skipped| {
+        matches!(
+            skipped.reason,
+            SkipReason::HeldBack | SkipReason::Excluded | SkipReason::UnusableRules(_)
+        )
+    });
 
     Ok(Status {
         is_held_back: has_held_back_edit
+            || ignores_everything
             || !ignored_deletions.is_empty()
             || scan.formerly_ignored().next().is_some(),
         version: index.base().id().to_string(),
@@ -314,6 +388,12 @@ pub(super) async fn status(
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
         still_ignored: scan.formerly_ignored().map(str::to_owned).collect(),
+        left_out: LeftOut::new(scan.ignored()),
+        included: scan
+            .included()
+            .map(|path| if path.is_empty() { "." } else { path }.to_owned())
+            .collect(),
+        held_files: scan.held_files(),
         hidden_by_defaults: hidden_by_defaults.len(),
         git_repositories,
         ignored: ignored

@@ -1,19 +1,22 @@
 //! `unignore`.
 
 use std::fmt;
+use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 use serde::Serialize;
 use terminal::escape_control;
 
 use crate::repository::Repository;
-use crate::worktree::{Error, Relaxation};
+use crate::worktree::{Error, Relaxation, Scan, ancestors};
 
 /// The changes of the ignore rules that the user accepts.
 #[derive(Clone, Copy)]
 pub(super) enum Selection<'a> {
     All,
+    /// Paths, and the rules whose names no file has.
     Named(&'a [String]),
+    Rules(&'a [String]),
 }
 
 #[derive(Serialize)]
@@ -36,32 +39,51 @@ impl fmt::Display for UnignoreReport {
 }
 
 pub(super) fn unignore(
-    repository: &Repository,
+    repository: &mut Repository,
     selection: Selection<'_>,
 ) -> Result<UnignoreReport> {
+    repository.upgrade_held_files()?;
     let worktree = repository.worktree();
     let index = repository.index();
-    let before = match (worktree.scan(index), selection) {
+    let (scan, before) = match (worktree.scan(index), selection) {
         (Err(Error::DamagedIgnoreRules), Selection::All) => {
             worktree.discard_former_rules()?;
-            Vec::new()
+            (worktree.scan(index)?, Vec::new())
         }
-        (scan, _) => scan?.changes(),
+        (scan, _) => {
+            let scan = scan?;
+            let changes = scan.changes();
+            (scan, changes)
+        }
     };
-    let mut relaxations = worktree.relaxations(index)?;
-    if let Selection::Named(names) = selection {
-        for name in names {
-            ensure!(
-                relaxations
-                    .iter()
-                    .any(|relaxation| is_named(relaxation, name)),
-                "{name:?} is not a rule or path that `hub status` lists. To end a rule that is in .hubignore, \
-                 edit that file"
-            );
+
+    let known = scan.all_relaxations();
+    let mut relaxations = Vec::new();
+    let mut paths = Vec::new();
+    match selection {
+        Selection::All => relaxations = known,
+        Selection::Named(names) | Selection::Rules(names) => {
+            for name in names {
+                let path = match selection {
+                    Selection::Rules(_) => None,
+                    _ => ignored_path(repository, &scan, name),
+                };
+                let exists = |path: &str| worktree.root().join(path).symlink_metadata().is_ok();
+                let named = known.iter().find(|relaxation| is_named(relaxation, name));
+                match (path, named) {
+                    (Some(path), _) if exists(&path) => paths.push(path),
+                    (_, Some(relaxation)) => relaxations.push(relaxation.clone()),
+                    (Some(path), None) if !name.contains(['*', '?', '[', '!']) => paths.push(path),
+                    _ => bail!(
+                        "{name:?} is not an ignored path, and not a rule that `hub status` lists. To end a \
+                         rule, first remove it from its file, or negate it in .hubignore"
+                    ),
+                }
+            }
         }
-        relaxations.retain(|relaxation| names.iter().any(|name| is_named(relaxation, name)));
     }
-    worktree.accept(index, &relaxations)?;
+
+    scan.unignore(&relaxations, &paths)?;
     let after = worktree.scan(index)?.changes();
     let released = after
         .into_iter()
@@ -69,6 +91,18 @@ pub(super) fn unignore(
     Ok(UnignoreReport {
         released: released.map(|change| change.path).collect(),
     })
+}
+
+/// Returns the path that `name` means, if that path is ignored. `hub status` prints paths with a
+/// slash for the root.
+fn ignored_path(repository: &Repository, scan: &Scan<'_>, name: &str) -> Option<String> {
+    let location = repository.location();
+    let path = location.relative(Path::new(name)).ok().or_else(|| {
+        let from_root = location.root().join(name.strip_prefix('/')?);
+        location.relative(&from_root).ok()
+    })?;
+    let is_usable = ancestors(&path).all(|at| repository.worktree().unusable(at).is_none());
+    (is_usable && scan.can_unignore(&path)).then_some(path)
 }
 
 /// A path may be given without its leading slash.

@@ -3,7 +3,7 @@
 use hub_core::{BlobId, ConflictKind, NodeId, OpId, Tree};
 
 use super::text::{self, Merged};
-use crate::worktree::IGNORE_FILE;
+use crate::worktree::is_ignore_file;
 
 /// The file contents that this device has.
 pub(super) trait ContentStore {
@@ -134,7 +134,7 @@ fn merge_conflict(
     }
 
     if result.has_overlap
-        && path == IGNORE_FILE
+        && is_ignore_file(path)
         && let Some(our_rules) = ours.read(store)
         && let Some(their_rules) = store.read_content(&theirs)
     {

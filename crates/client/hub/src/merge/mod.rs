@@ -11,7 +11,7 @@ mod file;
 mod tests;
 pub(crate) mod text;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 
 use anyhow::Result;
@@ -46,7 +46,40 @@ fn overridden_untracks(tree: &Tree, history: &History) -> BTreeSet<NodeId> {
             ConflictKind::SameNodeMove { winner, loser } if is_untrack(loser) && !is_untrack(winner)
         ) && (!conflict.settled || is_deleted())
     });
-    overridden.map(|conflict| conflict.node).collect()
+    let overridden = overridden.map(|conflict| conflict.node);
+    overridden.chain(missed_siblings(tree, history)).collect()
+}
+
+/// Returns the siblings that were created while another device untracked their file.
+fn missed_siblings(tree: &Tree, history: &History) -> Vec<NodeId> {
+    let mut orphans: HashMap<NodeId, Vec<NodeId>> = HashMap::new();
+    for conflict in tree.conflicts() {
+        if let ConflictKind::Sibling { sibling, .. } = conflict.kind
+            && tree.node(conflict.node).is_some_and(|file| !file.live)
+            && tree
+                .node(sibling)
+                .is_some_and(|file| file.name.contains('~'))
+        {
+            orphans.entry(conflict.node).or_default().push(sibling);
+        }
+    }
+
+    let mut missed = Vec::new();
+    for op in history.ops().iter().take_while(|_| !orphans.is_empty()) {
+        if let Payload::Untrack { node } = op.payload
+            && let Some(siblings) = orphans.get(&node)
+            && tree
+                .version()
+                .iter()
+                .any(|&tip| tip == op.id || history.precedes(op.id, tip))
+        {
+            let unseen = siblings
+                .iter()
+                .filter(|&&sibling| !history.precedes(sibling, op.id));
+            missed.extend(unseen);
+        }
+    }
+    missed
 }
 
 /// Merges the concurrent edits in the folder's latest version.

@@ -141,6 +141,7 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
         let mut recording = repository.record(RecordOptions::default())?;
         // A move leaves ignored files alone, and keeps the former rules.
         recording.still_ignored.clear();
+        recording.ignores_everything = false;
         let problems = recording.problems();
         ensure!(problems.is_empty(), problems.join(". "));
     }

@@ -166,7 +166,7 @@ impl Repository {
             // Without those rules, the next recording would upload the files that they ignore.
             ensure!(
                 self.missing_rules()?.is_empty(),
-                "the folder's {IGNORE_FILE} is not downloaded, and the device that changed it may have yet to upload it"
+                "one of the folder's ignore files is not downloaded, and the device that changed it may have yet to upload it"
             );
             adoption.version = self.store.head().clone();
             adoption.label = label("clone");
@@ -178,7 +178,7 @@ impl Repository {
         };
         // Resuming a checkout would rename every file that differs from the folder's. The checkouts
         // of an adoption only create files, so they can start again instead.
-        self.worktree().abandon_checkout(&self.index)?;
+        self.worktree().abandon_checkout()?;
         self.apply(&target, LocalChanges::Keep)?;
 
         let has_own_rules = self

@@ -95,6 +95,7 @@ impl Repository {
     /// Completes an interrupted adoption or checkout. Returns the number of files written, moved or
     /// removed.
     pub(crate) fn resume_checkout(&mut self) -> Result<usize> {
+        self.upgrade_held_files()?;
         self.finish_adoption()?;
         let target = self.location().worktree().interrupted_checkout()?;
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))
@@ -200,6 +201,8 @@ impl Repository {
         if has_unfinished_prune(&self.login) {
             keep_displaced_files(&self.login, &self.index, &projection)?;
         }
+
+        self.hold_back_missed_files(&tree, &projection)?;
 
         let follows_head = local_changes == LocalChanges::Keep && !target.pinned;
         let files = self.index.files();

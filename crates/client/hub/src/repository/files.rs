@@ -100,7 +100,8 @@ pub(crate) fn unread_ignore_files(changes: &[Change]) -> Vec<String> {
         let (directory, name) = split(&change.path);
         change.kind == ChangeKind::Added
             && !change.is_directory
-            && (name == ".gitignore" || (name == IGNORE_FILE && !directory.is_empty()))
+            && name == IGNORE_FILE
+            && !directory.is_empty()
     });
     unread.map(|change| change.path.clone()).collect()
 }
@@ -111,7 +112,7 @@ pub(crate) fn describe_unread_rules(files: &[String]) -> Option<String> {
         format!(
             "hub does not read the ignore rules in {}, so every member gets the files that they match. \
              To keep files on this device and without a backup, list them in {IGNORE_FILE} in the top \
-             directory. `cat .gitignore >> {IGNORE_FILE}` copies git's rules",
+             directory, or in a .gitignore",
             list_files(files)
         )
     })

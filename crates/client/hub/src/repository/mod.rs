@@ -3,7 +3,7 @@
 //! ```text
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
-//! ignore-rules        the ignore rules that stay in force until the user accepts their end
+//! ignore-rules        the ignore rules that have applied, and the paths that `unignore` has included
 //! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
@@ -33,11 +33,13 @@ mod disk;
 mod edits;
 mod exclusions;
 mod files;
+mod held_files;
 mod labels;
 mod location;
 mod lock;
 mod members;
 mod mirrors;
+mod new_rules;
 mod open;
 mod packs;
 mod private_labels;
@@ -71,10 +73,11 @@ pub(crate) use labels::{
 pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_environment};
 pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
+pub(crate) use new_rules::announce_new_rules;
 pub(crate) use open::Repository;
 pub(crate) use problems::{ProblemReport, describe_outdated, suggest_removal};
 pub(crate) use record::{RecordOptions, UnstablePathError};
-pub(crate) use recording::Recording;
+pub(crate) use recording::{EVERYTHING_IGNORED, Recording};
 pub(crate) use set_aside::{contents_by_node, describe_set_aside, keep_contents};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;

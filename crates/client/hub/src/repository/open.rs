@@ -27,7 +27,7 @@ use super::summary::Summary;
 use super::switch::complete_switch;
 use crate::console::Console;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
-use crate::worktree::{self, Index, Omissions, Target, Worktree, has_rules, open_if_equal};
+use crate::worktree::{self, Index, Omissions, Target, Worktree, is_ignore_file, open_if_equal};
 
 /// An open, locked working directory.
 ///
@@ -231,7 +231,7 @@ impl Repository {
         let root = self.location().root();
         let blobs: Vec<BlobId> = projection
             .iter()
-            .filter(|(path, entry)| entry.kind == Kind::File && has_rules(path))
+            .filter(|(path, entry)| entry.kind == Kind::File && is_ignore_file(path))
             .filter(|(path, entry)| open_if_equal(&root.join(path), &entry.blob).is_none())
             .map(|(_, entry)| entry.blob)
             .collect();

@@ -13,6 +13,7 @@ use super::arguments::{ArgumentError, is_within};
 use super::changes::Change;
 use super::disk::DiskSpace;
 use super::files::{describe_unread_rules, list_files, outermost, unread_ignore_files};
+use super::new_rules::announce_new_rules;
 use super::open::Repository;
 use super::recording::Recording;
 use super::standing::REMOVED;
@@ -126,6 +127,7 @@ impl Repository {
         }
 
         let still_ignored: Vec<_> = scan.formerly_ignored().map(str::to_owned).collect();
+        let ignores_everything = scan.ignores_everything();
         let unconfirmed_deletion = scan.mass_deletion(options.recent_deletions);
         let unconfirmed_deletion = unconfirmed_deletion.filter(|_| !options.confirm_deletions);
         if unconfirmed_deletion.is_some() {
@@ -155,6 +157,13 @@ impl Repository {
         }
 
         self.warn_of_rules(&scan, &changes, is_untracked);
+        announce_new_rules(
+            &scan,
+            &tree,
+            &self.store,
+            &mut self.replica,
+            &self.login.console,
+        );
 
         let mut batch = self.store.begin(&mut self.replica, tree.version())?;
         batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
@@ -209,6 +218,7 @@ impl Repository {
             skipped: recorded.skipped,
             unconfirmed_deletion,
             still_ignored,
+            ignores_everything,
             relaxations,
             ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
             ..Recording::default()

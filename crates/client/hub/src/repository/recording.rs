@@ -7,6 +7,11 @@ use super::files::{describe_ignored_deletions, list_files};
 use crate::text::path_word;
 use crate::worktree::{MassDeletion, Relaxation, SkipReason, SkippedPath};
 
+/// The problem of a folder whose rules leave out everything.
+pub(crate) const EVERYTHING_IGNORED: &str = "the ignore rules match everything in the top directory, so no \
+    new file is synced. In that directory, `hub unignore .` overrides the rules that match every name, and \
+    `hub unignore PATH` includes one path";
+
 /// The result of recording the working directory.
 #[derive(Default)]
 pub(crate) struct Recording {
@@ -18,6 +23,8 @@ pub(crate) struct Recording {
     pub(crate) unconfirmed_deletion: Option<MassDeletion>,
     /// The paths that only a former ignore rule holds back.
     pub(crate) still_ignored: Vec<String>,
+    /// See [`Scan::ignores_everything`](crate::worktree::Scan::ignores_everything).
+    pub(crate) ignores_everything: bool,
     /// The former rules, if `still_ignored` has any path.
     pub(super) relaxations: Vec<Relaxation>,
     /// The tracked paths that are ignored and missing.
@@ -36,16 +43,19 @@ impl Recording {
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
         self.unconfirmed_deletion.is_none()
             && self.still_ignored.is_empty()
+            && !self.ignores_everything
             && self.ignored_deletions.is_empty()
             && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
     }
 
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let failed = self
-            .skipped
-            .iter()
-            .filter(|skipped| matches!(skipped.reason, SkipReason::NoSpace | SkipReason::HeldBack));
+        let failed = self.skipped.iter().filter(|skipped| {
+            matches!(
+                skipped.reason,
+                SkipReason::NoSpace | SkipReason::HeldBack | SkipReason::UnusableRules(_)
+            )
+        });
         let failed = failed.map(|SkippedPath { path, reason }| match reason {
             SkipReason::HeldBack => format!(
                 "{path:?} is not recorded: this device was ignoring its path when it arrived. In the top \
@@ -53,6 +63,7 @@ impl Recording {
                 path_word(path),
                 path_word(format!("/{path}"))
             ),
+            SkipReason::UnusableRules(_) => format!("{path:?}: {reason}"),
             _ => format!("{path:?} is not recorded: {reason}"),
         });
 
@@ -61,6 +72,10 @@ impl Recording {
             .map(ToString::to_string)
             .chain(failed)
             .chain(self.disk_advice.clone())
+            .chain(
+                self.ignores_everything
+                    .then(|| EVERYTHING_IGNORED.to_owned()),
+            )
             .chain(self.describe_still_ignored())
             .chain(describe_ignored_deletions(&self.ignored_deletions))
             .collect()
@@ -92,9 +107,13 @@ impl Recording {
                 (false, true) => "Remove the new `!` lines from .hubignore to keep the rules",
                 (true, true) => "Put the rules back in .hubignore and remove its new `!` lines",
             };
+            let mut lines = self.relaxations.iter();
+            let line =
+                lines.find(|line| matches!(line, Relaxation::Rule(_) | Relaxation::Negation(_)));
+            let command = line.map_or_else(|| "hub unignore PATH".to_owned(), Relaxation::command);
             sentences.push(format!(
                 "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
-                 {remedy}, or end them with `hub unignore`",
+                 {remedy}, or end them with a command such as `{command}`",
                 list_files(&by_rule)
             ));
         }

@@ -1,12 +1,12 @@
 //! `rm` and `rm --cached`. Both record other changes first, but never a new path at or below an
 //! argument, because every member could then restore it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs;
 use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::{Draft, DraftError, Kind, NodeId, Tree, sibling_original};
+use hub_core::{ConflictKind, Draft, DraftError, Kind, NodeId, Tree, sibling_original};
 use units::{describe_size, plural};
 
 use super::arguments::{added_paths, is_within, refuse_new, select};
@@ -15,9 +15,9 @@ use super::exclusions::Exclusions;
 use super::files::list_files;
 use super::open::Repository;
 use super::record::RecordOptions;
-use crate::text::path_word;
 use crate::worktree::{
-    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, has_rules, join, rule_for, split,
+    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, SkipReason, SkippedPath, has_rules,
+    join, rule_for, split,
 };
 
 /// The paths that a command's arguments select.
@@ -64,6 +64,14 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
         if let Some(path) = selection.keys().find(|path| has_rules(path)) {
             bail!("{path} cannot be untracked");
         }
+        let mut skipped = scan.skipped().iter();
+        let is_unusable = |skipped: &&SkippedPath| {
+            has_rules(&skipped.path) && matches!(skipped.reason, SkipReason::UnusableRules(_))
+        };
+        if let Some(SkippedPath { path, reason }) = skipped.find(is_unusable) {
+            bail!("nothing was untracked, because of {path}: {reason}");
+        }
+        add_siblings(&mut selection, scan, base);
         let roots: BTreeSet<String> = selection.keys().cloned().collect();
         old_paths = renamed_from(scan, &roots);
         scan.postpone_deletions();
@@ -96,30 +104,36 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
     changes.extend(commit(repository, &selection, |draft, node| {
         draft.untrack(node)
     })?);
-    warn_of_siblings(repository, &roots)?;
     Ok(changes)
 }
 
-/// Names the tracked siblings of the untracked `roots`. A sibling has a whole earlier content of
-/// its file, and a prune keeps it.
-fn warn_of_siblings(repository: &mut Repository, roots: &BTreeSet<String>) -> Result<()> {
-    let projection = repository.base_tree()?.projection();
-    let paths = projection.iter().map(|(path, _)| path);
-    let siblings = paths.filter(|path| {
-        let (parent, name) = split(path);
-        sibling_original(name).is_some_and(|original| roots.contains(&join(parent, &original)))
-    });
-    let siblings: Vec<String> = siblings.map(str::to_owned).collect();
+/// Adds the conflict siblings of the selected files. A sibling has a whole earlier content of its
+/// file, and a prune keeps it.
+fn add_siblings(selection: &mut Selection, scan: &Scan<'_>, base: &Tree) {
+    let selected = selection.values().filter_map(|found| found.node);
+    let nodes: HashSet<NodeId> = selected.flat_map(|node| base.merged_nodes(node)).collect();
+    let conflicts = base.conflicts().iter();
+    let siblings: HashSet<NodeId> = conflicts
+        .filter(|conflict| nodes.contains(&conflict.node))
+        .filter_map(|conflict| match conflict.kind {
+            ConflictKind::Sibling { sibling, .. } => Some(sibling),
+            _ => None,
+        })
+        .collect();
 
-    if let Some(first) = siblings.first() {
-        repository.console().warn(format!(
-            "these siblings have contents of the untracked files, and are still synced: {}. To stop \
-             that, run a command such as `hub rm --cached {}` in the top directory",
-            list_files(&siblings),
-            path_word(first)
-        ));
+    // A sibling that the user has given another name is a file of its own. After a prune, only the
+    // name tells a sibling.
+    for (path, found) in scan.paths(base) {
+        let (parent, name) = split(&path);
+        if let Some(node) = found.node
+            && name.contains('~')
+            && (siblings.contains(&node)
+                || sibling_original(name)
+                    .is_some_and(|original| selection.contains_key(&join(parent, &original))))
+        {
+            selection.insert(path, found);
+        }
     }
-    Ok(())
 }
 
 /// Returns the old paths of the unrecorded renames that end at or below `roots`.

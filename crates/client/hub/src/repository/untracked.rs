@@ -1,6 +1,6 @@
 //! Decides whether a path that `hub rm --cached` has untracked may be tracked again (hub §1.6).
 //!
-//! Only this device's user ends that state, by removing the path's rule or with `hub unignore`. A
+//! Only this device's user ends that state, with `hub unignore`. A
 //! recording, a restore and a prune's transfer each work from a version that may still have the
 //! path. They all ask [`Untracked::stays_untracked`] before they write an op for it.
 

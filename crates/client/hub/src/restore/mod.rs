@@ -46,8 +46,8 @@ pub(crate) struct Restoration {
 impl Restoration {
     /// Reports the untracked `paths` that were left out. That is an error if `scope` names one.
     fn add_untracked(&mut self, paths: &[&str], scope: &Scope) {
-        const REMEDY: &str = "To sync a path again, remove its rule from .hubignore, or run `hub \
-            unignore` if `hub status` lists it. `hub cat PATH --at VERSION` prints an earlier content";
+        const REMEDY: &str = "To sync a path again, run `hub unignore PATH`. \
+            `hub cat PATH --at VERSION` prints an earlier content";
 
         let named: Vec<&str> = scope.named().filter(|path| paths.contains(path)).collect();
         if let Some(named) = describe_paths(&named) {

@@ -169,3 +169,14 @@ impl Store {
         Ok(())
     }
 }
+
+/// Returns the replica ids of the batches that carry changes from an earlier space.
+pub(super) fn transfer_batches(replica: &Replica) -> HashSet<ReplicaId> {
+    let mut batches = HashSet::new();
+    for version in replica.store().versions_in(COLLECTION) {
+        if let Ok(Some(record)) = open_body::<LedgerRecord>(replica, &version) {
+            batches.extend(record.batch);
+        }
+    }
+    batches
+}

@@ -206,10 +206,7 @@ impl Recorder {
         let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
-                SkipReason::Unreadable(_)
-                    | SkipReason::MountChanged
-                    | SkipReason::UnusableRules
-                    | SkipReason::Mirror
+                SkipReason::Unreadable(_) | SkipReason::MountChanged | SkipReason::Mirror
             )
         });
         let lasting = lasting

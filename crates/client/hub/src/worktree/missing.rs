@@ -111,7 +111,7 @@ impl<'a> Findings<'a, '_> {
     }
 
     fn is_ignored(&self, entry: &Entry) -> bool {
-        let matches = |path: &str| self.rules.matches_at_or_above(path, entry.is_directory());
+        let matches = |path: &str| self.rules.spares_deletion(path, entry.is_directory());
         let current = self.current_path(&entry.path);
         matches(&entry.path) || (current != entry.path && matches(&current))
     }

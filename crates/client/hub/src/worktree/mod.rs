@@ -19,6 +19,7 @@ mod directory;
 mod error;
 mod files;
 mod ignore_rules;
+mod ignored;
 mod index;
 mod matching;
 mod missing;
@@ -38,7 +39,7 @@ mod tests;
 mod times;
 mod walk;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -52,7 +53,8 @@ pub use self::error::{BoxError, Error};
 pub(crate) use self::files::{open_if_equal, read_regular};
 use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{
-    FILE_NAME as IGNORE_FILE, MAX_RULES, Relaxation, has_rules, rule_for,
+    FILE_NAME as IGNORE_FILE, Flaw, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName,
+    has_rules, is_ignore_file, rule_for,
 };
 pub use self::index::{Index, Reason};
 use self::matching::ProvenMoves;
@@ -266,17 +268,31 @@ impl Worktree {
         };
 
         let mut relaxations = rules.relaxations().into_iter();
-        let has_former_rule = relaxations.any(|relaxation| !relaxation.is_tracked_file(index));
+        let has_former_rule = relaxations.any(|relaxation| relaxation.is_notable(index));
+
+        // A scan must name a new rule, and note a new inode, before the path can be renamed.
+        let is_known_ignored = |path: &str, is_directory: bool| {
+            let untracked = ancestors(path).take_while(|at| index.entry_at(at).is_none());
+            let outermost = untracked.last().unwrap_or(path);
+            let is_directory = is_directory || outermost != path;
+            let is_noted = |identity| rules.origin(identity).is_some();
+            rules.ignores_currently(outermost, is_directory)
+                && !rules.leads_to_inclusion(outermost)
+                && rules.unannounced(outermost, is_directory).is_none()
+                && (!rules.follows(outermost, is_directory)
+                    || rules.identity(outermost).is_none_or(is_noted))
+        };
 
         paths.iter().all(|&path| {
+            let has_new_rules = is_ignore_file(path) && !rules.ignores(split(path).0, true);
             // Only a scan finds out which files a former rule holds back after a change.
-            if has_rules(path) || (has_former_rule && !rules.ignores_currently(path, true)) {
+            if has_new_rules || (has_former_rule && !rules.ignores_currently(path, true)) {
                 return false;
             }
             let Some(entry) = index.entry_at(path) else {
                 return match std::fs::symlink_metadata(self.root.join(path)) {
                     Ok(metadata) => {
-                        rules.ignores_currently(path, metadata.is_dir())
+                        is_known_ignored(path, metadata.is_dir())
                             || ancestors(path).any(|at| self.unusable(at).is_some())
                     }
                     Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -297,11 +313,10 @@ impl Worktree {
     /// of its directories. Its second argument says whether the path is a directory.
     pub fn ignore_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
         let rules = IgnoreRules::load(self, index)?;
-        Ok(move |path: &str, is_directory| rules.ignores_currently(path, is_directory))
+        Ok(move |path: &str, is_directory| rules.matches_own_rules(path, is_directory))
     }
 
-    /// Like [`ignore_matcher`](Self::ignore_matcher), but the function also accepts the paths that
-    /// stay ignored until the user accepts a [`Relaxation`].
+    /// Like [`ignore_matcher`](Self::ignore_matcher), but for every rule in force on this device.
     pub fn local_path_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
         let rules = IgnoreRules::load(self, index)?;
         Ok(move |path: &str, is_directory| rules.ignores(path, is_directory))
@@ -318,16 +333,18 @@ impl Worktree {
         Ok(IgnoreRules::load(self, index)?.relaxations())
     }
 
-    /// Accepts some of the [`relaxations`](Self::relaxations).
-    pub fn accept(&self, index: &Index, relaxations: &[Relaxation]) -> Result<(), Error> {
-        let mut rules = IgnoreRules::load(self, index)?;
-        for relaxation in relaxations {
-            rules.accept(relaxation, index);
-        }
-        rules.save()
+    /// Returns the held-back paths if they are in the first format of `.hub/ignore-rules`. The
+    /// caller must then [finish the upgrade](Self::finish_upgrade).
+    pub fn held_before_upgrade(&self) -> Option<BTreeSet<String>> {
+        IgnoreRules::held_before_upgrade(self)
     }
 
-    /// Recovers from [`Error::DamagedIgnoreRules`]. Only `.hubignore` and the default rules apply
+    /// Stops holding back the `released` paths, and keeps the others.
+    pub fn finish_upgrade(&self, index: &Index, released: &BTreeSet<&str>) -> Result<(), Error> {
+        IgnoreRules::load(self, index)?.finish_upgrade(released)
+    }
+
+    /// Recovers from [`Error::DamagedIgnoreRules`]. Only the ignore files and the default rules apply
     /// afterwards.
     pub fn discard_former_rules(&self) -> Result<(), Error> {
         Ok(fs::remove(&self.state_path(ignore_rules::STATE))?)
@@ -354,11 +371,8 @@ impl Worktree {
 
     /// Forgets an interrupted checkout. This is safe only if that checkout changed no path that
     /// `index` tracks.
-    pub fn abandon_checkout(&self, index: &Index) -> Result<(), Error> {
+    pub fn abandon_checkout(&self) -> Result<(), Error> {
         if self.interrupted_checkout()?.is_some() {
-            // Without the marker, a `.hubignore` that the checkout wrote would count as the user's
-            // edit.
-            IgnoreRules::load(self, index)?.save()?;
             self.flush()?;
             fs::remove(&self.state_path(MARKER))?;
         }
@@ -458,7 +472,7 @@ impl Worktree {
         let mut relaxations = rules.relaxations();
         relaxations.retain(|relaxation| {
             earlier_relaxations.binary_search(relaxation).is_err()
-                && !relaxation.is_tracked_file(&checkout.index)
+                && relaxation.is_notable(&checkout.index)
         });
         Ok(Checkout {
             moved: renames,

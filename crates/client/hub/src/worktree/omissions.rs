@@ -148,7 +148,7 @@ impl Worktree {
 
         let mut rules = IgnoreRules::load(self, index)?;
         // With unusable rules, a scan lists no new file.
-        if !rules.are_usable() {
+        if after.rules.flaws().next().is_some() {
             held_back_paths
                 .extend(roots.filter(|path| self.root.join(path).symlink_metadata().is_ok()));
         }
@@ -162,6 +162,11 @@ impl Worktree {
         IgnoreRules::load(self, old)?.follow_translation(old, new)
     }
 
+    /// Keeps the contents of the tracked files at `paths` on this device.
+    pub fn hold_back(&self, index: &Index, paths: &BTreeSet<String>) -> Result<(), Error> {
+        IgnoreRules::load(self, index)?.hold_back(paths)
+    }
+
     /// Returns the paths that the user deleted while they were ignored, and that are still ignored
     /// and missing.
     pub fn ignored_deletions(&self, index: &Index) -> Result<Vec<String>, Error> {
@@ -173,7 +178,7 @@ impl Worktree {
             let rules = IgnoreRules::load(self, index)?;
             // The index has no entry that says whether the path was a directory.
             let is_ignored = |path: &str| {
-                rules.matches_at_or_above(path, true) || rules.matches_at_or_above(path, false)
+                rules.spares_deletion(path, true) || rules.spares_deletion(path, false)
             };
             paths.retain(|path| {
                 is_ignored(path) && self.root.join(path).symlink_metadata().is_err()

@@ -222,11 +222,7 @@ pub(super) fn rebuild_index(
     );
 
     let mut rules = IgnoreRules::load(worktree, &index)?;
-    // The caller removes the marker of an interrupted checkout, which may have changed
-    // `.hubignore`.
-    rules.save()?;
-
-    let listing = walk(worktree.root(), &index, &rules)?;
+    let listing = walk(worktree.root(), &index, &mut rules)?;
     let mut stats = vec![None; index.entries.len()];
     for item in listing.items {
         if let Some(entry) = item.tracked {

@@ -190,7 +190,8 @@ impl Scan<'_> {
         index.remember_modes(self.index);
         let renamed = self.renamed_directories();
         let rules = self.rules.clone();
-        rules.finish_recording(&renamed, &self.listing.held_back, &index)?;
+        let announced = self.new_rules().into_keys();
+        rules.finish_recording(&renamed, &self.listing, announced, &index)?;
         Ok(RecordOutcome {
             index,
             skipped,

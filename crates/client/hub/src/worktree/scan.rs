@@ -9,12 +9,12 @@ use hub_core::{BlobId, Kind, NodeId, Tree};
 
 use super::directory::Cursor;
 use super::files::{open_regular, read_regular};
-use super::ignore_rules::{IgnoreRules, Relaxation, Rule, is_being_saved};
+use super::ignore_rules::{IgnoreRules, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};
 use super::missing::{Findings, Missing, skip_excluded_names};
 use super::names::{ancestors, fold_case};
-use super::walk::{IgnoredPath, Item, Listing, SkipReason, SkippedPath, walk};
+use super::walk::{Item, Listing, SkipReason, SkippedPath, walk};
 use super::{Error, Index, Reason, Worktree, parallel, probes, stat};
 use crate::file_time::FileTime;
 
@@ -133,8 +133,8 @@ impl<'a> Scan<'a> {
         proven_moves: ProvenMoves,
     ) -> Result<Self, Error> {
         let started = SystemTime::now();
-        let rules = IgnoreRules::load(worktree, index)?;
-        let mut listing = walk(worktree.root(), index, &rules)?;
+        let mut rules = IgnoreRules::load(worktree, index)?;
+        let mut listing = walk(worktree.root(), index, &mut rules)?;
 
         let pair = |items: &[Item]| {
             Matching::new(index, items, &proven_moves, |item| {
@@ -485,58 +485,6 @@ impl<'a> Scan<'a> {
         files
             .filter_map(|(item, blob)| Some((item.path.as_str(), blob?)))
             .collect()
-    }
-
-    /// The untracked ignored paths, sorted.
-    pub fn ignored(&self) -> &[IgnoredPath] {
-        &self.listing.ignored
-    }
-
-    /// The paths that stay ignored although no rule matches them any more, sorted.
-    pub fn formerly_ignored(&self) -> impl Iterator<Item = &str> {
-        let former = self.ignored().iter().filter(|ignored| ignored.is_former);
-        former.map(|ignored| ignored.path.as_str())
-    }
-
-    /// The changes of the ignore rules that the user has not accepted, sorted. A tracked file is
-    /// listed only if it has been edited. Another path is listed only if no current rule ignores
-    /// it.
-    pub fn relaxations(&self) -> Vec<Relaxation> {
-        let edited = self.skipped().iter();
-        let edited: HashSet<String> = edited.map(|skipped| format!("/{}", skipped.path)).collect();
-        let mut relaxations = self.rules.relaxations();
-        relaxations.retain(|relaxation| match relaxation {
-            _ if relaxation.is_tracked_file(self.index) => edited.contains(relaxation.name()),
-            Relaxation::Path(name) => {
-                let path = &name[1..];
-                let is_directory = self.worktree.root().join(path).is_dir();
-                !self.rules.ignores_currently(path, is_directory)
-            }
-            _ => true,
-        });
-        relaxations
-    }
-
-    /// The tracked paths that match an ignore rule, sorted.
-    pub fn tracked_but_ignored(&self) -> Vec<String> {
-        let items = self.listing.items.iter().filter(|item| item.rule.is_some());
-        let mut paths: Vec<_> = items.map(|item| item.path.clone()).collect();
-        paths.sort_unstable();
-        paths
-    }
-
-    /// The top-most tracked paths that a rule in `.hubignore` matches, sorted.
-    pub fn tracked_despite_rules(&self) -> Vec<String> {
-        let items = &self.listing.items;
-        let is_matched = |item: &Item| item.rule == Some(Rule::User);
-        let is_top_most =
-            |item: &Item| !item.parent.is_some_and(|parent| is_matched(&items[parent]));
-        let matched = items
-            .iter()
-            .filter(|item| self.rules.are_usable() && is_matched(item) && is_top_most(item));
-        let mut paths: Vec<_> = matched.map(|item| item.path.clone()).collect();
-        paths.sort_unstable();
-        paths
     }
 
     /// The paths that cannot be recorded, sorted.

@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::fs::{self, DirEntry};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::{fmt, io};
 
 use minca_client::advanced::replica::mirrors::MARKER;
 
-use super::ignore_rules::{FILE_NAME, IgnoreRules, MAX_RULES, Rule};
+use super::ignore_rules::{Flaw, IgnoreRules, Rule};
 use super::index::MOUNT_CHANGED;
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
@@ -22,10 +23,12 @@ const IS_MIRROR: &str =
 pub struct IgnoredPath {
     /// The path.
     pub path: String,
-    /// Whether a default rule ignores the path, rather than a rule in `.hubignore`.
-    pub by_default: bool,
-    /// Whether the path is ignored only until the user accepts a [`Relaxation`](super::Relaxation).
-    pub is_former: bool,
+    /// Whether the path is a directory.
+    pub is_directory: bool,
+    /// The size of a file in bytes.
+    pub size: u64,
+    /// The kind of rule that ignores the path.
+    pub rule: Rule,
 }
 
 /// A path on disk that cannot be recorded.
@@ -56,8 +59,12 @@ pub enum SkipReason {
     MountChanged,
     /// The disk has no space for a copy of the file. Its last recorded state is kept.
     NoSpace,
-    /// The path is `.hubignore`, and its rules cannot be used, so all untracked paths are ignored.
-    UnusableRules,
+    /// The path is an ignore file whose rules cannot be used, so all new paths below its directory
+    /// are ignored.
+    UnusableRules(Flaw),
+    /// The path has moved to a place where an unusable ignore file holds it back. Its last recorded
+    /// state is kept.
+    AwaitsRules,
     /// The file has changed, but another device added its path to the folder while it was ignored
     /// here. Its last recorded state is kept.
     HeldBack,
@@ -90,10 +97,13 @@ impl fmt::Display for SkipReason {
             Self::Excluded => formatter.write_str(
                 "its directory is excluded on this device; move it elsewhere, or run `hub include` on that directory",
             ),
-            Self::UnusableRules => write!(
+            Self::UnusableRules(flaw) => write!(
                 formatter,
-                "unreadable, too complex or over {MAX_RULES} bytes; all new files are ignored until it is corrected"
+                "its rules cannot be used, because {flaw}. No new file below its directory is synced until it is corrected"
             ),
+            Self::AwaitsRules => {
+                formatter.write_str("its move is recorded once the ignore file is corrected")
+            }
         }
     }
 }
@@ -122,23 +132,34 @@ pub(super) struct Listing {
     pub(super) skipped: Vec<SkippedPath>,
     /// The paths that stay ignored although the user has renamed them or their directory.
     pub(super) held_back: Vec<String>,
+    /// The files and directories that must stay on this device if they are renamed.
+    pub(super) followed: Vec<(Identity, String)>,
     /// The deleted directories that a checkout could not remove, and that still contain nothing to
     /// record. They are not in `items`.
     pub(super) kept: Vec<String>,
 }
 
-pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Result<Listing, Error> {
+/// Lists the tree, and adds the `.gitignore` files that it finds to `rules`.
+pub(super) fn walk(
+    root: &Path,
+    index: &Index,
+    rules: &mut IgnoreRules<'_>,
+) -> Result<Listing, Error> {
     let directories = index.entries.iter().filter(|entry| entry.is_directory());
+    let known = Known {
+        directories: directories
+            .map(|entry| (entry.stat.identity, entry.path.as_str()))
+            .collect(),
+        all: OnceLock::new(),
+    };
+
+    let mut all = Listing::default();
     let walker = Walker {
         root,
         index,
         rules,
-        directories: directories
-            .map(|entry| (entry.stat.identity, entry.path.as_str()))
-            .collect(),
+        known: &known,
     };
-
-    let mut all = Listing::default();
     walker.list(None, &mut all).map_err(Error::io("."))?;
     let mut level_start = 0;
     while level_start < all.items.len() {
@@ -147,6 +168,13 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             .collect();
         level_start = all.items.len();
 
+        rules.discover(level.iter().map(|&position| &*all.items[position].path));
+        let walker = Walker {
+            root,
+            index,
+            rules,
+            known: &known,
+        };
         let listings = parallel::map(&level, |&position| {
             let directory = &all.items[position];
             let mut listing = Listing::default();
@@ -161,6 +189,7 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
             all.ignored.extend(listing.ignored);
             all.skipped.extend(listing.skipped);
             all.held_back.extend(listing.held_back);
+            all.followed.extend(listing.followed);
         }
     }
 
@@ -168,8 +197,8 @@ pub(super) fn walk(root: &Path, index: &Index, rules: &IgnoreRules<'_>) -> Resul
         all.hide_kept_directories(index);
     }
     all.ignored.sort();
-    if !rules.are_usable() {
-        all.skip(FILE_NAME.to_owned(), SkipReason::UnusableRules);
+    for (file, flaw) in rules.flaws() {
+        all.skip(file.to_owned(), SkipReason::UnusableRules(flaw));
     }
     Ok(all)
 }
@@ -211,8 +240,14 @@ struct Walker<'a> {
     root: &'a Path,
     index: &'a Index,
     rules: &'a IgnoreRules<'a>,
-    /// The path that each tracked directory has in the index, keyed by the directory's inode.
+    known: &'a Known<'a>,
+}
+
+/// The paths of the index, by their identities.
+struct Known<'a> {
     directories: HashMap<Identity, &'a str>,
+    /// The positions of all entries. Only an unusable ignore file needs them.
+    all: OnceLock<HashMap<Identity, usize>>,
 }
 
 impl Walker<'_> {
@@ -250,7 +285,7 @@ impl Walker<'_> {
     /// renamed from there.
     fn old_path(&self, directory: &Item) -> Option<&str> {
         let identity = directory.stat.identity;
-        let old = *self.directories.get(&identity)?;
+        let old = *self.known.directories.get(&identity)?;
         if old == directory.path {
             return None;
         }
@@ -266,6 +301,19 @@ impl Walker<'_> {
             _ => true,
         };
         (has_arrived && has_left).then_some(old)
+    }
+
+    /// Returns the path from which the tracked file or directory with `identity` seems to have
+    /// moved.
+    fn tracked_path(&self, identity: Identity) -> Option<&str> {
+        let entries = self.index.entries.iter().enumerate();
+        let identities = entries.map(|(position, entry)| (entry.stat.identity, position));
+        let position = self
+            .known
+            .all
+            .get_or_init(|| identities.collect())
+            .get(&identity)?;
+        Some(&self.index.entries[*position].path)
     }
 
     /// Adds one child of `directory` to `listing`. `old_directory` is the result of
@@ -299,27 +347,55 @@ impl Walker<'_> {
                 || Stat::of(&child.metadata().ok()?).resembles(recorded);
             is_same.then_some(position)
         };
-        let was_ignored = || {
-            tracked.or_else(was_tracked).is_none()
-                && old_path().is_some_and(|old| self.rules.ignores(&old, is_directory))
-        };
+        let is_tracked = tracked.or_else(was_tracked).is_some();
+        let stat = child.metadata().map(|metadata| Stat::of(&metadata));
+        let found = stat.as_ref().copied().unwrap_or_default();
+        let identity = Some(found.identity).filter(|identity| identity.has_birth_time());
+        let origin = identity.and_then(|identity| self.rules.origin(identity));
 
         // A former rule of the directory does not hold back a file that a current rule ignores.
-        let inherited = directory.and_then(|item| item.rule);
+        let is_included = self.rules.is_included(&path);
+        let inherited = directory
+            .and_then(|item| item.rule)
+            .filter(|_| !is_included);
         let mut rule = inherited
-            .filter(|rule| *rule != Rule::Former)
+            .filter(|rule| !matches!(rule, Rule::Former | Rule::Unusable))
             .or_else(|| self.rules.rule(&path, is_directory))
             .or(inherited);
-        if rule.is_none() && was_ignored() {
-            rule = Some(Rule::Former);
-            listing.held_back.push(path.clone());
+
+        if rule.is_none() && !is_included {
+            let old = old_path().filter(|_| !is_tracked);
+            let old_rule = old.and_then(|old| self.rules.rule_at_or_above(&old, is_directory));
+            // A file that replaces a tracked one is a save through a temporary name.
+            let is_renamed =
+                origin.is_some_and(|origin| origin != path) && (is_directory || !is_tracked);
+            rule = match old_rule {
+                Some(rule) if rule.is_git() => Some(Rule::FormerGit),
+                _ => (old_rule.is_some() || is_renamed).then_some(Rule::Former),
+            };
+            listing.held_back.extend(rule.map(|_| path.clone()));
         }
 
-        if rule.is_some() && tracked.or_else(was_tracked).is_none() {
+        let ignoring = rule.filter(|_| !is_tracked && !self.rules.leads_to_inclusion(&path));
+        let is_followed = match ignoring {
+            Some(_) => origin.is_some() || self.rules.follows(&path, is_directory),
+            None => !is_directory && self.rules.is_held_back(&path),
+        };
+        if let Some(identity) = identity.filter(|_| is_followed) {
+            listing.followed.push((identity, path.clone()));
+        }
+
+        if let Some(rule) = ignoring {
+            if rule == Rule::Unusable
+                && let Some(old) = self.tracked_path(found.identity)
+            {
+                listing.skip(old.to_owned(), SkipReason::AwaitsRules);
+            }
             listing.ignored.push(IgnoredPath {
                 path,
-                by_default: rule == Some(Rule::Default),
-                is_former: rule == Some(Rule::Former),
+                is_directory,
+                size: found.size,
+                rule,
             });
         } else if name.to_str().is_none() {
             listing.skip(path, SkipReason::NotUtf8);
@@ -330,7 +406,7 @@ impl Walker<'_> {
         } else if !is_directory && !file_type.is_file() {
             listing.skip(path, SkipReason::SpecialFile);
         } else {
-            let stat = Stat::of(&child.metadata()?);
+            let stat = stat?;
             let directory = is_directory.then(|| tracked.or_else(was_tracked)).flatten();
             if directory.is_some_and(|at| {
                 self.index

@@ -2,16 +2,18 @@
 //!
 //! In git's syntax, the last matching line decides. A list of lines therefore ignores a path
 //! exactly if one of its patterns matches the path and no later negation does. A [`Clause`] is one
-//! pattern with those negations.
+//! pattern with those negations, and with the negations of the files that override its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization;
 
+use super::files::{FILE_NAME, Texts, directory_of};
 use super::patterns::{Patterns, normalize, strip_directory};
+use super::renames::rule_for;
 use super::{DEFAULTS, EDITOR_NAMES};
-use crate::worktree::names::{fold_case, join};
+use crate::worktree::names::{ancestors, fold_case, join};
 
 /// One ignore pattern, and the negations that override it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,39 +24,126 @@ pub(super) struct Clause {
     pub(super) exceptions: BTreeSet<String>,
     /// `None` stands for the default rules.
     pub(super) pattern: Option<String>,
+    /// Whether the pattern comes from a `.gitignore`.
+    pub(super) is_git: bool,
 }
 
-impl Clause {
-    /// Returns the clauses of the lines in `text`, and the clause of the default rules.
-    pub(super) fn parse(text: &str) -> Vec<Clause> {
-        let mut clauses = Vec::new();
-        let mut exceptions = BTreeSet::new();
-        for line in text.lines().rev() {
-            let line = trim_line(line);
-            if let Some(negated) = line.strip_prefix('!') {
-                exceptions.insert(negated.to_owned());
-            } else if !line.is_empty() && !line.starts_with('#') {
-                clauses.push(Clause {
-                    base: String::new(),
-                    exceptions: exceptions.clone(),
-                    pattern: Some(line.to_owned()),
-                });
+/// A set of clauses, by their bases.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Clauses(BTreeMap<String, BTreeSet<Clause>>);
+
+impl Clauses {
+    /// Returns the clauses of the lines in `texts`, and the clause of the default rules.
+    pub(super) fn parse(texts: &Texts, folds_case: bool) -> Clauses {
+        let mut clauses = Clauses::default();
+        let own = texts.get(FILE_NAME).map_or("", String::as_str);
+        let overrides = clauses.add_lines(own, "", BTreeSet::new(), false);
+
+        let git_files = texts.iter().filter(|(file, _)| *file != FILE_NAME);
+        let negations: Vec<(&String, &str)> = git_files
+            .clone()
+            .flat_map(|(file, text)| negated_in(text).map(move |negated| (file, negated)))
+            .collect();
+        for (file, text) in git_files {
+            let base = directory_of(file);
+            let mut exceptions: BTreeSet<String> = overrides
+                .iter()
+                .flat_map(|negated| relative_to(negated, base, folds_case))
+                .collect();
+            for &(other, negated) in &negations {
+                let directory = directory_of(other);
+                if directory == base {
+                    exceptions.extend((other > file).then(|| negated.to_owned()));
+                } else if let Some(below) = strip_directory(directory, base, false) {
+                    exceptions.insert(from_above(negated, below));
+                }
             }
+            clauses.add_lines(text, base, exceptions, true);
         }
-        clauses.push(Clause {
+
+        clauses.insert(Clause {
             base: String::new(),
-            exceptions,
+            exceptions: overrides,
             pattern: None,
+            is_git: false,
         });
         clauses
     }
 
+    /// Adds the clauses of one file. Returns `exceptions` together with the file's negations.
+    fn add_lines(
+        &mut self,
+        text: &str,
+        base: &str,
+        mut exceptions: BTreeSet<String>,
+        is_git: bool,
+    ) -> BTreeSet<String> {
+        for (sign, pattern) in rules_in(text).rev() {
+            let pattern = match base {
+                "" => pattern.to_owned(),
+                _ => anchored(pattern),
+            };
+            if sign.is_empty() {
+                self.insert(Clause {
+                    base: base.to_owned(),
+                    exceptions: exceptions.clone(),
+                    pattern: Some(pattern),
+                    is_git,
+                });
+            } else {
+                exceptions.insert(pattern);
+            }
+        }
+        exceptions
+    }
+
+    pub(super) fn insert(&mut self, clause: Clause) {
+        let base = clause.base.clone();
+        self.0.entry(base).or_default().insert(clause);
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&Clause) -> bool) {
+        self.0.retain(|_, clauses| {
+            clauses.retain(&is_kept);
+            !clauses.is_empty()
+        });
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Clause> {
+        self.0.values().flatten()
+    }
+
+    pub(super) fn with_base(&self, base: &str) -> impl Iterator<Item = &Clause> + use<'_> {
+        self.0.get(base).into_iter().flatten()
+    }
+
+    /// Returns whether one of these clauses certainly ignores everything that `other` ignores.
+    pub(super) fn covers(&self, other: &Clause) -> bool {
+        let own_base = self.0.get(&other.base);
+        own_base.is_some_and(|clauses| clauses.contains(other))
+            || ancestors(&other.base)
+                .chain([""])
+                .flat_map(|base| self.with_base(base))
+                .any(|clause| clause.covers(other))
+    }
+}
+
+impl FromIterator<Clause> for Clauses {
+    fn from_iter<T: IntoIterator<Item = Clause>>(iter: T) -> Self {
+        let mut clauses = Clauses::default();
+        iter.into_iter().for_each(|clause| clauses.insert(clause));
+        clauses
+    }
+}
+
+impl Clause {
     /// Returns the clause that ignores everything below `directory`.
     pub(super) fn everything_below(directory: &str) -> Clause {
         Clause {
             base: directory.to_owned(),
             exceptions: BTreeSet::new(),
             pattern: Some("/**".to_owned()),
+            is_git: false,
         }
     }
 
@@ -143,9 +232,67 @@ impl Clause {
             base: directory.to_owned(),
             exceptions: exceptions.clone(),
             pattern,
+            is_git: self.is_git,
         };
         patterns.into_iter().map(clause).collect()
     }
+}
+
+/// Returns the sign, which is `!` or empty, and the pattern of each rule in `text`.
+pub(super) fn rules_in(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+    let lines = text.lines().map(trim_line);
+    lines
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(|line| line.split_at(usize::from(line.starts_with('!'))))
+}
+
+/// Returns the patterns of the negations in `text`.
+pub(super) fn negated_in(text: &str) -> impl Iterator<Item = &str> {
+    rules_in(text).filter_map(|(sign, pattern)| (sign == "!").then_some(pattern))
+}
+
+/// Returns whether `pattern` is relative to its file's directory, instead of matching at any depth.
+pub(super) fn is_anchored(pattern: &str) -> bool {
+    pattern.trim_end_matches('/').contains('/')
+}
+
+/// Returns the form of `pattern` that starts with a slash.
+pub(super) fn anchored(pattern: &str) -> String {
+    if is_anchored(pattern) {
+        format!("/{}", pattern.trim_start_matches('/'))
+    } else {
+        format!("/**/{pattern}")
+    }
+}
+
+/// Returns a pattern of `directory` as a pattern of the directory to which that path is relative.
+pub(super) fn from_above(pattern: &str, directory: &str) -> String {
+    match directory {
+        "" => pattern.to_owned(),
+        _ => rule_for(directory) + &anchored(pattern),
+    }
+}
+
+/// Like [`remainders`], but `directory` may be empty.
+pub(super) fn relative_to(pattern: &str, directory: &str, folds_case: bool) -> Vec<String> {
+    match directory {
+        "" => vec![pattern.to_owned()],
+        _ => remainders(pattern, directory, folds_case).collect(),
+    }
+}
+
+/// Returns whether `pattern` has no wildcard, apart from a `**/` at its start.
+pub(super) fn is_literal(pattern: &str) -> bool {
+    let name = pattern.trim_start_matches('/').trim_start_matches("**/");
+    let mut characters = name.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => _ = characters.next(),
+            '*' | '?' | '[' | '{' => return false,
+            _ => {}
+        }
+    }
+    true
 }
 
 /// Drops trailing spaces unless they are escaped, and no other whitespace, as the matcher does.

@@ -1,37 +1,41 @@
-//! Decides which paths are ignored: by `.hubignore`, by default (hub §1.6), or by a
-//! [former](former) rule.
+//! Decides which paths are ignored (hub §1.6).
+//!
+//! The rules come from `.hubignore`, from the defaults, and from the `.gitignore` files, in that
+//! order of precedence. A rule that has applied stays in force as a *former* rule until `hub
+//! unignore`, whoever has removed it.
 
+mod changes;
 mod clause;
-mod former;
+mod editors;
+mod files;
+mod matcher;
 mod patterns;
+mod relaxations;
 mod renames;
+mod shortcut;
+mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::OnceLock;
 
-use hub_core::Projection;
-use ignore::Match;
+use serde::{Deserialize, Serialize};
 
-use self::clause::Clause;
-pub use self::former::Relaxation;
-use self::former::{Cause, FormerRules};
-use self::patterns::{Patterns, strip_directory};
+use self::changes::Progress;
+use self::clause::Clauses;
+pub(super) use self::editors::is_being_saved;
+use self::editors::{EDITOR_NAMES, is_editor_file};
+pub use self::files::{FILE_NAME, Flaw, MAX_GIT_RULES, MAX_RULES, has_rules, is_ignore_file};
+use self::files::{GIT_FILE_NAME, Texts, directory_of};
+use self::matcher::{Compiler, Matcher, Verdict};
+use self::patterns::normalize;
+pub use self::relaxations::Relaxation;
 pub use self::renames::rule_for;
-use super::files::read_regular;
+use self::state::State;
 use super::names::{ancestors, join, split};
-use super::{Error, Index, Worktree, probes};
-use crate::fs::StateError;
+use super::stat::{Identity, Stat};
+use super::{Error, Index, Worktree, parallel, probes};
 
 pub(super) const STATE: &str = "ignore-rules";
-const STATE_FORMAT: &str = "hub/ignore-rules/1";
-/// The name of the file, in the root, that has the ignore rules.
-pub const FILE_NAME: &str = ".hubignore";
-/// The state file in which a new `.hubignore` is written before it replaces the old one.
-const NEXT_RULES: &str = "hubignore.next";
 const DEFAULTS: [&str; 15] = [
     "*.swp",
     "*.swo",
@@ -53,22 +57,38 @@ const DEFAULTS: [&str; 15] = [
     // listing it as skipped.
     ".git",
 ];
-/// The names that [`IgnoreRules::is_editor_file`] examines.
-const EDITOR_NAMES: [&str; 4] = ["4913", "*~", "#*#", ".#*"];
-const MAX_EMACS_LOCK: u64 = 256;
-/// The size limit of `.hubignore`, in bytes.
-pub const MAX_RULES: u64 = 64 * 1024;
-/// The maximum age of an editor's temporary copy that counts as a save in progress. An older copy
-/// is treated as a leftover.
-const MAX_SAVE_SECONDS: u64 = 2;
 
-/// The source of the rule that ignores a path.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rule {
+/// The kind of rule that ignores a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// A default rule.
     Default,
+    /// A line of `.hubignore`.
     User,
-    /// The path is ignored only until the user accepts a [`Relaxation`].
+    /// A line of a `.gitignore`.
+    Git,
+    /// The path is ignored only until the user accepts a [`Relaxation`]. Meanwhile, a sync is
+    /// incomplete.
     Former,
+    /// A line that was in a `.gitignore`.
+    FormerGit,
+    /// An ignore file above the path has a [`Flaw`].
+    Unusable,
+}
+
+impl Rule {
+    pub(super) fn is_git(self) -> bool {
+        matches!(self, Self::Git | Self::FormerGit)
+    }
+}
+
+/// A line of an ignore file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RuleName {
+    /// The file's path from the root. It is empty for a former rule.
+    pub file: String,
+    /// The line.
+    pub line: String,
 }
 
 /// The rules in force in one working tree.
@@ -76,446 +96,371 @@ pub(super) enum Rule {
 pub(super) struct IgnoreRules<'a> {
     worktree: &'a Worktree,
     folds_case: bool,
-    /// `None` if `.hubignore` is unreadable, too large or too complex.
-    patterns: Option<Patterns>,
-    former: FormerRules,
-    former_patterns: Vec<FormerPatterns>,
+    /// Whether the tree shows an old version, whose ignore files do not count.
+    is_pinned: bool,
+    state: State,
     /// The contents of the state file, or `None` if the file is missing.
-    saved: Option<FormerRules>,
-    /// The files that the running checkout adds to the index.
-    arrivals: Vec<String>,
-    /// The old and new paths of the directories that the running checkout has renamed.
-    renamed: Vec<(String, String)>,
-    /// The outermost paths that the running checkout stops tracking.
-    untracked: Vec<String>,
-}
+    saved: Option<State>,
+    /// The ignore files as of the last save. Their rules have applied.
+    applied: Texts,
+    /// The directories whose `.gitignore` has been looked for.
+    visited: HashSet<String>,
+    /// The ignore files that cannot be used. Their earlier lines stay in `state`.
+    flaws: BTreeMap<String, Flaw>,
+    progress: Progress,
 
-/// The compiled form of the former clauses that have the same base and exceptions.
-#[derive(Clone)]
-struct FormerPatterns {
-    base: String,
-    has_defaults: bool,
-    /// `None` if the patterns are too complex. They then match every path.
-    patterns: Option<Patterns>,
+    // The rest is derived from `state`.
+    compiler: Compiler,
+    matcher: Matcher,
+    /// The matcher for the contents of each included path.
+    included: BTreeMap<String, OnceLock<Matcher>>,
+    clauses: OnceLock<Clauses>,
+    normalized_held: HashSet<String>,
+    followed: HashMap<Identity, String>,
 }
 
 impl<'a> IgnoreRules<'a> {
-    /// Reads the rules. A change of `.hubignore` counts as the user's edit, unless a checkout was
-    /// interrupted. While the tree is pinned to a version, the rules from before stay in force
-    /// instead of that version's.
+    /// Reads the state, and the ignore files that are known or tracked. See
+    /// [`discover`](Self::discover) for the others.
     pub(super) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
-        let saved: Option<FormerRules> =
-            match crate::fs::read_state(&worktree.state_path(STATE), STATE_FORMAT) {
-                Err(StateError::Damaged { .. }) => return Err(Error::DamagedIgnoreRules),
-                result => result?,
-            };
+        let saved = State::read(&worktree.state_path(STATE))?;
+        let state = saved.clone().unwrap_or_default();
         let folds_case =
             probes::folds_case(worktree) || probes::any_mount_folds_case(worktree, index);
-        // A folder without remembered rules may list its ignored paths in the index instead.
-        let is_first_use = saved.is_none();
-        let former = saved.unwrap_or_default().for_disk(folds_case);
+        let compiler = Compiler::new(folds_case);
         let mut rules = Self {
             worktree,
             folds_case,
-            patterns: None,
-            saved: (!is_first_use).then(|| former.clone()),
-            former,
-            former_patterns: Vec::new(),
-            arrivals: Vec::new(),
-            renamed: Vec::new(),
-            untracked: Vec::new(),
+            is_pinned: index.is_pinned() && saved.is_some(),
+            applied: state.seen.clone(),
+            visited: HashSet::new(),
+            flaws: BTreeMap::new(),
+            progress: Progress::default(),
+            matcher: Matcher::new(&State::default(), &compiler, None),
+            compiler,
+            included: BTreeMap::new(),
+            clauses: OnceLock::new(),
+            normalized_held: HashSet::new(),
+            followed: state.followed.iter().cloned().collect(),
+            state,
+            saved,
         };
-        if index.is_pinned() && !is_first_use {
-            rules.patterns = Patterns::compile(true, rules.former.seen().lines(), folds_case);
-            rules.compile_former();
-            return Ok(rules);
-        }
-        let is_interrupted = !matches!(worktree.interrupted_checkout(), Ok(None));
-        rules.read_lines(if is_interrupted && !is_first_use {
-            Cause::Other
+        rules.retain_held(|_| true);
+        if rules.is_pinned {
+            rules.compile();
         } else {
-            Cause::Edit
-        });
+            rules.read_files(index);
+        }
+
+        // An index without a state file lists the ignored paths itself.
+        let is_first_use = rules.saved.is_none();
         for path in index.legacy_ignored.iter().filter(|_| is_first_use) {
             if !rules.matches_at_or_above(path, worktree.root().join(path).is_dir()) {
-                rules.former.add_path(path.clone());
+                rules.hold(path.clone());
             }
         }
         Ok(rules)
     }
 
-    /// Reads `.hubignore`, and compiles its rules and the former ones.
-    fn read_lines(&mut self, mut cause: Cause) {
+    /// Reads the ignore files that are known, tracked, or above the root.
+    fn read_files(&mut self, index: &Index) {
         let root = self.worktree.root();
-        let file = root.join(FILE_NAME);
-        let bytes = match read_regular(&file, MAX_RULES) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound || file.is_dir() => {
-                Some(Vec::new())
+        let known = std::mem::take(&mut self.state.seen);
+        self.flaws.clear();
+        self.visited.clear();
+
+        match files::read_own(root) {
+            Ok(text) => self.note_file(FILE_NAME.to_owned(), Ok(text)),
+            Err((file, flaw)) => {
+                self.flaws.insert(file, flaw);
+                self.keep_applied_lines(FILE_NAME);
             }
-            result => result.ok(),
-        };
-        let own_text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
-        let mut text = own_text.trim_start_matches('\u{feff}').to_owned() + &colliding_rules(root);
-        self.patterns = bytes
-            .as_ref()
-            .and_then(|_| Patterns::compile(true, text.lines(), self.folds_case));
-        if self.patterns.is_none() {
-            text.clear();
         }
-        // An editor may have removed or truncated the file in the middle of a save.
-        if own_text.is_empty() || self.patterns.is_none() {
-            cause = Cause::Other;
+        for (file, text) in files::read_parents(root, self.folds_case) {
+            self.note_file(file, text);
         }
-        self.former.observe(&text, cause);
-        self.compile_former();
+
+        let tracked = index.contents().map(|(path, _)| path);
+        let tracked = tracked.filter(|path| path.ends_with(GIT_FILE_NAME));
+        let files = known.keys().map(String::as_str).chain(tracked);
+        self.read_directories(files.map(directory_of).chain([""]));
+        self.observe();
     }
 
-    fn compile_former(&mut self) {
-        let mut groups: BTreeMap<(&str, &BTreeSet<String>), Vec<Option<&str>>> = BTreeMap::new();
-        for clause in self.former.clauses() {
-            let group = groups.entry((&clause.base, &clause.exceptions));
-            group.or_default().push(clause.pattern.as_deref());
+    /// Adds the rules of the `.gitignore` files in `directories`.
+    pub(super) fn discover<'d>(&mut self, directories: impl Iterator<Item = &'d str>) {
+        if !self.is_pinned && self.read_directories(directories) {
+            self.observe();
         }
-        self.former_patterns.clear();
-        for ((base, exceptions), patterns) in groups {
-            let has_defaults = patterns.contains(&None);
-            let negations: Vec<String> = exceptions
-                .iter()
-                .map(|negated| format!("!{negated}"))
-                .collect();
-            let lines = patterns.into_iter().flatten();
-            let lines = lines.chain(negations.iter().map(String::as_str));
-            self.former_patterns.push(FormerPatterns {
-                base: base.to_owned(),
-                has_defaults,
-                patterns: Patterns::compile(has_defaults, lines, self.folds_case),
-            });
+    }
+
+    /// Returns whether any of `directories` is new, and has a `.gitignore`.
+    fn read_directories<'d>(&mut self, directories: impl Iterator<Item = &'d str>) -> bool {
+        let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
+        let paths: Vec<String> = new
+            .map(|directory| join(directory, GIT_FILE_NAME))
+            .collect();
+        let root = self.worktree.root();
+        let texts = parallel::map(&paths, |path| files::read_git(&root.join(path)));
+
+        let known = self.state.seen.len();
+        for (path, text) in paths.into_iter().zip(texts) {
+            self.note_file(path, text);
         }
+        self.state.seen.len() > known
+    }
+
+    fn note_file(&mut self, file: String, text: Result<String, Flaw>) {
+        let is_usable = |text: &String| {
+            self.applied.get(&file) == Some(text) || self.compiler.accepts(text, file == FILE_NAME)
+        };
+        match text {
+            Ok(text) if text.is_empty() => {}
+            Ok(text) if is_usable(&text) => _ = self.state.seen.insert(file, text),
+            text => {
+                self.keep_applied_lines(&file);
+                self.flaws
+                    .insert(file, text.err().unwrap_or(Flaw::TooComplex));
+            }
+        }
+    }
+
+    fn keep_applied_lines(&mut self, file: &str) {
+        if let Some(text) = self.applied.get(file) {
+            self.state.seen.insert(file.to_owned(), text.clone());
+        }
+    }
+
+    /// Keeps the rules in force that the files have lost since the last save.
+    fn observe(&mut self) {
+        self.clauses = OnceLock::new();
+        if self.state.seen != self.applied && self.has_applied() {
+            let current = Clauses::parse(&self.state.seen, self.folds_case);
+            let applied = Clauses::parse(&self.applied, self.folds_case);
+            self.state.retire(&applied, &current);
+            self.clauses = current.into();
+        }
+        self.compile();
+    }
+
+    /// Whether a recording or a checkout has used any rules, even the defaults.
+    fn has_applied(&self) -> bool {
+        self.saved.as_ref().is_some_and(|saved| !saved.is_unused)
+    }
+
+    fn compile(&mut self) {
+        self.matcher = Matcher::new(&self.state, &self.compiler, None);
+        let included = self.state.included.iter();
+        self.included = included
+            .map(|path| (path.clone(), OnceLock::new()))
+            .collect();
+    }
+
+    fn current_clauses(&self) -> &Clauses {
+        let parse = || Clauses::parse(&self.state.seen, self.folds_case);
+        self.clauses.get_or_init(parse)
     }
 
     /// Writes the state file if its contents have changed. The caller must hold the repository's
     /// lock.
     pub(super) fn save(&mut self) -> Result<(), Error> {
-        if self.saved.as_ref() != Some(&self.former) {
-            let path = self.worktree.state_path(STATE);
-            crate::fs::write_state(&path, STATE_FORMAT, &self.former)?;
-            self.saved = Some(self.former.clone());
+        self.state.is_unused = false;
+        if self.saved.as_ref() != Some(&self.state) {
+            self.state.write(&self.worktree.state_path(STATE))?;
+            self.saved = Some(self.state.clone());
+            self.applied.clone_from(&self.state.seen);
         }
         Ok(())
     }
 
-    /// Returns whether `.hubignore` could be read and compiled. If not, every path except
-    /// `.hubignore` is ignored. The scan continues in that case, because changes can be recorded
-    /// only after a successful scan, and the user must be able to record a corrected `.hubignore`.
-    pub(super) fn are_usable(&self) -> bool {
-        self.patterns.is_some()
+    /// Follows the `found` paths of a tree in which no rule has applied yet. The user can still
+    /// change the rules freely.
+    pub(super) fn start_following(&self, found: &[(Identity, String)]) -> Result<(), Error> {
+        if self.saved.is_some() {
+            return Ok(());
+        }
+        let state = State {
+            followed: found.to_vec(),
+            is_unused: true,
+            ..State::default()
+        };
+        state.write(&self.worktree.state_path(STATE))
+    }
+
+    /// Returns the held-back paths if the state has yet to be upgraded. Reads no ignore file.
+    pub(super) fn held_before_upgrade(worktree: &Worktree) -> Option<BTreeSet<String>> {
+        let state = State::read(&worktree.state_path(STATE)).ok()??;
+        state.awaits_upgrade.then_some(state.held)
+    }
+
+    /// Completes the upgrade, in which only the `released` paths stop being held back.
+    pub(super) fn finish_upgrade(mut self, released: &BTreeSet<&str>) -> Result<(), Error> {
+        self.release(released);
+        self.state.awaits_upgrade = false;
+        self.save()
+    }
+
+    /// Returns the ignore files that cannot be used, apart from those in ignored directories. Every
+    /// new path below the directory of such a file is ignored. A scan continues, because the user
+    /// must be able to record the corrected file.
+    pub(super) fn flaws(&self) -> impl Iterator<Item = (&str, Flaw)> {
+        let flaws = self.flaws.iter().map(|(file, flaw)| (file.as_str(), *flaw));
+        flaws.filter(|(file, _)| !self.matches_at_or_above(directory_of(file), true))
     }
 
     /// Returns the kind of rule that ignores `path`, or `None` if no rule does. The caller must
     /// check separately whether a parent directory is ignored.
     pub(super) fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
-        if self.are_usable() {
-            self.matching_rule(path, is_directory)
-        } else {
-            (path != FILE_NAME).then_some(Rule::User)
-        }
+        let is_above = |file: &String| {
+            let mut directories = ancestors(split(path).0).chain([""]);
+            directories.any(|directory| directory == directory_of(file))
+        };
+        let rule = self.matching_rule(path, is_directory);
+        let is_exempt =
+            || has_rules(path) || self.flaws.contains_key(path) || self.is_included(path);
+        rule.or_else(|| (self.flaws.keys().any(is_above) && !is_exempt()).then_some(Rule::Unusable))
+    }
+
+    /// Returns `path` and those of its ancestors whose rules it inherits, each with whether it is a
+    /// directory.
+    fn scope<'p>(
+        &self,
+        path: &'p str,
+        is_directory: bool,
+    ) -> impl Iterator<Item = (&'p str, bool)> {
+        let scope = ancestors(path).take_while(|at| !self.is_included(at));
+        scope.map(move |at| (at, at != path || is_directory))
+    }
+
+    /// Returns the kinds of rules that ignore `path` or its ancestors, innermost first.
+    pub(super) fn rules(&self, path: &str, is_directory: bool) -> impl Iterator<Item = Rule> {
+        let scope = self.scope(path, is_directory);
+        scope.filter_map(|(at, is_directory)| self.rule(at, is_directory))
     }
 
     /// Whether a rule ignores `path` or one of its ancestors.
     pub(super) fn ignores(&self, path: &str, is_directory: bool) -> bool {
-        ancestors(path).any(|at| self.rule(at, at != path || is_directory).is_some())
+        self.rules(path, is_directory).next().is_some()
     }
 
-    /// Like [`ignores`](Self::ignores), but disregards the former rules.
+    /// Like [`ignores`](Self::ignores), but disregards [`Rule::Former`].
     pub(super) fn ignores_currently(&self, path: &str, is_directory: bool) -> bool {
-        let mut rules = ancestors(path).filter_map(|at| self.rule(at, at != path || is_directory));
-        rules.any(|rule| rule != Rule::Former)
+        self.rules(path, is_directory)
+            .any(|rule| rule != Rule::Former)
+    }
+
+    /// Returns the innermost rule that matches `path` or an ancestor. An unusable file has none.
+    pub(super) fn rule_at_or_above(&self, path: &str, is_directory: bool) -> Option<Rule> {
+        let mut scope = self.scope(path, is_directory);
+        scope.find_map(|(at, is_directory)| self.matching_rule(at, is_directory))
+    }
+
+    /// Like [`ignores`](Self::ignores), but an unusable file matches nothing.
+    pub(super) fn matches_at_or_above(&self, path: &str, is_directory: bool) -> bool {
+        self.rule_at_or_above(path, is_directory).is_some()
+    }
+
+    /// Whether the rules would match a new file in `directory`, whatever its name.
+    pub(super) fn matches_any_name_in(&self, directory: &str) -> bool {
+        const ARBITRARY_NAME: &str = "q7z";
+        self.matches_at_or_above(&join(directory, ARBITRARY_NAME), false)
+    }
+
+    /// Whether `.hubignore` or a default rule matches `path` or an ancestor, as it does on every
+    /// device.
+    pub(super) fn matches_own_rules(&self, path: &str, is_directory: bool) -> bool {
+        ancestors(path).any(|at| {
+            let verdict = self
+                .matcher
+                .decide(at, at != path || is_directory, || false);
+            verdict.is_some_and(|verdict| matches!(verdict.rule, Rule::Default | Rule::User))
+        })
+    }
+
+    /// Whether deleting the tracked `path` deletes it only on this device. git's rules do not have
+    /// that effect: as in git, they do not concern tracked files.
+    pub(super) fn spares_deletion(&self, path: &str, is_directory: bool) -> bool {
+        self.scope(path, is_directory).any(|(at, is_directory)| {
+            let rule = self.matching_rule(at, is_directory);
+            rule.is_some_and(|rule| !rule.is_git()) || self.is_held_back(at)
+        })
+    }
+
+    /// Returns the line that ignores `path` or an ancestor, unless the user has heard of it.
+    pub(super) fn unannounced(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+        let scope = self.scope(path, is_directory);
+        let verdict = scope
+            .filter_map(|(at, is_directory)| self.verdict(at, is_directory))
+            .last()?;
+        let name = RuleName {
+            file: verdict.file.to_owned(),
+            line: verdict.line.to_owned(),
+        };
+        // Every sync names the files that `Rule::Former` holds back.
+        let is_named = matches!(verdict.rule, Rule::Default | Rule::Former);
+        (!is_named && !self.state.announced.contains(&name)).then_some(name)
+    }
+
+    /// Whether the user has included exactly this path.
+    pub(super) fn is_included(&self, path: &str) -> bool {
+        self.included.contains_key(path)
+    }
+
+    /// Whether an included path exists below `directory`.
+    pub(super) fn leads_to_inclusion(&self, directory: &str) -> bool {
+        let prefix = join(directory, "");
+        let paths = self.state.included.range(prefix.clone()..);
+        let mut below = paths.take_while(|path| path.starts_with(&prefix));
+        below.any(|path| self.exists(path))
+    }
+
+    pub(super) fn inclusions(&self) -> impl Iterator<Item = &str> {
+        self.included.keys().map(String::as_str)
+    }
+
+    /// Whether the ignored `path` stays ignored when it is renamed. A rule with a wildcard does not
+    /// have that effect, because programs write new files under temporary names such as `*.part`.
+    pub(super) fn follows(&self, path: &str, is_directory: bool) -> bool {
+        self.is_held_back(path) || self.matcher.names(path, is_directory)
+    }
+
+    /// Returns the path at which the file or directory with `identity` was ignored, if it is
+    /// followed.
+    pub(super) fn origin(&self, identity: Identity) -> Option<&str> {
+        self.followed.get(&identity).map(String::as_str)
+    }
+
+    /// Returns the identity of the file or directory at `path`, if the disk has birth times.
+    pub(super) fn identity(&self, path: &str) -> Option<Identity> {
+        let metadata = self.worktree.root().join(path).symlink_metadata().ok()?;
+        Some(Stat::of(&metadata).identity).filter(|identity| identity.has_birth_time())
     }
 
     /// Whether the content of `path` must stay on this device, even if the path is tracked.
     pub(super) fn is_held_back(&self, path: &str) -> bool {
-        self.former.has_path(path)
+        !self.normalized_held.is_empty()
+            && (self.normalized_held).contains(&*normalize(path, self.folds_case))
     }
 
     /// Keeps `paths` on this device until the user accepts their [`Relaxation`]s.
     pub(super) fn hold_back(&mut self, paths: &BTreeSet<String>) -> Result<(), Error> {
         for path in paths {
-            self.former.add_path(path.clone());
+            self.hold(path.clone());
         }
         self.save()
     }
 
-    /// Returns the changes that the user has not accepted, sorted.
-    pub(super) fn relaxations(&self) -> Vec<Relaxation> {
-        self.former.relaxations(|path| self.exists(path))
+    fn hold(&mut self, path: String) {
+        let normalized = normalize(&path, self.folds_case).into_owned();
+        self.normalized_held.insert(normalized);
+        self.state.held.insert(path);
     }
 
-    /// Accepts one of the [`relaxations`](Self::relaxations). This also releases the files that
-    /// were held back because of the accepted rule, or because they arrived in the accepted
-    /// directory.
-    pub(super) fn accept(&mut self, relaxation: &Relaxation, index: &Index) {
-        let has_arrived = |path: &str| relaxation.covers(path) && index.node_at(path).is_some();
-        let paths = self.former.paths();
-        let matched = paths.filter(|path| self.matches_a_pattern(path) || has_arrived(path));
-        let matched: Vec<String> = matched.map(str::to_owned).collect();
-        self.former.accept(relaxation);
-        self.compile_former();
-        let released: BTreeSet<String> = matched
-            .into_iter()
-            .filter(|path| !self.matches_a_pattern(path))
-            .collect();
-        self.former.retain_paths(|path| !released.contains(path));
-    }
-
-    /// Saves the rules after the user's changes were recorded, with `index` as the result.
-    /// `renamed` has the old and new paths of the directories that the user renamed. `held_back`
-    /// are the paths that must stay ignored.
-    pub(super) fn finish_recording(
-        mut self,
-        renamed: &[(String, String)],
-        held_back: &[String],
-        index: &Index,
-    ) -> Result<(), Error> {
-        for (from, to) in renamed {
-            self.move_clauses(from, to);
-        }
-        for path in held_back {
-            if index.node_at(path).is_some() || !self.matches_a_pattern(path) {
-                self.former.add_path(path.clone());
-            }
-        }
-        self.forget_vanished_paths(index);
-        self.save()
-    }
-
-    /// Adds lines to `.hubignore`, so that its rules also apply below the new paths of the
-    /// `renamed` directories. Returns whether the file has changed. A rule that cannot be added, for
-    /// example because the file would be too large, stays in force as a former rule.
-    pub(super) fn copy_rules(&self, renamed: &[(String, String)]) -> bool {
-        let file = self.worktree.root().join(FILE_NAME);
-        let Ok(Ok(mut text)) = read_regular(&file, MAX_RULES).map(String::from_utf8) else {
-            return false;
-        };
-
-        let old_length = text.len();
-        for (from, to) in renamed {
-            let copied = renames::copy_rules(&text, from, to, self.folds_case);
-            if let Some(copied) = copied.filter(|copied| copied.len() as u64 <= MAX_RULES) {
-                text = copied;
-            }
-        }
-        if text.len() == old_length
-            || Patterns::compile(true, text.lines(), self.folds_case).is_none()
-        {
-            return false;
-        }
-
-        // A partly written file would count as the user's removal of rules.
-        let next = self.worktree.state_path(NEXT_RULES);
-        let replace = || {
-            durable_fs::write_atomic(&next, text.as_bytes(), file.metadata()?.mode() & 0o777)?;
-            durable_fs::rename_durably(&next, &file)
-        };
-        replace().is_ok()
-    }
-
-    fn forget_vanished_paths(&mut self, index: &Index) {
-        let root = self.worktree.root();
-        self.former.retain_paths(|path| {
-            index.node_at(path).is_some() || root.join(path).symlink_metadata().is_ok()
-        });
-    }
-
-    /// Keeps everything at and below `from` as ignored as it is, once a checkout has renamed it to
-    /// `to`. Call this before the rename.
-    pub(super) fn follow_rename(
-        &mut self,
-        from: &str,
-        to: &str,
-        is_directory: bool,
-    ) -> Result<(), Error> {
-        let below = self.former.paths();
-        let below =
-            below.filter_map(|path| Some(join(to, strip_directory(path, from, self.folds_case)?)));
-        let mut held_back: Vec<String> = below.collect();
-        if self.is_held_back(from) || (!is_directory && self.matches_at_or_above(to, false)) {
-            held_back.push(to.to_owned());
-        }
-        for path in held_back {
-            self.former.add_path(path);
-        }
-        self.hold_back_backups_of(from);
-        if is_directory {
-            self.move_clauses(from, to);
-            self.hold_back_uncovered(from, to);
-            self.renamed.push((from.to_owned(), to.to_owned()));
-        }
-        self.save()
-    }
-
-    /// Holds back the ignored paths below `from` that no rule would match below `to`. This covers
-    /// the patterns that [`Clause::moved`] cannot split at their slashes, such as `{a/x,b/x}`.
-    fn hold_back_uncovered(&mut self, from: &str, to: &str) {
-        let children = fs::read_dir(self.worktree.root().join(from));
-        for child in children.into_iter().flatten().flatten() {
-            let name = child.file_name();
-            let old = join(from, &name.to_string_lossy());
-            let new = join(to, &name.to_string_lossy());
-            let is_directory = child.file_type().is_ok_and(|kind| kind.is_dir());
-            if self.matching_rule(&old, is_directory).is_none() {
-                if is_directory {
-                    self.hold_back_uncovered(&old, &new);
-                }
-            } else if !self.matches_at_or_above(&new, is_directory) && !self.is_editor_file(&old) {
-                self.former.add_path(new);
-            }
-        }
-    }
-
-    fn move_clauses(&mut self, from: &str, to: &str) {
-        let in_force = self.former.all_clauses();
-        let mut moved: Vec<Clause> = in_force
-            .iter()
-            .flat_map(|clause| clause.moved(from, to, self.folds_case))
-            .collect();
-        if self.matches_at_or_above(from, true) && !self.matches_at_or_above(to, true) {
-            moved = vec![Clause::everything_below(to)];
-        }
-        moved.retain(|clause| !in_force.iter().any(|other| other.covers(clause)));
-        if !moved.is_empty() {
-            for clause in moved {
-                self.former.add_clause(clause);
-            }
-            self.compile_former();
-        }
-    }
-
-    /// Notes the paths of `old` that a checkout of `projection` stops tracking. Call this after its
-    /// renames.
-    pub(super) fn follow_untracking(&mut self, old: &Index, projection: &Projection) {
-        for entry in &old.entries {
-            let parent = || old.node_at(split(&entry.path).0);
-            if !projection.is_untracked(entry.node)
-                || parent().is_some_and(|node| projection.is_untracked(node))
-            {
-                continue;
-            }
-            let mut path = entry.path.clone();
-            for (from, to) in &self.renamed {
-                if let Some(rest) = strip_directory(&path, from, self.folds_case) {
-                    path = join(to, rest);
-                }
-            }
-            self.untracked.push(path);
-        }
-    }
-
-    /// Holds back the paths of `old` that its translation `new` no longer tracks, unless a rule
-    /// matches them. Their rule may arrive only with the next checkout, or never.
-    pub(super) fn follow_translation(&mut self, old: &Index, new: &Index) -> Result<(), Error> {
-        let is_dropped = |path: &str| old.node_at(path).is_some() && new.node_at(path).is_none();
-        let paths = old.entries.iter().map(|entry| &entry.path);
-        let outermost = paths.filter(|path| is_dropped(path) && !is_dropped(split(path).0));
-        self.untracked.extend(outermost.cloned());
-
-        self.hold_back_untracked(new);
-        self.save()
-    }
-
-    /// Holds back the untracked paths that no rule matches, because the next recording would track
-    /// them again. The rule of `hub rm --cached` misses a path whose rename this device had not
-    /// checked out.
-    fn hold_back_untracked(&mut self, index: &Index) {
-        for path in std::mem::take(&mut self.untracked) {
-            if index.node_at(&path).is_none() && !has_rules(&path) && !self.matches_a_pattern(&path)
-            {
-                self.former.add_path(path);
-            }
-        }
-    }
-
-    /// Prepares for a checkout that writes and removes files. `old` is the index before the
-    /// checkout, `renamed` is the index after its renames, and `wanted` is its goal.
-    pub(super) fn follow_checkout(
-        &mut self,
-        old: &Index,
-        renamed: &Index,
-        wanted: &Index,
-    ) -> Result<(), Error> {
-        // Another member could otherwise add an empty `.env`, and wait for the user to fill it in.
-        let pairs = wanted.paired_with(old).zip(wanted.paired_with(renamed));
-        for ((entry, in_old), (_, in_renamed)) in pairs {
-            let is_new = in_old.is_none() || in_renamed.is_none();
-            if is_new && !entry.is_directory() {
-                self.arrivals.push(entry.path.clone());
-            }
-        }
-        self.hold_back_ignored_arrivals();
-        for (entry, in_wanted) in renamed.paired_with(wanted) {
-            if in_wanted.is_none() {
-                self.hold_back_backups_of(&entry.path);
-            }
-        }
-        self.save()
-    }
-
-    /// Saves the rules after a checkout that has resulted in `index`. Call this before removing the
-    /// checkout's marker, because a change of `.hubignore` counts as the user's edit afterwards.
-    pub(super) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
-        if !index.is_pinned() {
-            let earlier = self.clone();
-            self.read_lines(Cause::Other);
-            // A rule can arrive together with a rename of its directory, or with a file that it
-            // matches.
-            if self.former.seen() != earlier.former.seen() {
-                for (from, to) in std::mem::take(&mut self.renamed) {
-                    self.move_clauses(&from, &to);
-                }
-                self.hold_back_ignored_arrivals();
-                self.hold_back_newly_matched(&earlier, index);
-                self.forget_matched_paths(index);
-            }
-        }
-        self.hold_back_untracked(index);
-        self.forget_vanished_paths(index);
-        self.save()
-    }
-
-    /// Holds back the tracked files that only an arrived rule matches. An untracking misses a node
-    /// that this device has concurrently put at its path.
-    fn hold_back_newly_matched(&mut self, earlier: &Self, index: &Index) {
-        for (path, _) in index.contents() {
-            if self.matches_at_or_above(path, false) && !earlier.matches_at_or_above(path, false) {
-                self.former.add_path(path.to_owned());
-            }
-        }
-    }
-
-    /// Forgets the held-back paths that are untracked and that a pattern now ignores. If another
-    /// device removes that pattern, it stays in force as a former rule.
-    fn forget_matched_paths(&mut self, index: &Index) {
-        let paths = self.former.paths();
-        let matched =
-            paths.filter(|path| index.node_at(path).is_none() && self.matches_a_pattern(path));
-        let matched: BTreeSet<String> = matched.map(str::to_owned).collect();
-        self.former.retain_paths(|path| !matched.contains(path));
-    }
-
-    fn hold_back_ignored_arrivals(&mut self) {
-        for path in &self.arrivals {
-            if self.matches_at_or_above(path, false) {
-                self.former.add_path(path.clone());
-            }
-        }
-    }
-
-    /// An editor's backup is ignored only while its original exists.
-    fn hold_back_backups_of(&mut self, path: &str) {
-        let (parent, name) = split(path);
-        for backup in [format!("{path}~"), join(parent, &format!("#{name}#"))] {
-            if self.exists(&backup) && self.matching_rule(&backup, false).is_some() {
-                self.former.add_path(backup);
-            }
+    fn retain_held(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.normalized_held.clear();
+        let held = std::mem::take(&mut self.state.held);
+        for path in held.into_iter().filter(|path| is_kept(path)) {
+            self.hold(path);
         }
     }
 
@@ -523,128 +468,34 @@ impl<'a> IgnoreRules<'a> {
         self.worktree.root().join(path).symlink_metadata().is_ok()
     }
 
-    /// Like [`ignores`](Self::ignores), but an unusable `.hubignore` matches nothing.
-    pub(super) fn matches_at_or_above(&self, path: &str, is_directory: bool) -> bool {
-        ancestors(path).any(|at| self.matching_rule(at, at != path || is_directory).is_some())
-    }
-
     /// Whether a current or former pattern ignores the existing `path`, as opposed to the path
     /// being held back.
     fn matches_a_pattern(&self, path: &str) -> bool {
-        let is_directory = self.worktree.root().join(path).is_dir();
-        ancestors(path).any(|at| {
-            self.matching_pattern(at, at != path || is_directory)
-                .is_some()
-        })
+        let mut scope = self.scope(path, self.worktree.root().join(path).is_dir());
+        scope.any(|(at, is_directory)| self.verdict(at, is_directory).is_some())
     }
 
     fn matching_rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
-        self.matching_pattern(path, is_directory)
-            .or_else(|| self.is_held_back(path).then_some(Rule::Former))
+        let rule = self.verdict(path, is_directory).map(|verdict| verdict.rule);
+        rule.or_else(|| self.is_held_back(path).then_some(Rule::Former))
     }
 
-    fn matching_pattern(&self, path: &str, is_directory: bool) -> Option<Rule> {
+    /// Returns the pattern that ignores `path` itself.
+    fn verdict(&self, path: &str, is_directory: bool) -> Option<Verdict<'_>> {
         // The other devices would not get the rules, and would upload the files that this one
         // ignores.
-        if !is_directory && has_rules(path) {
+        if (!is_directory && has_rules(path)) || self.is_included(path) {
             return None;
         }
-        let is_editor_file = || !is_directory && self.is_editor_file(path);
-        let matched = self.patterns.as_ref();
-        match matched.map(|patterns| patterns.matched(path, is_directory)) {
-            Some(Match::Ignore(glob)) if glob.from().is_some() => return Some(Rule::User),
-            Some(Match::Ignore(_)) => return Some(Rule::Default),
-            Some(Match::None) if is_editor_file() => return Some(Rule::Default),
-            _ => {}
-        }
-        let matches = |former: &FormerPatterns| {
-            let Some(relative) = strip_directory(path, &former.base, self.folds_case) else {
-                return false;
-            };
-            let matched = former.patterns.as_ref();
-            match matched.map(|patterns| patterns.matched(relative, is_directory)) {
-                None | Some(Match::Ignore(_)) => true,
-                Some(Match::None) => former.has_defaults && is_editor_file(),
-                Some(Match::Whitelist(_)) => false,
+        let directories = ancestors(split(path).0).chain([""]);
+        let mut directories = directories.take_while(|_| !self.included.is_empty());
+        let matcher = match directories.find_map(|at| self.included.get_key_value(at)) {
+            Some((directory, matcher)) => {
+                matcher.get_or_init(|| Matcher::new(&self.state, &self.compiler, Some(directory)))
             }
+            None => &self.matcher,
         };
-        self.former_patterns
-            .iter()
-            .any(matches)
-            .then_some(Rule::Former)
+        let is_editor_file = || !is_directory && is_editor_file(self.worktree.root(), path);
+        matcher.decide(path, is_directory, is_editor_file)
     }
-
-    /// Returns whether `path` is an editor's temporary file. The name alone does not decide this,
-    /// because a user's own file may have such a name. Depending on the name, this function also
-    /// checks the file's size or content, or that the original file being edited exists.
-    fn is_editor_file(&self, path: &str) -> bool {
-        let (parent, name) = split(path);
-        let metadata = |path: &str| fs::symlink_metadata(self.worktree.root().join(path));
-        if name == "4913" {
-            return metadata(path).is_ok_and(|file| file.is_file() && file.len() == 0);
-        }
-        let original = name
-            .strip_suffix('~')
-            .or_else(|| name.strip_prefix('#')?.strip_suffix('#'));
-        if original.is_some_and(|name| !name.is_empty() && metadata(&join(parent, name)).is_ok()) {
-            return true;
-        }
-        name.starts_with(".#")
-            && metadata(path).is_ok_and(|file| {
-                file.is_symlink()
-                    || read_regular(&self.worktree.root().join(path), MAX_EMACS_LOCK).is_ok_and(
-                        |bytes| {
-                            bytes.contains(&b'@')
-                                && String::from_utf8_lossy(&bytes).lines().count() == 1
-                        },
-                    )
-            })
-    }
-}
-
-/// Whether an editor seems to be saving `path`: the file is missing, and a temporary copy of it has
-/// just been created or changed.
-pub(super) fn is_being_saved(root: &Path, path: &str) -> bool {
-    let metadata = |suffix: &str| fs::symlink_metadata(root.join([path, suffix].concat()));
-    let now = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs() as i64);
-    metadata("").is_err()
-        && ["~", "___jb_old___", "___jb_tmp___"]
-            .into_iter()
-            .flat_map(metadata)
-            .any(|copy| copy.ctime().abs_diff(now) <= MAX_SAVE_SECONDS)
-}
-
-/// Returns whether the file at `path` supplies rules: `.hubignore` or a file whose name has
-/// collided with it.
-pub fn has_rules(path: &str) -> bool {
-    // `.hubignore~` itself is an editor's backup.
-    let is_collision =
-        |suffix: &str| suffix.len() > 1 && suffix.starts_with('~') && !suffix.contains('/');
-    let suffix = path.strip_prefix(FILE_NAME);
-    suffix.is_some_and(|suffix| suffix.is_empty() || is_collision(suffix))
-}
-
-/// Returns the rules in the files named `.hubignore~SUFFIX`, except negated rules (`!`). Such a
-/// file appears when two synced files are both named `.hubignore`, and one of them gets a suffix.
-fn colliding_rules(root: &Path) -> String {
-    let names: BTreeSet<_> = fs::read_dir(root)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.file_name())
-        .collect();
-    let mut rules = String::new();
-    for name in names
-        .iter()
-        .filter(|name| *name != FILE_NAME && has_rules(&name.to_string_lossy()))
-    {
-        let bytes = read_regular(&root.join(name), MAX_RULES).unwrap_or_default();
-        let text = String::from_utf8_lossy(&bytes);
-        rules.extend(
-            text.lines()
-                .filter(|line| !line.starts_with('!'))
-                .flat_map(|line| ["\n", line]),
-        );
-    }
-    rules
 }

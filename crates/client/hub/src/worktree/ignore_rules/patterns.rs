@@ -9,7 +9,7 @@ use unicode_normalization::UnicodeNormalization;
 use super::{DEFAULTS, FILE_NAME};
 use crate::worktree::names::fold_case;
 
-/// Compiled lines of `.hubignore`.
+/// Compiled lines of an ignore file.
 #[derive(Clone)]
 pub(super) struct Patterns {
     normalized: Gitignore,

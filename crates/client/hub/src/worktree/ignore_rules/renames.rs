@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::clause::{remainders, trim_line};
+use super::files::without_leading_dots;
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
@@ -35,7 +36,9 @@ pub(super) fn copy_rules(text: &str, from: &str, to: &str, folds_case: bool) -> 
 
     let below = |directory| {
         rules.iter().flat_map(move |&(offset, sign, pattern)| {
-            remainders(pattern, directory, folds_case).map(move |rest| (offset, sign, rest))
+            let pattern = without_leading_dots(pattern);
+            let rests: Vec<String> = remainders(&pattern, directory, folds_case).collect();
+            rests.into_iter().map(move |rest| (offset, sign, rest))
         })
     };
     let mut present: HashSet<_> = below(to).map(|(_, sign, rest)| (sign, rest)).collect();
@@ -69,6 +72,7 @@ mod tests {
         for (text, expected) in [
             ("*.o\n/*/.env\n# /app/x\n/apple/x\n!/app/a.o\n", None),
             ("/app/.env\n/my\\ shop/.env\n", None),
+            ("./app/x\n", Some("./app/x\n/my\\ shop/x\n")),
             ("/app/.env", Some("/app/.env\n/my\\ shop/.env\n")),
             (
                 "app/out/\r\n*.o\r\n",

@@ -5,6 +5,7 @@ use super::*;
 fn with_rules(rules: &str, words: &str) -> Fixture {
     let mut tree = Fixture::new(words);
     fs::write(tree.path(IGNORE_FILE), rules).unwrap();
+    accept_all(&tree);
     tree.record();
     tree
 }
@@ -29,9 +30,11 @@ fn relaxations(tree: &Fixture) -> Vec<String> {
         .collect()
 }
 
-fn accept_all(tree: &Fixture) {
+pub(super) fn accept_all(tree: &Fixture) {
     let relaxations = tree.worktree.relaxations(&tree.index()).unwrap();
-    tree.worktree.accept(&tree.index(), &relaxations).unwrap();
+    let index = tree.index();
+    let scan = tree.worktree.scan(&index).unwrap();
+    scan.unignore(&relaxations, &[]).unwrap();
 }
 
 #[track_caller]
@@ -205,20 +208,76 @@ fn a_file_that_another_device_puts_at_an_ignored_path_is_not_recorded() {
 }
 
 #[test]
-fn a_local_edit_ends_only_the_rules_that_it_removes() {
+fn a_local_edit_ends_no_rule() {
     let mut tree = with_rules(".env\n*.log", "");
-    tree.write(".env=secret a.log=1");
-    let version = replace_rules(&mut tree, "*.log");
-    tree.receive(&version);
-    tree.write(".hubignore=other");
-    assert_eq!(tree.status(), "*.hubignore +a.log");
+    tree.write(".env=secret a.log=secret .hubignore=other");
+    assert_no_secret_is_recorded(&mut tree);
+    assert_eq!(relaxations(&tree), ["*.log", ".env"]);
 
-    // Adding the rule again makes it the user's own.
     tree.write(".hubignore=.env");
+    assert_eq!(relaxations(&tree), ["*.log", "other"]);
+    accept_all(&tree);
+    assert_eq!(tree.status(), "*.hubignore +a.log");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_git_rule_stays_in_force_whatever_another_device_does_to_it() {
+    let setup = || Fixture::new(".gitignore=*.key app/.gitignore=.env app/main=1");
+    let files = ["app/.env=secret app/a.key=secret", "app/b.key=secret"];
+    let add = |path: &'static str, content: &'static str| {
+        move |tree: &mut Fixture| {
+            let (parent, name) = split(path);
+            let parent = tree.index().node_at(parent).unwrap_or(ROOT);
+            let known = tree.index().node_at(path);
+            tree.remote(|draft, blobs| {
+                let node = known.unwrap_or_else(|| draft.create(parent, name, Kind::File).unwrap());
+                draft.set_content(node, blobs.add(content)).unwrap();
+            })
+        }
+    };
+    for (path, content, expected) in [
+        (".gitignore", "other", "*.key"),
+        ("app/.gitignore", "other", "/app/**/.env"),
+        ("app/.gitignore", ".env\n!*.key", "!/app/**/*.key"),
+        (".hubignore", "!.env", "!.env"),
+    ] {
+        assert_held_until_accepted(setup, add(path, content), files, &[expected]);
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn git_rules_follow_a_directory_that_another_device_renames() {
+    assert_held_until_accepted(
+        || Fixture::new(".gitignore=/app/*.key app/.gitignore=.env app/main=1"),
+        |tree| rename(tree, "app", "shop"),
+        ["app/.env=private app/a.key=secret", "shop/b.key=secret"],
+        &["/shop/*.key"],
+    );
+}
+
+#[test]
+fn an_arriving_rule_stops_no_tracked_file() {
+    let mut tree = with_rules("other", "paper.pdf=1");
+    let version = replace_rules(&mut tree, "other\n*.pdf");
+    tree.receive(&version);
+    tree.write("paper.pdf=22 new.pdf=3");
+    assert_eq!(tree.status(), "*paper.pdf");
+}
+
+#[test]
+fn a_scan_is_due_until_it_has_seen_a_new_rule_or_a_new_inode() {
+    let mut tree = with_rules("*.o\n.env", "readme=1");
+    let is_settled = |tree: &Fixture, path| tree.worktree.matches_index(&tree.index(), &[path]);
+    tree.write("a.o=1 .env=1");
+    assert!(!is_settled(&tree, "a.o"));
     tree.record();
-    assert_eq!(relaxations(&tree), [""; 0]);
-    tree.write(".hubignore=other");
-    assert_eq!(tree.status(), "+.env *.hubignore");
+    tree.write("b.o=1 .env=2 next=3");
+    assert!(is_settled(&tree, "b.o") && is_settled(&tree, ".env"));
+    tree.rename("next", ".env");
+    let has_birth_times = tree.path(".env").metadata().unwrap().created().is_ok();
+    assert_eq!(is_settled(&tree, ".env"), !has_birth_times);
 }
 
 #[test]

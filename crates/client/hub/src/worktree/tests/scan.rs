@@ -17,7 +17,10 @@ fn defaults_hide_editor_files_but_not_real_files_with_similar_names() {
     let scan = tree.worktree.scan(&index).unwrap();
     assert_eq!((scan.changes(), scan.skipped()), (vec![], &[][..]));
     assert_eq!(
-        scan.ignored().iter().filter(|path| path.by_default).count(),
+        scan.ignored()
+            .iter()
+            .filter(|path| path.rule == Rule::Default)
+            .count(),
         17
     );
 
@@ -33,6 +36,7 @@ fn rules_override_defaults_and_tracked_paths_stay_tracked() {
         "*.log\n/build/\n!keep.swp\n!.git/\n!build/new\n{\n",
     )
     .unwrap();
+    super::ignore_rules::accept_all(&tree);
     tree.write("build/new=3 build/old=4 b.log=5 keep.swp=6 d/build/ .git/");
     assert_eq!(tree.status(), "+.hubignore *build/old +d/build +keep.swp");
     let index = tree.index();
@@ -44,9 +48,9 @@ fn rules_override_defaults_and_tracked_paths_stay_tracked() {
     let ignored: Vec<_> = scan
         .ignored()
         .iter()
-        .map(|ignored| (&*ignored.path, ignored.by_default))
+        .map(|ignored| (&*ignored.path, ignored.rule))
         .collect();
-    assert_eq!(ignored, [("b.log", false), ("build/new", false)]);
+    assert_eq!(ignored, [("b.log", Rule::User), ("build/new", Rule::User)]);
 
     tree.record();
     tree.rename("d", "e");
@@ -416,7 +420,7 @@ fn unusable_rules_ignore_new_files_until_a_correction_arrives() {
     let (ops, skipped) = tree.record_with(|_| ()).unwrap();
     assert_eq!(
         (ops.len(), skipped[0].reason),
-        (1, SkipReason::UnusableRules)
+        (1, SkipReason::UnusableRules(Flaw::TooLarge(MAX_RULES)))
     );
     tree.switch("a=2 .hubignore=other").unwrap();
     assert_eq!(tree.status(), "+new");
@@ -447,7 +451,7 @@ fn a_damaged_marker_makes_the_base_unknown() {
 
 #[test]
 fn only_real_changes_fail_to_match_the_index() {
-    let tree = Fixture::new(".hubignore=build d/same=0 d/edited=0 removed=0");
+    let tree = Fixture::new(".hubignore=build build/ d/same=0 d/edited=0 removed=0");
     tree.write("d/same=0 d/edited=1 build/out=0 .git/HEAD=0 new=0");
     tree.remove("removed");
     let matches = |paths: &[&str]| tree.worktree.matches_index(&tree.index(), paths);

@@ -355,7 +355,7 @@ fn ending_the_rule_of_a_deleted_directory_brings_it_back() {
     let (full, small) = Directory::pair(&FILES);
     small.shell("echo videos/ > .hubignore && rm -r media");
     small.error(&["sync"]);
-    small.shell("echo other > .hubignore && hub sync");
+    small.shell("echo other > .hubignore && hub unignore videos/ && hub sync");
     full.sync();
     assert_eq!(paths(&full)[1..], FILES[1..]);
     assert_eq!(small.files(), full.files());

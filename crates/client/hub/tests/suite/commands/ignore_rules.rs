@@ -23,7 +23,7 @@ fn untracking_the_rules_releases_nothing_until_the_printed_command_is_run() {
 
     let status = alice.run(&["status"]);
     assert_contains(&status, "Still ignored on this device");
-    assert_contains(&alice.error(&["unignore", "readme"]), "not a rule");
+    assert_contains(&alice.error(&["unignore", "readme"]), "not an ignored path");
     let report = alice.shell(quoted_command(&status, "hub unignore .env"));
     assert_contains(&report, "app/.env");
     alice.sync();
@@ -64,7 +64,7 @@ fn looking_at_an_old_version_leaves_the_rules_as_they_are() {
     let directory = Directory::with_files(&["readme"]);
     directory.shell(
         "echo '*.md' > .hubignore && hub commit -m old && echo other > .hubignore && echo 1 > a.md
-         hub record && hub checkout old && hub checkout && echo 2 | tee a.md b.md && hub record",
+         hub unignore '*.md' && hub record && hub checkout old && hub checkout && echo 2 | tee a.md b.md && hub record",
     );
     assert_eq!(directory.shell("hub cat a.md && hub cat b.md"), "2\n2\n");
     assert_eq!(directory.status()["warnings"], serde_json::json!([]));
@@ -75,7 +75,8 @@ fn looking_at_an_old_version_leaves_the_rules_as_they_are() {
 fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
     let (alice, bob) = Directory::pair(&["readme"]);
     alice.shell("echo '*.md' > .hubignore && hub sync");
-    bob.shell("hub sync && echo other > .hubignore && echo bob > theirs.md && hub sync");
+    bob.shell("hub sync && echo other > .hubignore && echo bob > theirs.md");
+    bob.shell("hub unignore '*.md' && hub sync");
     alice.shell("hub sync && echo alice > mine.md");
     assert_contains(&alice.error(&["sync"]), "(see `hub status`): mine.md");
     alice.shell("echo alice > theirs.md && hub unignore '*.md' && hub sync");
@@ -103,7 +104,8 @@ fn no_pattern_hides_the_rules() {
         alice.write(".hubignore", format!("{pattern}\n"));
         alice.write(".hubignore~1", "*.o\n");
         alice.sync();
-        bob.shell("hub sync && echo secret > .token && echo '*.log' >> .hubignore && hub sync");
+        bob.shell("hub sync && echo secret > .token && echo '*.log' >> .hubignore");
+        assert_eq!(bob.output(&["sync"]).status.success(), pattern != "*");
         assert_eq!(bob.run(&["ls"]), ".hubignore\n.hubignore~1\n");
         alice.sync();
         assert_contains(&alice.read(".hubignore").unwrap(), "*.log");
@@ -123,7 +125,7 @@ fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is
     assert_contains(&status, "Partly synced");
     assert_contains(
         &status,
-        "in .hubignore to keep it, or run `hub unignore .env`",
+        "in .hubignore to keep it, or run `hub unignore .env --rule`",
     );
     alice.shell("echo .env >> .hubignore && hub sync");
     assert_contains(&alice.run(&["status"]), "At head");
@@ -137,7 +139,7 @@ fn a_former_rule_holds_back_no_file_that_a_current_rule_ignores() {
     let (alice, bob) = Directory::pair(&[]);
     alice.shell("printf 'drafts/\\n*.o\\n' > .hubignore && hub sync");
     bob.sync();
-    alice.shell("echo '*.o' > .hubignore && mkdir drafts && hub sync");
+    alice.shell("echo '*.o' > .hubignore && hub unignore drafts/ && mkdir drafts && hub sync");
     bob.shell("hub sync && touch drafts/a.o && hub sync && touch drafts/new.md");
     assert_contains(&bob.error(&["sync"]), "(see `hub status`): drafts/new.md.");
 }

@@ -1,22 +1,19 @@
 //! A command that leaves something out says so.
 
-use super::fixture::{Directory, assert_contains, quoted_command};
+use super::fixture::{Directory, assert_contains};
 
 #[test]
 fn init_names_the_ignore_rules_that_it_does_not_read_and_the_paths_that_it_skips() {
     let directory = Directory::new();
-    directory.shell("echo .env > .gitignore; touch .env; ln -s .env link; mkdir -p .git a/b");
+    directory.shell("mkdir a; touch a/.hubignore; ln -s a link");
     let warning = directory.shell("hub init 2>&1");
-    assert_contains(&warning, "does not read the ignore rules in .gitignore,");
+    assert_contains(&warning, "does not read the ignore rules in a/.hubignore,");
     assert_contains(&warning, "will skip link (symlinks");
-    directory.shell(quoted_command(&warning, "cat .gitignore"));
-    directory.record();
-    assert_eq!(directory.run(&["ls"]), ".gitignore\n.hubignore\na/\na/b/\n");
-
-    let warning = directory.shell("touch a/.hubignore; hub record 2>&1");
-    assert_contains(&warning, "ignore rules in a/.hubignore,");
+    assert_contains(
+        &directory.shell("hub record 2>&1"),
+        "rules in a/.hubignore,",
+    );
     assert!(!directory.shell("hub record 2>&1").contains("ignore rules"));
-    assert_contains(&directory.shell("hub init a/b 2>&1"), "first/.gitignore,");
 }
 
 #[test]

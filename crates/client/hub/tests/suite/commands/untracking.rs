@@ -4,7 +4,7 @@ use super::fixture::{Directory, assert_contains};
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_restore_leaves_an_untracked_path_out_until_its_rule_is_removed() {
+fn a_restore_leaves_an_untracked_path_out_until_it_is_unignored() {
     let directory = Directory::with_files(&["env", "keys/old", "keys/new", "notes"]);
     directory.shell(
         "set -e; hub commit -m first; hub rm env keys/old; echo second > env; hub mv notes mine
@@ -15,12 +15,12 @@ fn a_restore_leaves_an_untracked_path_out_until_its_rule_is_removed() {
         assert_contains(&report, "untracked with `hub rm --cached`");
     }
     for path in ["env", "keys", "keys/old", "keys/new"] {
-        assert_contains(&directory.error(&["restore", path]), "remove its rule");
+        assert_contains(&directory.error(&["restore", path]), "hub unignore");
         directory.error(&["restore", path, "--at", "first"]);
     }
     assert_eq!(directory.run(&["ls"]), ".hubignore\n");
 
-    directory.shell("sed -i /keys/d .hubignore && hub restore keys/new --at first");
+    directory.shell("hub unignore keys && hub restore keys/new --at first");
     assert_eq!(directory.shell("hub cat keys/new"), "keys/new");
 }
 
@@ -80,12 +80,28 @@ fn the_sync_that_receives_an_untracking_records_no_content_of_its_paths() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn an_untracking_names_the_siblings_that_stay_tracked() {
-    let (alice, bob) = Directory::pair(&["env"]);
+fn an_untracking_includes_the_siblings() {
+    for rename in ["true", "hub mv env other && hub mv other env"] {
+        let (alice, bob) = Directory::pair(&["env", "readme"]);
+        alice.shell("echo first > env && hub record");
+        bob.shell("echo second > env && hub sync");
+        assert_contains(&bob.run(&["ls"]), "env~");
+        alice.sync();
+        bob.shell(&format!("{rename} && hub rm --cached env && hub sync"));
+        alice.sync();
+        assert_eq!(alice.run(&["ls"]), ".hubignore\nreadme\n");
+        assert_eq!(alice.shell("cat env* | sort"), "first\nsecond\n");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_sibling_that_an_untracking_has_not_seen_is_untracked_too() {
+    let (alice, bob) = Directory::pair(&["env", "readme"]);
     alice.shell("echo first > env && hub record");
     bob.shell("echo second > env && hub sync");
-    let report = bob.shell("hub rm --cached env 2>&1");
-    assert_contains(&report, "are still synced: env~");
+    alice.shell("hub rm --cached env && hub sync");
+    assert_eq!(alice.run(&["ls"]), ".hubignore\nreadme\n");
 }
 
 #[test]

@@ -21,6 +21,7 @@ impl Watcher<'_> {
         let process = command
             .args(["watch", "--json"])
             .stdout(log)
+            .stderr(File::create(directory.root.with_extension("errors")).unwrap())
             .spawn()
             .unwrap();
         let watcher = Watcher { directory, process };
@@ -271,4 +272,15 @@ async fn watch_counts_skipped_paths_and_status_says_whether_it_runs() {
 
     drop(watcher);
     assert_contains(&directory.run(&["status"]), "`hub watch` is not running");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn watch_names_a_rule_when_it_first_leaves_a_file_out() {
+    let directory = Directory::with_files(&["readme"]);
+    directory.shell("echo '*.pdf' > .gitignore && hub sync");
+    let _watcher = Watcher::start(&directory).await;
+    directory.write("thesis.pdf", "draft");
+    let notice = "\"*.pdf\" in .gitignore (added on this device) leaves out thesis.pdf";
+    eventually!(directory.read("../first.errors").unwrap().contains(notice));
 }

@@ -17,7 +17,7 @@ fn clone_adopts_equal_files_adds_new_ones_and_keeps_both_of_different_ones() {
     bob.shell("touch alice.key bob.key");
     let invite = alice.invite();
     assert!(failure(&mut bob.command(&["clone", &invite])).contains("is not empty"));
-    let cloned = bob.run(&["clone", &invite, "."]);
+    let cloned = bob.run(&["clone", &invite, "--merge"]);
     assert_eq!(cloned["conflicts"].as_array().unwrap().len(), 1);
     assert!(
         packs(&bob.home)
@@ -48,7 +48,7 @@ fn an_adoption_downloads_the_ignore_rules_before_it_records() {
         device.write(name, name);
         device.write(&format!("{name}.key"), "secret");
     }
-    late.run(&["clone", &alice.invite(), "."]);
+    late.run(&["clone", &alice.invite(), ".", "--merge"]);
     early.sync();
     alice.sync();
     assert_eq!(alice.shell("ls"), "early\nlarge\nlate\n");

@@ -1,0 +1,91 @@
+//! Decides from the history which tracked files keep their edits on this device (hub §1.6).
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use anyhow::Result;
+use hub_core::{NodeId, OpId, Payload, Projection, Tree};
+
+use super::open::Repository;
+use crate::worktree::ancestors;
+
+impl Repository {
+    /// Holds back the files of this device that stay at a path which the checkout of `tree`
+    /// untracks. An untracking misses a node that was concurrently put at its path.
+    pub(super) fn hold_back_missed_files(
+        &self,
+        tree: &Tree,
+        projection: &Projection,
+    ) -> Result<()> {
+        let history = self.store.history();
+        if self.index.base().is_empty() || !history.has_version(self.index.base()) {
+            return Ok(());
+        }
+        let ops = history.difference(tree.version(), self.index.base())?;
+        let untracked: HashSet<String> = ops
+            .iter()
+            .filter(|op| matches!(op.payload, Payload::Untrack { .. }))
+            .filter(|op| projection.is_untracked(op.node()))
+            .filter_map(|op| tree.last_path(op.node()))
+            .collect();
+        if untracked.is_empty() {
+            return Ok(());
+        }
+
+        let is_untracked = |path: &str| ancestors(path).any(|at| untracked.contains(at));
+        let files = self.index.tracked_files();
+        let missed: BTreeSet<String> = files
+            .filter(|(path, node, _)| {
+                is_untracked(path) && tree.path(*node).is_some_and(|path| is_untracked(&path))
+            })
+            .map(|(path, ..)| path.to_owned())
+            .collect();
+        Ok(self.worktree().hold_back(&self.index, &missed)?)
+    }
+
+    /// Upgrades the first format of `.hub/ignore-rules`, which does not say why a file is held
+    /// back. A file that this working directory has recorded at its current path is not private, so
+    /// it is released.
+    pub(crate) fn upgrade_held_files(&mut self) -> Result<()> {
+        let Some(held) = self.worktree().held_before_upgrade() else {
+            return Ok(());
+        };
+        if !self.store.history().has_version(self.index.base()) {
+            return Ok(());
+        }
+        let tree = self.base_tree()?;
+        let history = self.store.history();
+        let own = self.store.recorded_here(&self.replica);
+
+        let mut recordings: HashMap<NodeId, OpId> = HashMap::new();
+        let mut moves: HashMap<NodeId, Vec<OpId>> = HashMap::new();
+        for op in history.closure(tree.version())? {
+            if own.contains(&op.id) {
+                let last = recordings.entry(op.node()).or_insert(op.id);
+                *last = op.id.max(*last);
+            } else if matches!(op.payload, Payload::Move { .. }) {
+                moves.entry(op.node()).or_default().push(op.id);
+            }
+        }
+
+        let is_released = |path: &&str| {
+            let Some(node) = self.index.node_at(path) else {
+                return false;
+            };
+            let copies = tree.merged_nodes(node);
+            let mut recorded = copies
+                .iter()
+                .filter_map(|copy| Some((*copy, *recordings.get(copy)?)));
+            recorded.any(|(copy, recording)| {
+                let nodes = tree.ancestors(copy).chain([copy]);
+                let mut moves = nodes.filter_map(|node| moves.get(&node)).flatten();
+                moves.all(|&moved| history.precedes(moved, recording))
+            })
+        };
+        let released = held
+            .iter()
+            .map(String::as_str)
+            .filter(is_released)
+            .collect();
+        Ok(self.worktree().finish_upgrade(&self.index, &released)?)
+    }
+}

@@ -1,0 +1,185 @@
+//! Finds and reads the ignore files.
+//!
+//! A file is named by its path from the root, which starts with `../` for a parent's `.gitignore`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fmt, fs, io};
+
+use ignore::Match;
+
+use super::clause::{is_anchored, remainders, rules_in};
+use super::patterns::Patterns;
+use crate::worktree::files::read_regular;
+use crate::worktree::names::{ancestors, split};
+
+/// The name of the file, in the root, that has hub's own ignore rules.
+pub const FILE_NAME: &str = ".hubignore";
+/// The name of git's ignore files.
+pub(super) const GIT_FILE_NAME: &str = ".gitignore";
+/// The size limit of `.hubignore`, in bytes.
+pub const MAX_RULES: u64 = 64 * 1024;
+/// The size limit of a `.gitignore`, in bytes.
+pub const MAX_GIT_RULES: u64 = 1024 * 1024;
+
+/// The lines of each ignore file that has any. The files of one directory sort by precedence.
+pub(super) type Texts = BTreeMap<String, String>;
+
+/// Why an ignore file cannot be read as it was meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// It is no regular file, or the system refused to read it.
+    Unreadable,
+    /// It exceeds this number of bytes.
+    TooLarge(u64),
+    /// Its patterns cannot be compiled.
+    TooComplex,
+    /// It has a NUL byte, as UTF-16 does.
+    NulByte,
+    /// It has carriage returns and no line feed.
+    CarriageReturns,
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable => formatter.write_str("it is not a readable, regular file"),
+            Self::TooLarge(limit) => write!(formatter, "it has over {limit} bytes"),
+            Self::TooComplex => formatter.write_str("its patterns are too complex"),
+            Self::NulByte => formatter.write_str("it has a NUL byte (save it as UTF-8)"),
+            Self::CarriageReturns => {
+                formatter.write_str("its lines end with CR (save it with LF or CRLF)")
+            }
+        }
+    }
+}
+
+/// Returns whether the file at `path` supplies hub's own rules: `.hubignore` or a file whose name
+/// has collided with it.
+pub fn has_rules(path: &str) -> bool {
+    // `.hubignore~` itself is an editor's backup.
+    let is_collision =
+        |suffix: &str| suffix.len() > 1 && suffix.starts_with('~') && !suffix.contains('/');
+    let suffix = path.strip_prefix(FILE_NAME);
+    suffix.is_some_and(|suffix| suffix.is_empty() || is_collision(suffix))
+}
+
+/// Returns whether the file at `path` supplies hub's rules or git's.
+pub fn is_ignore_file(path: &str) -> bool {
+    has_rules(path) || split(path).1 == GIT_FILE_NAME
+}
+
+/// Returns the directory to which the lines of `file` are relative, once they are read.
+pub(super) fn directory_of(file: &str) -> &str {
+    if file.starts_with("../") {
+        ""
+    } else {
+        split(file).0
+    }
+}
+
+/// Reads the `.gitignore` at `file`.
+pub(super) fn read_git(file: &Path) -> Result<String, Flaw> {
+    read(file, MAX_GIT_RULES)
+}
+
+/// Returns the text of an ignore file, which is empty if the file is missing.
+fn read(file: &Path, limit: u64) -> Result<String, Flaw> {
+    let bytes = match read_regular(file, limit) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            return Err(Flaw::TooLarge(limit));
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(_) if file.symlink_metadata().is_ok_and(|found| !found.is_dir()) => {
+            return Err(Flaw::Unreadable);
+        }
+        Err(_) => Vec::new(),
+    };
+
+    if bytes.contains(&0) {
+        Err(Flaw::NulByte)
+    } else if bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
+        Err(Flaw::CarriageReturns)
+    } else {
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(text.trim_start_matches('\u{feff}').to_owned())
+    }
+}
+
+/// Reads `.hubignore`, followed by the files named `.hubignore~SUFFIX` without their negations.
+/// Such a file appears when two synced files are both named `.hubignore`, and one of them gets a
+/// suffix. The error names the file that has a flaw.
+pub(super) fn read_own(root: &Path) -> Result<String, (String, Flaw)> {
+    let read = |name: &str| read(&root.join(name), MAX_RULES).map_err(|flaw| (name.into(), flaw));
+    let children = fs::read_dir(root).into_iter().flatten().flatten();
+    let names = children.filter_map(|child| child.file_name().into_string().ok());
+    let colliding: BTreeSet<String> = names
+        .filter(|name| name != FILE_NAME && has_rules(name))
+        .collect();
+
+    let mut text = read(FILE_NAME)?;
+    for name in colliding {
+        let other = read(&name)?;
+        let lines = other.lines().filter(|line| !line.starts_with('!'));
+        text.extend(lines.flat_map(|line| ["\n", line]));
+    }
+    Ok(without_leading_dots(&text))
+}
+
+/// Replaces `./name` by `/name` in each line of `text`. In git, such a line matches nothing.
+pub(super) fn without_leading_dots(text: &str) -> String {
+    let lines = text.split_inclusive('\n').flat_map(|line| {
+        let (sign, pattern) = line.split_at(usize::from(line.starts_with('!')));
+        let is_dotted = pattern.starts_with("./");
+        [sign, &pattern[usize::from(is_dotted)..]]
+    });
+    lines.collect()
+}
+
+/// Reads the `.gitignore` files above `root`, up to the top of its repository, and makes their
+/// lines relative to `root`. Returns none if they ignore `root` itself, because the user has then
+/// chosen to sync what git leaves out.
+pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result<String, Flaw>)> {
+    let top = root.ancestors().position(|at| at.join(".git").exists());
+    let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
+
+    let mut files = Vec::new();
+    // For `root` and each directory above it, whether the nearest file that matches it ignores it.
+    let mut is_ignored = BTreeMap::new();
+    for (height, parent) in parents.skip(1) {
+        let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
+        let text = read_git(&parent.join(GIT_FILE_NAME)).and_then(|text| {
+            let patterns = Patterns::compile(false, text.lines(), folds_case);
+            let patterns = patterns.ok_or(Flaw::TooComplex)?;
+            for (level, directory) in ancestors(&below).enumerate() {
+                let matched = patterns.matched(directory, true);
+                if !matches!(matched, Match::None) {
+                    is_ignored.entry(level).or_insert(matched.is_ignore());
+                }
+            }
+            Ok(lines_below(&text, &below, folds_case))
+        });
+        files.push(("../".repeat(height) + GIT_FILE_NAME, text));
+    }
+
+    if is_ignored.into_values().any(|is_ignored| is_ignored) {
+        files.clear();
+    }
+    files
+}
+
+/// Returns lines, relative to `directory`, that have the effect of `text` below it.
+fn lines_below(text: &str, directory: &str, folds_case: bool) -> String {
+    let mut lines = String::new();
+    for (sign, pattern) in rules_in(text) {
+        if is_anchored(pattern) {
+            for rest in remainders(pattern, directory, folds_case) {
+                lines.extend([sign, &rest, "\n"]);
+            }
+        } else {
+            lines.extend([sign, pattern, "\n"]);
+        }
+    }
+    lines
+}

@@ -1,0 +1,145 @@
+//! hub leaves out what git ignores, and says so.
+
+use serde_json::json;
+
+use super::fixture::{Directory, assert_contains, quoted_command};
+
+#[test]
+fn nested_files_apply_without_a_repository_and_hubignore_overrides_them() {
+    let directory = Directory::new();
+    directory.shell(
+        r"set -e; mkdir -p app/build dist ~/.config/git; echo readme > ~/.config/git/ignore
+        printf '.env\n*.log\n/dist/\n' > .gitignore; printf '/build\r\n!keep.log\r\n' > app/.gitignore
+        touch readme .env a.log build dist/site app/{.env,a.log,keep.log,build/out}
+        hub init; echo '!dist/' > .hubignore; hub sync",
+    );
+    assert_eq!(
+        directory.shell("hub ls | xargs"),
+        ".gitignore .hubignore app/ app/.gitignore app/keep.log build dist/ dist/site readme\n"
+    );
+    assert_eq!(directory.status()["warnings"], json!([]));
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_tracked_file_syncs_its_edits_and_its_deletion_despite_a_new_rule() {
+    let (alice, bob) = Directory::pair(&["a.log", "b.log", "readme"]);
+    alice.shell("echo '*.log' > .gitignore && hub sync");
+    bob.shell("hub sync && echo new > a.log && rm b.log && touch c.log && hub sync");
+    alice.sync();
+    assert_eq!(alice.shell("cat *.log"), "new\n");
+    assert_eq!(alice.run(&["ls"]), ".gitignore\na.log\nreadme\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_parents_apply_up_to_the_top_unless_they_ignore_the_folder() {
+    let directory = Directory::new();
+    directory.shell(
+        r"set -e; mkdir -p repo/{.git,sub/app,data/set}; echo readme > .gitignore
+        printf '*.key\n/sub/app/own\n/top\ndata/\n' > repo/.gitignore; echo '!b.key' > repo/sub/.gitignore
+        touch repo/{sub/app,data/set}/{readme,a.key,b.key,own,top}",
+    );
+    let list = |path: &str| {
+        directory.shell(&format!(
+            "cd {path} && hub init >&2 && hub sync >&2 && hub ls | xargs"
+        ))
+    };
+    assert_eq!(list("repo/sub/app"), "b.key readme top\n");
+    assert_eq!(list("repo/data/set"), "a.key b.key own readme top\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn each_new_rule_is_named_once_with_its_author() {
+    let alice = Directory::new();
+    alice.shell("echo .env > .gitignore && touch .env readme");
+    let notice = "The rule \".env\" in .gitignore (added on this device) leaves out .env.";
+    assert_contains(&alice.shell("hub init 2>&1"), notice);
+    assert_contains(&alice.shell("hub sync 2>&1"), notice);
+    assert!(!alice.shell("hub sync 2>&1").contains("leaves out"));
+
+    let bob = alice.sibling("second");
+    bob.run(&["clone", alice.status()["space"].as_str().unwrap()]);
+    bob.shell("echo '*.pdf' >> .gitignore && hub sync");
+    alice.shell("hub sync && echo '*.o' >> .gitignore && hub sync && touch thesis.pdf a.o");
+    let notices = alice.shell("hub sync 2>&1");
+    assert_contains(&notices, "\"*.pdf\" in .gitignore (added by …");
+    assert_contains(
+        &notices,
+        "\"*.o\" in .gitignore (added on this device) leaves out a.o.",
+    );
+}
+
+#[test]
+fn status_says_how_much_is_left_out_and_how_to_include_it() {
+    let directory = Directory::with_files(&["readme"]);
+    directory
+        .shell(r"printf '.env\nout/\n' > .gitignore; echo four > .env; mkdir out; touch a.swp");
+    assert_eq!(
+        directory.status()["leftOut"],
+        json!({ "files": 1, "fileBytes": 5, "directories": 1 })
+    );
+    let status = directory.run(&["status"]);
+    assert_contains(&status, "and 1 whole directory: .env, out.");
+    assert_contains(&status, "`hub unignore PATH`");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn rules_that_ignore_everything_fail_the_sync_until_they_are_overridden() {
+    for rules in [
+        r"printf '.env\n*\n' > .gitignore",
+        r"printf '.env\n*\n!.gitignore\n' > .gitignore",
+        r"mkdir ../.git && printf '.env\nfirst/*\n' > ../.gitignore",
+    ] {
+        let directory = Directory::new();
+        directory.shell(&format!(
+            "{rules} && mkdir d && touch d/note .env && hub init"
+        ));
+        let error = directory.error(&["sync"]);
+        assert_contains(&error, "match everything");
+        directory.shell(quoted_command(
+            error.split("match everything").last().unwrap(),
+            "hub unignore",
+        ));
+        directory.sync();
+        assert_eq!(directory.shell("hub ls | grep -v ignore"), "d/\nd/note\n");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_rule_that_vanishes_stays_in_force_and_leaves_the_sync_complete() {
+    for change in ["rm app/.gitignore", "echo other > app/.gitignore"] {
+        let directory = Directory::with_files(&["app/main.c"]);
+        directory.shell(
+            "echo '*.key' > app/.gitignore && touch app/a.key && hub sync --mirror ../drive",
+        );
+        directory.shell(&format!("{change} && touch app/b.key"));
+        assert_eq!(directory.json(&["sync"])["synced"], true);
+        directory.shell("mv app shop && touch shop/c.key");
+        assert_eq!(directory.json(&["sync"])["synced"], true);
+        assert!(!directory.run(&["ls"]).contains(".key"));
+
+        let status = directory.run(&["status"]);
+        assert_contains(&status, "At head");
+        assert_contains(&status, "no longer in a .gitignore");
+        directory.shell(quoted_command(&status, "hub unignore '"));
+        directory.sync();
+        assert_eq!(directory.run(&["ls"]).matches(".key").count(), 3);
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_negation_in_hubignore_overrides_a_rule_that_has_applied_once_it_is_accepted() {
+    let directory = Directory::with_files(&["app/main.c"]);
+    directory
+        .shell("echo dist/ > app/.gitignore && mkdir app/dist && touch app/dist/site && hub sync");
+    directory.write(".hubignore", "!dist/\n");
+    let error = directory.error(&["sync"]);
+    directory.shell(quoted_command(&error, "hub unignore '!"));
+    directory.sync();
+    assert_contains(&directory.run(&["ls"]), "app/dist/site");
+}

@@ -1,0 +1,41 @@
+//! Joining someone's folder neither uploads nor exposes anything.
+
+use super::fixture::{Directory, assert_contains};
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_clone_from_an_invite_shares_existing_files_only_with_merge() {
+    let alice = Directory::with_files(&["readme"]);
+    alice.shell("echo .env > .gitignore && hub sync --mirror ../drive");
+    let invite = alice.run(&["invite"]);
+    let bob = alice.sibling("documents");
+    bob.shell("touch taxes .env");
+    let clone = [
+        "clone",
+        invite.trim(),
+        ".",
+        "--mirror",
+        "../drive",
+        "--folder",
+        "../bob",
+    ];
+    assert_contains(&bob.error(&clone), "`--merge`");
+    assert_eq!(bob.shell("ls -A | xargs; test ! -e ../bob"), ".env taxes\n");
+
+    bob.run(&[&clone[..], &["--merge"]].concat());
+    alice.sync();
+    assert_eq!(alice.run(&["ls"]), ".gitignore\nreadme\ntaxes\n");
+}
+
+#[test]
+fn a_directory_that_a_clone_creates_is_private() {
+    let alice = Directory::with_files(&["readme"]);
+    let space = alice.status()["space"].as_str().unwrap().to_owned();
+    alice.shell(&format!(
+        "umask 022 && mkdir ../shared && hub clone {space} ../shared && hub clone {space} ../new"
+    ));
+    assert_eq!(
+        (alice.mode("../new"), alice.mode("../shared")),
+        (0o700, 0o755)
+    );
+}
