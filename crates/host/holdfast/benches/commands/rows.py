@@ -341,10 +341,11 @@ NOT_TIMED = {
     ],
     "needs Postgres": ["holdfast migrate"],
     "needs a second worker; `./bench cluster.handover` times it": ["holdfast admin drain"],
-    "needs a mail server, and sends one request": ["holdfast member host remind"],
+    "needs a mail server": ["holdfast member host remind", "holdfast admin reminder-addresses"],
     "needs a host with prices, and adds one entry": ["holdfast admin credit"],
     "needs Stripe or a blockchain node": [
         "holdfast member host pay",
+        "holdfast admin cancel-payment",
         "holdfast admin reconcile",
         "holdfast admin transfers",
         "holdfast admin assign-transfer",
