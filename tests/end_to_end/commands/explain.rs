@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use control_plane::explanation::StoredSpace;
 use minca_client::advanced::connection::Connection;
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space, SystemRandomness, Write, access};
@@ -9,6 +10,7 @@ use minca_record::constitution::Visibility;
 use minca_record::files::ChunkList;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::version::Version;
+use server::storage::database::Database;
 use testkit::eventually;
 use testkit::postgres_server::Server;
 
@@ -275,4 +277,28 @@ async fn a_stalled_space_shows_in_the_metrics_and_names_its_missing_dependency()
     assert!(data().await["written_at"].is_u64());
     connection.close(&mut device).await;
     kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_access_history_is_named_as_the_limit() {
+    let mut kit = Kit::start().await;
+    let (alice, space) = new_account_with_space(Visibility::Public);
+    kit.host_space(&space).await;
+    let mut device = kit.device(&alice, &space, Initiator::Device);
+    device.create("app.note", body("note"), now()).unwrap();
+    kit.sync(&mut device).await;
+    kit.stop().await;
+
+    let config = kit.config();
+    let database = Database::open_unlocked(&config).await.unwrap();
+    let mut stored = StoredSpace {
+        store: database.store(),
+        policy: None,
+        limits: config.space_limits(),
+        space: space.id(),
+    };
+    assert_eq!(stored.exceeded_limit(0).await.unwrap(), None);
+    stored.limits.history = 100;
+    let warning = stored.exceeded_limit(0).await.unwrap().unwrap();
+    assert!(warning.contains("access history"), "{warning}");
 }

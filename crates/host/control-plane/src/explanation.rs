@@ -36,6 +36,8 @@ pub enum ExplainError {
 pub struct SpaceLimits {
     /// The memory that an open space may use, in bytes.
     pub memory: usize,
+    /// The memory that a space's access history and collections may use, in bytes.
+    pub history: usize,
     /// The bytes of files that a space may store. `None` if there is no limit.
     pub files: Option<u64>,
 }
@@ -53,12 +55,15 @@ pub struct StoredSpace<'a> {
 }
 
 impl StoredSpace<'_> {
-    /// Returns a message if the space is too large to open, or if every payer of the space is at or
-    /// near a limit.
+    /// Returns a message if the space is too large to open, or if its access history or every payer
+    /// is at or near a limit.
     pub async fn exceeded_limit(&self, now: u64) -> Result<Option<String>, ExplainError> {
         let space = &self.space;
         let store = self.store;
         if let Some(text) = self.exceeded_memory().await? {
+            return Ok(Some(text));
+        }
+        if let Some(text) = self.exceeded_history().await? {
             return Ok(Some(text));
         }
         let payers = store.payers(space).await?;
@@ -93,6 +98,20 @@ impl StoredSpace<'_> {
             format!(
                 "the host refuses to open this space: it needs {} MiB of memory, and a space may have {} MiB; raise `space-memory`",
                 needed >> 20,
+                max >> 20
+            )
+        }))
+    }
+
+    /// A refused change is not stored, so a full history stays somewhat below its limit.
+    async fn exceeded_history(&self) -> Result<Option<String>, ExplainError> {
+        let max = self.limits.history as u64;
+        let size = self.store.load_size(&self.space).await?;
+        let used = engine::history_memory(&size.ok_or(ExplainError::NotHosted)?);
+        Ok((used >= max - max / 20).then(|| {
+            format!(
+                "the access history and the collections of this space need {} of {} MiB, the limit beyond which the host stores no new access changes or collections; raise `space-memory`",
+                used.div_ceil(1 << 20),
                 max >> 20
             )
         }))

@@ -102,7 +102,7 @@ pub use crate::event::{
 };
 pub use crate::files::{SizeClass, file_frames};
 pub use crate::limits::PeerScheduler;
-pub use crate::memory::{MemoryEstimate, memory_to_open};
+pub use crate::memory::{MemoryEstimate, history_memory, memory_to_open};
 pub use crate::parking::stamp;
 pub use crate::ticket::{Interests, Ticket};
 pub use crate::validator::{ValidatedVersion, Validator};

@@ -35,16 +35,16 @@ pub struct MemoryEstimate {
     pub reclaimable: usize,
 }
 
+/// The bytes of a stored space that count towards [`history_bytes`](crate::EngineConfig).
+pub fn history_memory(size: &LoadSize) -> u64 {
+    let access = size.access.count * ACCESS_CHANGE as u64 + size.access.bytes;
+    access + size.collections.count * COLLECTION as u64 + size.collections.bytes
+}
+
 /// The approximate bytes that an engine needs for a stored space of this size.
 pub fn memory_to_open(size: &LoadSize) -> usize {
-    let LoadSize {
-        access,
-        collections,
-        waiting,
-        ..
-    } = size;
-    let bytes = access.count * ACCESS_CHANGE as u64 + access.bytes
-        + collections.count * COLLECTION as u64 + collections.bytes
+    let waiting = size.waiting;
+    let bytes = history_memory(size)
         // The index of a waiting version is about this much larger than its stored metadata.
         + waiting.count * 300 + waiting.bytes * 13 / 5;
     usize::try_from(bytes).map_or(usize::MAX, |bytes| bytes.saturating_add(ENGINE))

@@ -27,6 +27,7 @@ pub(crate) async fn time_pages(store: Arc<Store>, service: SubscriptionService) 
         check_status: Box::new(|| Box::pin(async { admin::HostStatus::default() })),
         space_limits: SpaceLimits {
             memory: usize::MAX,
+            history: usize::MAX,
             files: None,
         },
         clock: now,

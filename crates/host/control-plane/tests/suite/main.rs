@@ -101,6 +101,7 @@ async fn admin_context(
         check_status: Box::new(|| Box::pin(async { admin::HostStatus::default() })),
         space_limits: SpaceLimits {
             memory: usize::MAX,
+            history: usize::MAX,
             files: None,
         },
         clock,

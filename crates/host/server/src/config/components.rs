@@ -26,6 +26,7 @@ impl Config {
     pub fn space_limits(&self) -> control_plane::explanation::SpaceLimits {
         control_plane::explanation::SpaceLimits {
             memory: self.worker().max_space_bytes(),
+            history: self.engine().history_bytes,
             files: self.files.quota_per_space,
         }
     }
