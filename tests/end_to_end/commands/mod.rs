@@ -8,6 +8,7 @@ mod explain;
 mod export_import;
 mod load;
 mod member_crashes;
+mod member_host_faults;
 mod member_watch;
 mod operator;
 mod power_cuts;

@@ -174,6 +174,7 @@ impl Site {
         self.populate_pruned_folder();
         self.populate_devices();
         self.populate_imported_edit();
+        self.populate_replaced_edit();
         self.populate_hub_state();
         self.populate_git_rules();
 
@@ -400,6 +401,9 @@ impl Site {
         }
         if self.root.join("project").exists() {
             self.check_git_rules();
+        }
+        if self.root.join(devices::REPLACED_KEY).exists() {
+            self.check_replaced_edit();
         }
         if is_after_first_release {
             self.check_accounts();

@@ -93,7 +93,7 @@ async fn link_admits_guests_until_it_is_closed_or_the_key_changes() {
         &link[1..]
     );
     fixture.assert_rejected(&mistyped, "invalid link").await;
-    member(owner, &["invite", "close", &link]).await;
+    member(owner, &["invite", "close", &link, "--keep-key"]).await;
     member(owner, &["sync"]).await;
     fixture.assert_rejected(&link, "was closed").await;
 

@@ -93,7 +93,7 @@ pub use {
     reports::{ChangedKeys, Event, Events, Notice, NoticeKind},
     reports::{ClientError, ErrorKind, Obstacle, SyncOutcome, SyncStats, Unfit, UnfitReason},
     sync::driver::SyncState,
-    sync::space::{ReduceOptions, Reduced},
+    sync::space::{KeptKey, ReduceOptions, Reduced},
 };
 
 /// The causes of a [`ClientError`], and the errors of the other types.

@@ -1,7 +1,7 @@
 //! An HTTP proxy that gives any S3 server the conditions of a provider: a limit on the request
 //! rate, and objects whose requests fail.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -41,10 +41,20 @@ struct State {
     recent: VecDeque<Instant>,
     /// Reads whose URL contains the text get the status.
     failures: Vec<(String, StatusCode)>,
+    /// The patterns of [`BucketProxy::hold_repeated_reads`].
+    holds: Vec<String>,
+    /// The paths that match a hold, and were read once.
+    read: HashSet<String>,
     counts: ProxyCounts,
 }
 
 impl State {
+    fn must_hold(&mut self, request: &Request<Incoming>) -> bool {
+        let path = request.uri().path();
+        let matches = self.holds.iter().any(|pattern| path.contains(pattern));
+        request.method() == Method::GET && matches && !self.read.insert(path.to_owned())
+    }
+
     /// Returns the status with which the proxy refuses `request`, if it does.
     fn refusal(&mut self, request: &Request<Incoming>) -> Option<StatusCode> {
         let now = Instant::now();
@@ -104,8 +114,15 @@ impl BucketProxy {
         self.state().failures.push((pattern.to_owned(), status));
     }
 
-    /// Ends the failures of reads.
+    /// Serves each object whose path contains `pattern` once, and delays its further reads until
+    /// [`BucketProxy::heal`]. A restore then has the access history, but no other version.
+    pub fn hold_repeated_reads(&self, pattern: &str) {
+        self.state().holds.push(pattern.to_owned());
+    }
+
+    /// Ends the failures and the delays of reads.
     pub fn heal(&self) {
+        self.state().holds.clear();
         self.state().failures.clear();
     }
 
@@ -148,7 +165,15 @@ async fn serve(client: TcpStream, server: SocketAddr, state: Arc<Mutex<State>>) 
     let sender = Arc::new(tokio::sync::Mutex::new(sender));
     let service = service_fn(move |request| {
         let refusal = state.lock().unwrap().refusal(&request);
-        respond(request, refusal, Arc::clone(&sender)).boxed()
+        let is_held = state.lock().unwrap().must_hold(&request);
+        let (state, sender) = (Arc::clone(&state), Arc::clone(&sender));
+        let response = async move {
+            while is_held && !state.lock().unwrap().holds.is_empty() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            respond(request, refusal, sender).await
+        };
+        response.boxed()
     });
     let connection = hyper::server::conn::http1::Builder::new();
     let served = connection.serve_connection(TokioIo::new(client), service);

@@ -2,12 +2,15 @@
 
 use std::process::Command;
 
-use minca_client::{Client, MemberFolder};
+use minca_client::{Client, MemberFolder, Write};
 
 use super::{Site, word_after};
-use crate::support::expect_success;
+use crate::support::{expect_success, files_below};
 
 const COMPETING_EDITS: [(&str, &str); 2] = [("ivy", "from-desk"), ("ivy-phone", "from-phone")];
+
+/// The file with the key of the record that has a replaced edit.
+pub(super) const REPLACED_KEY: &str = "nia-file-key";
 
 impl Site {
     pub(super) fn populate_devices(&self) {
@@ -64,13 +67,17 @@ impl Site {
         }
     }
 
+    fn client(&self, device: &str) -> Client {
+        let home = self.root.join(device);
+        let data = home.join("data/holdfast/member");
+        let state = home.join("state/holdfast");
+        Client::new(MemberFolder::open(&data, &state, None).unwrap())
+    }
+
     fn check_lost_edit(&self) {
         let mut losers = 0;
         for (device, text) in COMPETING_EDITS {
-            let home = self.root.join(device);
-            let data = home.join("data/holdfast/member");
-            let state = home.join("state/holdfast");
-            let client = Client::new(MemberFolder::open(&data, &state, None).unwrap());
+            let client = self.client(device);
             let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
             for lost in space
                 .collection::<String>("app.draft")
@@ -106,6 +113,50 @@ impl Site {
         max(&format!("lost restore {key}"));
         max(&format!("file get {key} imported"));
         assert_eq!(self.read("imported"), self.read("attachment"));
+    }
+
+    /// Another device replaces a record that has a file.
+    pub(super) fn populate_replaced_edit(&self) {
+        let nia = |line: &str| self.run("nia", &format!("holdfast member {line}"));
+        self.write(
+            "nia-recovery-code",
+            &word_after(&nia("init"), "Recovery code:"),
+        );
+        nia("found album");
+        nia(&format!("host use {}", self.url()));
+        let key = word_after(&nia("file put attachment"), "Wrote");
+        self.write(REPLACED_KEY, &key);
+        self.recover("nia-phone", "nia-recovery-code");
+        {
+            // No command removes a file from a record.
+            let client = self.client("nia-phone");
+            let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
+            let record = space.record(&key).unwrap().unwrap();
+            let write = Write::new(&record.collection, Some(key), Some("replaced".into()));
+            space.write(write).unwrap();
+        }
+        self.run("nia-phone", "holdfast member sync");
+        nia("sync");
+    }
+
+    /// The edit expires 30 days after the archive was written, so this first makes it recent.
+    pub(super) fn check_replaced_edit(&self) {
+        let files = files_below(&self.root.join("nia/state"));
+        let database = files
+            .iter()
+            .find(|file| file.extension().is_some_and(|end| end == "sqlite"));
+        let database = rusqlite::Connection::open(database.unwrap()).unwrap();
+        for table in ["replaced_edits", "kept_files"] {
+            let statement = format!("UPDATE {table} SET kept_at = unixepoch() * 1000");
+            assert_eq!(database.execute(&statement, []).unwrap(), 1);
+        }
+        drop(database);
+
+        let nia = |line: &str| self.run("nia", &format!("holdfast member {line}"));
+        let key = self.read(REPLACED_KEY);
+        nia(&format!("lost restore {key}"));
+        nia(&format!("file get {key} replaced"));
+        assert_eq!(self.read("replaced"), self.read("attachment"));
     }
 
     fn populate_hub_drive(&self) {

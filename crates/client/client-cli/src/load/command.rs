@@ -213,6 +213,7 @@ fn open_account(path: &Path) -> Result<Account> {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let account = Account::new(&mut SystemRandomness)?;
             write_private(path, base64url::encode(account.seed()).as_bytes())?;
+            durable_fs::hide_file_from_git(path);
             Ok(account)
         }
         text => {

@@ -7,7 +7,7 @@ use super::output::{Output, format_error};
 use super::program::{Advice, MEMBER};
 use minca_client::advanced::connection::ConnectError;
 use minca_client::advanced::hosts::CallError;
-use minca_client::error::{SpaceError, WriteError};
+use minca_client::error::{DialError, SpaceError, WriteError};
 use minca_client::subscription::{HostNotice, Subscriber, Warning};
 use minca_client::{Client, ClientError, MaintenanceEvent, Notice, Obstacle};
 use minca_hosting::retention::Cause;
@@ -235,6 +235,10 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::DetachFailed(cause) => {
             format!("{}. {LEAVE_ANYWAY}, although any monthly payment may then continue", retry_hint(cause))
         }
+        ClientError::Connect(ConnectError::Dial(DialError::PinMismatch { .. })) => format!(
+            "Another key answers at this address: the host has lost its key, or another host has taken its place. \
+             Ask its operator. {MOVED}. Otherwise see \"Move to another host\" in docs/own-copy.md"
+        ),
         ClientError::Connect(ConnectError::Dial(error)) if error.suggests_move() => {
             format!("{MOVED}. If the host is gone, see \"Move to another host\" in docs/own-copy.md")
         }
@@ -249,6 +253,11 @@ fn hint(error: &ClientError) -> Option<String> {
         }
         ClientError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
         ClientError::NoMailbox(_) => "Check the address in the link. If it is right, try again later or use a long invite".to_owned(),
+        ClientError::UndeliveredWrites { space, .. } => format!(
+            "They stay on this device, and a sync delivers them after you join with a new invite. To stop this \
+             error without deleting them, run `holdfast member lost acknowledge --space {space}`"
+        ),
+        error if error.is_host_restoring() => "Try again once the host has finished".to_owned(),
         error if error.is_former_member() => {
             "This account is no longer a member. The copy on this device remains readable".to_owned()
         }
@@ -275,6 +284,9 @@ fn write_hint(error: &WriteError) -> Option<&'static str> {
         }
         WriteError::NotMember => {
             "Nothing was written. If you have just joined, run `holdfast member sync` first"
+        }
+        WriteError::AccessLost => {
+            "Nothing was written. Pass a new invite to `holdfast member join`, and run `holdfast member sync`"
         }
         WriteError::ChangeRefused(_)
         | WriteError::ChangeNotGranted { .. }
@@ -319,6 +331,10 @@ fn obstacle_hint(obstacles: &[Obstacle]) -> String {
     }
 
     sentences.push("Use `--force` to make the change anyway".to_owned());
+    let is_unread = |obstacle: &Obstacle| matches!(obstacle, Obstacle::HostNotRead { cause, .. } if cause.is_host_restoring() || matches!(cause, ClientError::Connect(ConnectError::Dial(DialError::Closed { .. }))));
+    if obstacles.iter().any(is_unread) {
+        sentences.push("After a theft, `--no-sync` takes the access away at once".to_owned());
+    }
     sentences.join(". ")
 }
 
@@ -378,8 +394,6 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
 #[cfg(test)]
 mod tests {
     use std::io::{Error, ErrorKind};
-
-    use minca_client::error::DialError;
 
     use super::*;
 

@@ -19,11 +19,11 @@ use super::records::{describe_body, print_record_json};
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum LostCommand {
     /// List the lost edits, oldest first.
-    List(CommonArgs),
+    List(ListArgs),
     /// Print the content of lost edits, and what their records contain now.
     Show(Selection),
     /// Write lost edits again, with this account as their author. That replaces the records'
-    /// content.
+    /// content, which `list --replaced` then shows.
     ///
     /// After a conflict, --all restores an edit only if it and the winner replace the same version.
     /// It restores an imported edit only if the record is deleted, and this account wrote or
@@ -37,12 +37,25 @@ pub(super) enum LostCommand {
     /// This changes neither the space nor the copy. Opening a space erases earlier contents from
     /// its mirrors, so stop any watch, and copy a mirror before you run any command.
     Import(ImportArgs),
+    /// Keep the writes that no host accepts from failing `sync`. They stay on this device.
+    Acknowledge(CommonArgs),
+}
+
+/// `holdfast member lost list`
+#[derive(Clone, Debug, Args)]
+pub(super) struct ListArgs {
+    /// Instead list this device's writes that others have replaced in the last 30 days, and the
+    /// contents that `restore` has replaced. The other commands take these only by name.
+    #[arg(long)]
+    replaced: bool,
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 /// `holdfast member lost import`
 #[derive(Clone, Debug, Args)]
 pub(super) struct ImportArgs {
-    /// A copy of a mirror or of a host's bucket. It needs only SPACE/ and files/SPACE/.
+    /// A copy of a mirror, of a data folder or of a host's bucket.
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     #[command(flatten)]
@@ -62,15 +75,21 @@ pub(super) struct Selection {
     common: CommonArgs,
 }
 
-/// Returns the lost edit that `input` names, or all for `None`.
+/// Returns the lost edit that `input` names, or else the replaced edit. Returns all lost edits for
+/// `None`.
 fn select(space: &SpaceHandle, input: Option<&str>) -> Result<Vec<LostEdit>> {
     let mut edits = space.lost_edits()?;
     let Some(input) = input else {
         return Ok(edits);
     };
-    edits.retain(|edit| {
+    let is_named = |edit: &LostEdit| {
         edit.record().id.to_string().starts_with(input) || edit.key().ends_with(input)
-    });
+    };
+    edits.retain(is_named);
+    if edits.is_empty() {
+        edits = space.replaced_edits()?;
+        edits.retain(is_named);
+    }
     match edits.len() {
         0 => bail!("no lost edit matches {input:?}: run `holdfast member lost list`"),
         1 => Ok(edits),
@@ -84,15 +103,19 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
     let (common, input) = match command {
         // An import must check the directory before it opens the space.
         LostCommand::Import(args) => return import(client, args, out),
-        LostCommand::List(common) => (common, None),
+        LostCommand::Acknowledge(common) => return acknowledge(client, common, out),
+        LostCommand::List(args) => (&args.common, None),
         LostCommand::Show(selection)
         | LostCommand::Restore(selection)
         | LostCommand::Dismiss(selection) => (&selection.common, selection.edit.as_deref()),
     };
     let space = common.selector.open(client)?;
-    let edits = select(&space, input)?;
+    let (edits, kind) = match command {
+        LostCommand::List(args) if args.replaced => (space.replaced_edits()?, "replaced"),
+        _ => (select(&space, input)?, "lost"),
+    };
     if edits.is_empty() && !common.json {
-        return Ok(writeln!(out, "No lost edits.")?);
+        return Ok(writeln!(out, "No {kind} edits.")?);
     }
 
     match command {
@@ -111,8 +134,23 @@ pub(super) fn run(client: &Client, command: &LostCommand, out: Output<'_>) -> Re
             edit.dismiss()?;
             print_outcome("Dismissed", &record, common.json, out)
         }),
-        LostCommand::Import(_) => Ok(()),
+        LostCommand::Import(_) | LostCommand::Acknowledge(_) => Ok(()),
     }
+}
+
+fn acknowledge(client: &Client, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+    let count = args
+        .selector
+        .open(client)?
+        .acknowledge_undelivered_writes()?;
+    if args.json {
+        return print_json(out, &Object::from([("acknowledged", count as u64)]));
+    }
+    let writes = plural(count, "undelivered write");
+    Ok(writeln!(
+        out,
+        "Acknowledged {writes}. Nothing was deleted."
+    )?)
 }
 
 fn import(client: &Client, args: &ImportArgs, out: Output<'_>) -> Result<()> {
@@ -263,6 +301,7 @@ fn describe_cause(cause: LossCause) -> (&'static str, &'static str) {
         LossCause::Conflict => ("conflict", "lost to a concurrent edit"),
         LossCause::Withdrawn => ("withdrawn", "withdrawn by an access change or a fork"),
         LossCause::Imported => ("imported", "imported from an earlier copy"),
+        LossCause::Replaced => ("replaced", "replaced by a later edit or delete"),
         _ => ("hidden", "replaced by an edit that is withdrawn"),
     }
 }

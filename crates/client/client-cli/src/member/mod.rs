@@ -88,17 +88,8 @@ impl MemberArgs {
     /// Whether the command takes access away in the default space `id`, and first reads its
     /// mirrors. [`run_reduction`] runs such a command on another device.
     pub fn reads_mirrors_to_reduce(&self, id: &str) -> bool {
-        let reduce = match &self.command {
-            Command::Leave(args) => return args.common.selector.selects(id),
-            Command::Remove(args) => &args.options.reduce,
-            Command::StepDown(args) => args,
-            Command::Invite(invites::InviteCommand::Close(args)) => &args.options,
-            Command::Key(keys::KeyCommand::Revoke(args)) => &args.options.reduce,
-            Command::Role(roles::RoleCommand::Leave(args)) => &args.options,
-            Command::Role(roles::RoleCommand::Unassign(args)) => &args.options.reduce,
-            _ => return false,
-        };
-        !reduce.no_sync && reduce.common.selector.selects(id)
+        let selector = self.command.space_read_to_reduce();
+        selector.is_some_and(|selector| selector.selects(id))
     }
 
     /// Whether the command leaves a space, and must not lose anything.
@@ -187,6 +178,23 @@ enum Command {
     Profile(membership::ProfileArgs),
 }
 
+impl Command {
+    /// Returns the command's space, if it takes access away there and first reads the mirrors.
+    fn space_read_to_reduce(&self) -> Option<&SpaceSelector> {
+        let reduce = match self {
+            Command::Leave(args) => return Some(&args.common.selector),
+            Command::Remove(args) => &args.options.reduce,
+            Command::StepDown(args) => args,
+            Command::Invite(invites::InviteCommand::Close(args)) => &args.options,
+            Command::Key(keys::KeyCommand::Revoke(args)) => &args.options.reduce,
+            Command::Role(roles::RoleCommand::Leave(args)) => &args.options,
+            Command::Role(roles::RoleCommand::Unassign(args)) => &args.options.reduce,
+            _ => return None,
+        };
+        (!reduce.no_sync).then_some(&reduce.common.selector)
+    }
+}
+
 /// Runs a command and writes its output to `out`.
 pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture<'_, Result<()>> {
     // Boxed, so that the commands are compiled here and not in each binary.
@@ -207,6 +215,9 @@ pub fn run_reduction<'a>(
 }
 
 async fn change_access(client: &Client, command: &Command, out: output::Output<'_>) -> Result<()> {
+    if command.space_read_to_reduce().is_some() {
+        mirrors::wait_for_mirrors(client)?;
+    }
     match command {
         Command::Role(args) => roles::run(client, args, out).await,
         Command::Invite(args) => invites::run(client, args, out).await,

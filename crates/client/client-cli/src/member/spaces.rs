@@ -189,6 +189,9 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
         card.insert("account", base64url::encode(folder.account().seed()));
     }
     write_secret(&args.file, &card)?;
+    if args.with_account {
+        durable_fs::hide_file_from_git(&args.file);
+    }
 
     let warning = match (args.with_account, entry.space.read_key().is_some()) {
         (true, _) => "Keep it secret: it gives full control of this account.",

@@ -74,7 +74,7 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         let scope = if args.all {
             "everything"
         } else {
-            "that every file exists, and a random sample"
+            "one chunk of every file, and a random sample"
         };
         writeln!(
             out,

@@ -172,7 +172,9 @@ async fn invite_admits_members_until_it_is_closed() {
     let by_link = group.join(file.to_str().unwrap()).await;
     assert!(group.sync(&[by_link]).await.contains("Joined as editor"));
 
-    let output = group.run(0, &["invite", "close", &invite]).await;
+    let output = group
+        .run(0, &["invite", "close", &invite, "--keep-key"])
+        .await;
     assert!(output.contains(&key));
     let late = group.join(&invite).await;
     let (output, result) = run_with_output(&group.folders[late], &["sync"]).await;

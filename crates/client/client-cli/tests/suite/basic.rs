@@ -138,3 +138,20 @@ async fn list_prints_a_body_as_it_was_written() {
         assert!(output.contains(BODY), "{output}");
     }
 }
+
+#[tokio::test]
+async fn git_ignores_the_account_and_the_device() {
+    let (temp_dir, _) = crate::support::cli::device_with_notes().await;
+    let git = |arguments: &[&str]| {
+        let mut command = std::process::Command::new("git");
+        let output = command.current_dir(&temp_dir).args(arguments).output();
+        let output = output.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    git(&["init"]);
+    git(&["add", "."]);
+    let added = git(&["ls-files"]);
+    let has_secrets = added.contains("first/accounts/") || added.contains("first.state/");
+    assert!(!has_secrets, "{added}");
+}

@@ -2,7 +2,10 @@
 
 use minca_record::json::Object;
 
-use crate::support::cli::{folder_flags, json_lines, run_with_flags, str_field};
+use crate::support::cli::{
+    copy_tree, device_with_notes, folder_flags, json_lines, run_err, run_ok, run_with_flags,
+    str_field,
+};
 use crate::support::group::TestGroup;
 
 /// A public space whose member 1 has the roles `editor` and `extra`. `extra` has no grants.
@@ -294,4 +297,40 @@ async fn a_state_directory_that_never_syncs_restores_new_records_at_its_next_wri
         listed.contains(&edited) && !listed.contains(&created),
         "{listed}"
     );
+}
+
+#[tokio::test]
+async fn a_replaced_write_is_listed_only_on_request_and_restored_only_by_name() {
+    let mut group = TestGroup::found(&["--public"]).await;
+    let phone = group.add_device(0).await;
+    let key = group.write_note(0, "mine").await;
+    group.sync(&[0, phone]).await;
+    group.run(phone, &["edit", &key, "\"theirs\""]).await;
+    assert!(!group.sync(&[phone, 0]).await.contains("lost"));
+
+    assert_eq!(lost_edits(&group, 0).await, []);
+    group.run(0, &["lost", "restore", "--all"]).await;
+    assert_eq!(group.texts(0).await, ["theirs"]);
+    group.run(0, &["lost", "restore", &key]).await;
+    assert_eq!(group.texts(0).await, ["mine"]);
+
+    let list = ["lost", "list", "--replaced", "--json"];
+    let listed = json_lines(&group.run(0, &list).await);
+    assert_eq!(str_field(&listed[0], "body"), "theirs");
+    group.run(0, &["lost", "dismiss", &key]).await;
+    assert_eq!(group.run(0, &list).await, "");
+}
+
+#[tokio::test]
+async fn an_import_reads_a_backup_of_the_data_folder_but_not_the_folder_itself() {
+    let (temp_dir, folder) = device_with_notes().await;
+    let backup = temp_dir.path().join("backup");
+    copy_tree(&folder, &backup);
+    let listed = json_lines(&run_ok(&folder, &["list", "app.note", "--json"]).await);
+    run_ok(&folder, &["delete", str_field(&listed[0], "key")]).await;
+
+    let error = run_err(&folder, &["lost", "import", folder.to_str().unwrap()]).await;
+    assert!(error.contains("own mirror or data folder"), "{error}");
+    let output = run_ok(&folder, &["lost", "import", backup.to_str().unwrap()]).await;
+    assert!(output.contains("Imported 1 lost edit"), "{output}");
 }

@@ -339,3 +339,33 @@ async fn a_guest_repeats_a_move_whose_sync_failed() {
     proxy.heal();
     assert!(run_ok(&group.bob, &command).await.contains("synced"));
 }
+
+#[tokio::test]
+#[ignore = "needs the holdfast binary"]
+async fn a_removed_members_writes_fail_the_sync_and_are_refused_until_it_joins_again() {
+    let group = Group::new().await;
+    let bob = open_folder(&group.bob).account().did();
+    run_ok(&group.alice, &["remove", &bob.to_string()]).await;
+    run_ok(&group.bob, &["write", "app.note", r#""stranded""#]).await;
+    for _ in 0..2 {
+        let (output, result) = run_with_output(&group.bob, &["sync"]).await;
+        assert!(
+            result.is_err() && output.contains("lost acknowledge"),
+            "{output}"
+        );
+    }
+    let error = run_err(&group.bob, &["write", "app.note", "1"]).await;
+    assert!(error.contains("Nothing was written"), "{error}");
+
+    run_ok(&group.bob, &["lost", "acknowledge"]).await;
+    run_ok(&group.bob, &["sync"]).await;
+    assert!(run_ok(&group.bob, &["list"]).await.contains("stranded"));
+
+    group.invite_bob(&["open", "editor"]).await;
+    for member in [&group.bob, &group.alice, &group.bob] {
+        run_ok(member, &["sync"]).await;
+    }
+    group.assert_in_sync(&group.bob, "back").await;
+    let kept = run_ok(&group.bob, &["lost", "list"]).await;
+    assert!(kept.contains("withdrawn"), "{kept}");
+}

@@ -2,6 +2,7 @@
 //! change.
 
 use crate::support::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
+use crate::support::fake_host::{Behavior, FakeHost};
 use crate::support::group::TestGroup;
 
 #[tokio::test]
@@ -196,4 +197,15 @@ async fn a_demoted_member_cannot_take_the_role_back_with_its_invite() {
     let (output, _) = run_with_output(&group.folders[bob], &["sync"]).await;
     assert!(output.contains("the invite is closed"), "{output}");
     group.run_err(bob, &["write", "app.note", "1"]).await;
+}
+
+#[tokio::test]
+async fn a_denial_by_another_key_is_not_taken_for_a_removal() {
+    let (_temp_dir, folder) = crate::support::cli::device_with_notes().await;
+    let [known, other] = [1, 2].map(|seed| FakeHost::with_key_seed(seed, Behavior::Normal));
+    let url = format!("ws://{}/peer#{}", other.await.address, known.await.node);
+    let (output, result) = run_with_output(&folder, &["sync", "--node", &url]).await;
+    assert!(result.is_err());
+    assert!(output.contains("Another key answers"), "{output}");
+    assert!(!output.contains("removed"), "{output}");
 }

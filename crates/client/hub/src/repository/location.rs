@@ -77,12 +77,7 @@ impl Location {
 
     /// Makes git ignore `.hub`, which has keys and the names of all files.
     pub(super) fn hide_from_git(&self) {
-        let path = self.state_path(".gitignore");
-        if !fs::metadata(&path).is_ok_and(|file| file.len() > 0) {
-            // `.hub` may not exist yet, or its disk may be full or read-only. The next command
-            // tries again.
-            fs::write(path, "*\n").ok();
-        }
+        durable_fs::hide_folder_from_git(&self.state_directory());
     }
 
     /// Finds the working directory that contains the current directory.

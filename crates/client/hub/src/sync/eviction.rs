@@ -105,7 +105,7 @@ async fn confirmed_by_all(
         if confirmed.is_empty() {
             break;
         }
-        match Box::pin(Hosts::of(repository).missing(node, packs)).await {
+        match Box::pin(Hosts::of(repository).unserved(node, packs)).await {
             Ok(missing) => confirmed = &confirmed - &missing,
             Err(error) => {
                 let console = repository.console();

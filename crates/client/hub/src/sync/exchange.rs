@@ -27,17 +27,25 @@ pub(crate) fn admission(error: Option<&ClientError>) -> Admission {
 /// Syncs the account and the space's records, and waits until the hosts have all packs (bundles of
 /// file contents) except `unawaited`. A failure to sync with a host is returned as the second value
 /// of the tuple, so that the caller keeps the repository and can continue offline. The account
-/// first subscribes to `new_host`.
+/// first subscribes to `new_host`. Unless it `awaits_restore`, the exchange with a host that is
+/// restoring the space fails as soon as that host has this device's changes.
 pub(crate) async fn exchange(
     repository: Repository,
     new_host: Option<&HostInfo>,
     unawaited: HashSet<FileId>,
+    awaits_restore: bool,
 ) -> Result<(Repository, Option<Error>)> {
     let space = repository.login().space()?;
     repository.client.manual().manage_files(unawaited);
     let call = async |client: &Client| match new_host {
         Some(host) => with_upload_progress(client, Box::pin(client.hosts().subscribe(host))).await,
-        None => with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await,
+        None if awaits_restore => {
+            with_upload_progress(client, Box::pin(client.manual().sync(space, &[]))).await
+        }
+        None => {
+            let sync = client.manual().sync_without_awaiting_restore(space);
+            with_upload_progress(client, Box::pin(sync)).await
+        }
     };
     let (mut repository, outcomes) = repository.with_client(call).await?;
 
@@ -115,5 +123,5 @@ pub(crate) async fn exchange_records(
     new_host: Option<&HostInfo>,
 ) -> Result<(Repository, Option<Error>)> {
     let unawaited = repository.store.unsent_packs(&repository.replica);
-    Box::pin(exchange(repository, new_host, unawaited)).await
+    Box::pin(exchange(repository, new_host, unawaited, true)).await
 }

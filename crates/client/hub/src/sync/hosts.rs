@@ -109,7 +109,7 @@ impl<'a> Hosts<'a> {
                 break;
             }
             let packs = self.store.packs_of(blobs.iter());
-            match self.missing(&node, &packs).await {
+            match self.unserved(&node, &packs).await {
                 // A content without a pack is in a record, which this answer does not cover.
                 Ok(missing) => blobs.retain(|blob| {
                     self.store.packs_of([blob]).is_empty() || self.store.depends_on(blob, &missing)
@@ -133,6 +133,21 @@ impl<'a> Hosts<'a> {
             connection.missing_files(replica, packs, timeout).await
         });
         Ok(ids(&missing.await?))
+    }
+
+    /// Like [`missing`](Hosts::missing), but a pack counts as present only if the host serves a
+    /// chunk of it. Use this before deleting a copy.
+    pub(super) async fn unserved(
+        &mut self,
+        node: &str,
+        packs: &[FileRef],
+    ) -> Result<HashSet<FileId>> {
+        let timeout = self.client.timeout();
+        let unserved = self.with_connection(node, async |connection, replica, _| {
+            connection.sync_until_level(replica, timeout).await?;
+            connection.unserved_files(replica, packs, timeout).await
+        });
+        Ok(ids(&unserved.await?))
     }
 
     /// Asks the host `node` which of `packs` (bundles of file contents) it lacks. Uploads the

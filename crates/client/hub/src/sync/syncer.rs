@@ -108,6 +108,11 @@ struct Failures {
 }
 
 impl Failures {
+    fn is_host_restoring(&self) -> bool {
+        let error = self.hosts.as_ref().and_then(Error::downcast_ref);
+        matches!(error, Some(ClientError::HostRestoring))
+    }
+
     /// Keeps the round's first failure with a host.
     fn note_hosts<T>(&mut self, result: Result<T>) {
         self.hosts = self.hosts.take().or(result.err());
@@ -141,7 +146,9 @@ impl Attempt {
             // Sync with the hosts before recording, to receive any new space key. Otherwise new
             // changes could be encrypted with a key that a removed member has.
             let is_refused;
-            (self, is_refused) = Box::pin(self.exchange(unawaited.clone())).await?;
+            // A host's restore delays only a clone's first round, so that changes do not wait.
+            let awaits_restore = round > 0 || self.repository.replica.store().is_empty();
+            (self, is_refused) = Box::pin(self.exchange(unawaited.clone(), awaits_restore)).await?;
             let known = self.repository.replica.store().len();
             Box::pin(self.download_rules()).await?;
             self.record(round == 0)?;
@@ -149,7 +156,8 @@ impl Attempt {
             self.supply_contents(is_refused).await;
             let dispensable = dispensable_packs(&mut self.repository)?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
-            if self.repository.replica.store().len() == known && !must_upload {
+            let must_wait = !awaits_restore && self.failures.is_host_restoring();
+            if self.repository.replica.store().len() == known && !must_upload && !must_wait {
                 exchanged = match (&self.failures.hosts, is_refused) {
                     (Some(_), _) => ExchangeOutcome::Nothing,
                     (None, true) => ExchangeOutcome::Refused(awaited),
@@ -182,9 +190,18 @@ impl Attempt {
 
     /// Exchanges records with the hosts. Returns whether a host has refused a pack, which is no
     /// failure.
-    async fn exchange(mut self, unawaited: HashSet<FileId>) -> Result<(Attempt, bool)> {
-        (self.repository, self.failures.hosts) =
-            exchange(self.repository, self.options.host.as_ref(), unawaited).await?;
+    async fn exchange(
+        mut self,
+        unawaited: HashSet<FileId>,
+        awaits_restore: bool,
+    ) -> Result<(Attempt, bool)> {
+        (self.repository, self.failures.hosts) = exchange(
+            self.repository,
+            self.options.host.as_ref(),
+            unawaited,
+            awaits_restore,
+        )
+        .await?;
         self.options.host.take_if(|_| self.failures.hosts.is_none());
         let is_refusal =
             |error: &mut Error| matches!(error.downcast_ref(), Some(ClientError::FilesNotStored));

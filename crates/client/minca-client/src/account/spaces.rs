@@ -6,6 +6,7 @@ use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use parking_lot::Mutex;
 
+use super::addresses::nodes_to_dial;
 use super::open_spaces::{Claim, OpenSpaces, SharedReplica};
 use crate::folder::entry::{Purpose, SpaceEntry};
 use crate::folder::{FolderError, MemberFolder};
@@ -13,7 +14,7 @@ use crate::model::identity::randomness::SystemRandomness;
 use crate::model::space::Space;
 use crate::network::hosting::registry::RegisteredHost;
 use crate::network::hosting::{account_spaces, dropped_addresses};
-use crate::replica::Replica;
+use crate::replica::{Replica, WriteError};
 use crate::reports::{ClientError, Notice, Result, Subscribers};
 
 /// How far the time of a write may be ahead of the clock. A larger difference means that the clock
@@ -112,6 +113,20 @@ impl Spaces {
         if replica.needs_key_rotation() {
             self.replace_device_key(replica)?;
             self.notify(Notice::DeviceKeyReplaced);
+        }
+        Ok(())
+    }
+
+    /// Fails if every host refuses this device for good, although its copy of the access history
+    /// lists the account as a member. Any other account's write gets a more exact error.
+    pub(crate) fn check_deliverable(&self, replica: &Replica) -> Result<()> {
+        let account = replica.device().account().did();
+        if !replica.has_refusal() || !replica.gatekeeper().history().is_member(&account) {
+            return Ok(());
+        }
+        let entry = self.folder().space(replica.space().id())?;
+        if replica.is_refused_by_all(&nodes_to_dial(&entry, replica)) {
+            return Err(WriteError::AccessLost.into());
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use crate::account::{AddressBook, Spaces, mirror_registry};
 use crate::api::membership::{Invites, Joining, Reductions};
 use crate::folder::MemberFolder;
+use crate::network::connection::working_addresses;
 use crate::sync::account::{AccountSync, Departures, Links};
 use crate::sync::driver::{Background, Syncer};
 use crate::sync::sessions::{HostWarnings, Transfers};
@@ -34,6 +35,9 @@ pub(crate) struct Components {
 
 impl Components {
     pub(crate) fn new(folder: MemberFolder) -> Components {
+        if let Some(file) = folder.address_cache() {
+            working_addresses::load(&file);
+        }
         let spaces = Arc::new(Spaces::new(folder));
         mirror_registry(&spaces);
         let addresses = AddressBook::new(spaces.clone());

@@ -71,7 +71,7 @@ impl Hosts<'_> {
             Ok(())
         })?;
 
-        let lost = Box::pin(self.absent_at(leaving, &mut replica)).await;
+        let lost = Box::pin(self.absent_at(leaving, &mut replica, None)).await;
         let transfers = &self.parts.transfers;
         if lost.as_ref().is_err_and(ClientError::ends_access)
             && Box::pin(transfers.has_lost_access(&replica, leaving)).await?
@@ -89,7 +89,7 @@ impl Hosts<'_> {
             if files.is_empty() || is_same_node(&node, leaving) {
                 continue;
             }
-            match Box::pin(self.absent_at(&node, &mut replica)).await {
+            match Box::pin(self.absent_at(&node, &mut replica, Some(&files))).await {
                 Ok(missing) => files.retain(|file| missing.contains(&file.id)),
                 Err(error) => failures.note(&node, &error),
             }
@@ -106,8 +106,14 @@ impl Hosts<'_> {
         }))
     }
 
-    /// Exchanges records with a host, and returns the files that both it and this device lack.
-    async fn absent_at(self, node: &str, replica: &mut Claim) -> Result<HashSet<FileId>> {
+    /// Exchanges records with a host, and returns the files that both it and this device lack. With
+    /// `relied_on`, returns those of these files that the host does not prove to have.
+    async fn absent_at(
+        self,
+        node: &str,
+        replica: &mut Claim,
+        relied_on: Option<&[FileRef]>,
+    ) -> Result<HashSet<FileId>> {
         let timeout = self.parts.transfers.timeout();
         let mut redial = Redial::default();
         loop {
@@ -116,7 +122,10 @@ impl Hosts<'_> {
             let mut connection = visit.into_connection().await?;
 
             let absent = replica.read(|replica| replica.files().absent_files())?;
-            let missing = connection.missing_files(replica, &absent, timeout).await;
+            let missing = match relied_on {
+                Some(files) => connection.unserved_files(replica, files, timeout).await,
+                None => connection.missing_files(replica, &absent, timeout).await,
+            };
             if !redial.wait(replica, &missing, timeout).await {
                 let missing = close_with(connection, replica, missing).await?;
                 return Ok(missing.iter().map(|file| file.id).collect());

@@ -74,7 +74,10 @@ impl SpaceHandle {
     /// # Errors
     /// [`ClientError::Write`] for a malformed name, [`ClientError::Leaving`], or a local failure.
     pub fn may(&self, action: Action<'_>) -> Result<bool> {
-        self.change(|replica, now| action.is_permitted(replica, now))
+        match self.change(|replica, now| action.is_permitted(replica, now)) {
+            Err(ClientError::Write(WriteError::AccessLost)) => Ok(false),
+            result => result,
+        }
     }
 
     /// Returns a collection's records, ordered by key. Deleted records are omitted. Generated keys
@@ -409,7 +412,8 @@ impl SpaceHandle {
     ///
     /// # Errors
     /// [`SyncFailed`](crate::ClientError::SyncFailed) if the sync completed with none of the hosts,
-    /// or a local failure. Lost access and the lack of a host appear only in the outcomes, whereas
+    /// or a local failure. The lack of a host, and lost access without
+    /// [undelivered writes](ClientError::UndeliveredWrites), appear only in the outcomes, whereas
     /// they fail [`until_synced`](SpaceHandle::until_synced).
     pub async fn sync(&self) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync(self.id, &[])).await
@@ -480,6 +484,15 @@ impl SpaceHandle {
     /// A local failure.
     pub fn inspect<T>(&self, read: impl FnOnce(&Replica) -> T) -> Result<T> {
         self.replica()?.read(read)
+    }
+
+    /// Stops the present [undelivered writes](ClientError::UndeliveredWrites) from failing a sync,
+    /// and returns their number. They stay on this device, and are sent if a host admits it again.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn acknowledge_undelivered_writes(&self) -> Result<usize> {
+        self.inspect(Replica::acknowledge_unsent_writes)
     }
 
     /// Switches to a new device key if the space has revoked the current one.
@@ -557,6 +570,7 @@ impl SpaceHandle {
             if !spaces.folder().has_space(self.id) {
                 return Err(FolderError::NoSpace(self.id).into());
             }
+            spaces.check_deliverable(replica)?;
             spaces.follow_device_key(replica);
             spaces.replace_reused_key(replica)?;
             match write(replica, spaces.write_time()) {
@@ -570,7 +584,7 @@ impl SpaceHandle {
     }
 
     /// Returns the space's replica, which is opened again if a failure has closed it.
-    fn replica(&self) -> Result<Arc<SharedReplica>> {
+    pub(super) fn replica(&self) -> Result<Arc<SharedReplica>> {
         let mut replica = self.replica.lock();
         if replica.is_closed() {
             *replica = Arc::new(

@@ -1,7 +1,7 @@
 //! Brings deleted and overwritten records back from an earlier copy of a space.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use minca_record::content_id::ContentId;
 
@@ -15,9 +15,9 @@ impl Client {
     /// [lost edits](crate::LostEdit), with their files. Their cause is
     /// [`Imported`](crate::LossCause::Imported).
     ///
-    /// `directory` is a copy of a mirror or of a host's bucket. It needs only `SPACE/` and
-    /// `files/SPACE/`. The call takes each record's latest standing version in the copy, unless
-    /// that is a delete. It skips the system collections and hub's.
+    /// `directory` is a copy of a mirror, of a data folder or of a host's bucket. It needs only
+    /// `SPACE/` and `files/SPACE/`. The call takes each record's latest standing version in the
+    /// copy, unless that is a delete. It skips the system collections and hub's.
     ///
     /// The call changes neither the space nor the copy, and can be repeated without duplicating an
     /// edit. It needs no network, and blocks the thread until everything is copied.
@@ -37,11 +37,12 @@ impl Client {
         let directory = directory.as_ref();
         let spaces = &self.parts().spaces;
         let entry = spaces.user_space(space)?;
-        if self.is_own_mirror(directory, space)? {
+        let root = blob_store_in(directory, space);
+        if self.is_own_mirror(&root, space)? {
             return Err(ClientError::OwnMirror(directory.to_owned()));
         }
 
-        let copy = EarlierCopy::open(&Directory::new(directory), space).map_err(|problems| {
+        let copy = EarlierCopy::open(&Directory::new(&root), space).map_err(|problems| {
             ClientError::SpaceNotInCopy {
                 directory: directory.to_owned(),
                 problems,
@@ -68,4 +69,18 @@ impl Client {
         Ok(identity(directory)
             .is_some_and(|copy| roots.iter().any(|root| identity(root) == Some(copy))))
     }
+}
+
+/// Returns the blob store of the account that has `space`, if `directory` is a data folder.
+/// Otherwise returns `directory`.
+fn blob_store_in(directory: &Path, space: ContentId) -> PathBuf {
+    let accounts = directory.join("accounts");
+    let names = Directory::new(&accounts)
+        .subdirectories()
+        .unwrap_or_default();
+    names
+        .into_iter()
+        .map(|name| accounts.join(name).join("stores/spaces"))
+        .find(|root| root.join(space.to_string()).is_dir())
+        .unwrap_or_else(|| directory.to_owned())
 }

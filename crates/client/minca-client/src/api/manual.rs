@@ -15,7 +15,7 @@ use crate::folder::entry::SpaceEntry;
 use crate::network::connection::{Connection, ConnectionError};
 use crate::replica::Replica;
 use crate::reports::{Result, SyncOutcome};
-use crate::sync::sessions::{Session, SessionEvent};
+use crate::sync::sessions::{DuringRestore, Session, SessionEvent};
 use crate::sync::space::maintain;
 
 /// The single steps of a client, from [`Client::manual`](crate::Client::manual).
@@ -82,6 +82,20 @@ impl<'a> Manual<'a> {
     /// An invalid URL, or the errors of [`SpaceHandle::sync`](crate::SpaceHandle::sync).
     pub async fn sync(self, space: ContentId, new_nodes: &[String]) -> Result<Vec<SyncOutcome>> {
         Box::pin(self.parts.syncer.sync(space, new_nodes)).await
+    }
+
+    /// Like [`sync`](Manual::sync), but a host that is restoring the space has the outcome
+    /// [`HostRestoring`](crate::ClientError::HostRestoring) as soon as it has this device's writes.
+    ///
+    /// # Errors
+    /// The errors of [`SpaceHandle::sync`](crate::SpaceHandle::sync).
+    pub async fn sync_without_awaiting_restore(self, space: ContentId) -> Result<Vec<SyncOutcome>> {
+        Box::pin(
+            self.parts
+                .syncer
+                .sync_one(space, &[], DuringRestore::Proceed),
+        )
+        .await
     }
 
     /// Declares that the caller knows which files it needs. A sync then does not look for files

@@ -148,6 +148,10 @@ impl Members<'_> {
     /// Closes an invite, given as its text, its short link or its key. The accounts that have
     /// joined with it stay members, unless only a place that was not read has their join (03 §4.3).
     ///
+    /// The call also changes a private space's key, unless that has changed since the invite was
+    /// opened. **All viewers and open invites then need new links.** If the call keeps the key, as
+    /// with [`ReduceOptions::keep_key`], [`Reduced::kept_key`] says why.
+    ///
     /// # Errors
     /// The errors of [`remove`](Members::remove), or an error about `invite`.
     pub async fn close_invite(

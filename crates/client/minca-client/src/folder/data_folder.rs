@@ -13,7 +13,7 @@ use super::{FolderError, MemberFolder};
 use crate::model::identity::Account;
 use crate::storage::directory::Directory;
 use crate::storage::{StorageError, Warnings};
-use durable_fs::create_folder_if_missing;
+use durable_fs::{create_folder_if_missing, hide_folder_from_git};
 
 /// A data folder and this device's state directory. Neither needs to exist yet.
 #[derive(Clone, Debug)]
@@ -257,6 +257,8 @@ impl DataFolder {
         let registry = summary.stores(&self.root).join("registry");
         registry.join("kv").create()?;
         registry.join("versions").create()?;
+        // The folder itself may also have the user's own files.
+        hide_folder_from_git(&summary.path(&self.root));
         accounts::add_missing_rows(&self.root)
     }
 }

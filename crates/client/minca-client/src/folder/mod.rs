@@ -591,6 +591,11 @@ impl MemberFolder {
         }
     }
 
+    /// Returns the file with the hosts' last working IP addresses, unless the account is in memory.
+    pub(crate) fn address_cache(&self) -> Option<PathBuf> {
+        self.disk.as_ref().map(|disk| disk.state.address_cache())
+    }
+
     /// Returns whether this device has a mirror of the whole account, which includes the registry.
     pub(crate) fn has_account_mirror(&self) -> Result<bool, FolderError> {
         Ok(!self.account_mirrors()?.is_empty())

@@ -2,11 +2,13 @@
 //! (05 §14.5).
 //!
 //! ```text
+//! .gitignore                        hides this directory from git
 //! lock                              locked by the process that has the account open
 //! device.key                        the signing key, sealed under the local key
 //! wrap.key                          opens this device's wrap of the seed; absent with a passphrase
 //! folder                            the paths of this directory and of its data folder
 //! mirrors.json                      the extra mirror directories, and when each was last complete
+//! addresses                         a cache of the IP address at which each host last answered
 //! origin                            the inode number and birth time of `lock`, which differ in a copy
 //! database/                         the versions of all spaces
 //! spaces/<space id>/spacekey%3A…    a copy of the space's sealed key ring
@@ -40,7 +42,8 @@ use crate::storage::salvage::salvage;
 use crate::storage::writer::WriterState;
 use crate::storage::{StorageError, Warnings};
 use durable_fs::{
-    FileLock, create_folder_if_missing, ignore_not_found, rename_durably, sync_parent, write_atomic,
+    FileLock, create_folder_if_missing, hide_folder_from_git, ignore_not_found, rename_durably,
+    sync_parent, write_atomic,
 };
 
 const LOCK: &str = "lock";
@@ -90,6 +93,7 @@ impl DeviceState {
             if fs::metadata(&path)?.permissions().mode() & 0o077 != 0 {
                 fs::set_permissions(&path, Permissions::from_mode(0o700))?;
             }
+            hide_folder_from_git(&path);
             FileLock::try_acquire(&path.join(LOCK))
         };
         let Some(lock) = open().map_err(StorageError::at(&path))? else {
@@ -124,6 +128,10 @@ impl DeviceState {
         let mut ids = space_directories(&self.path)?;
         ids.extend(self.database.spaces()?.into_iter().map(|(id, _)| id));
         Ok(ids)
+    }
+
+    pub(super) fn address_cache(&self) -> PathBuf {
+        self.path.join("addresses")
     }
 
     pub(super) fn path(&self) -> &Path {

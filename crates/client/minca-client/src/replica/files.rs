@@ -137,7 +137,7 @@ impl FileTransfers<'_> {
         open_range(self.replica.sync.files_mut(), file, content, out)
     }
 
-    /// Removes the files that no whole version references, such as those left by a crash.
+    /// Removes the files that are neither referenced nor kept, such as those left by a crash.
     ///
     /// # Errors
     /// Any error of listing or deleting the files.
@@ -149,7 +149,7 @@ impl FileTransfers<'_> {
     }
 
     pub(crate) fn remove_if_unreferenced(&mut self, file: &FileId) -> io::Result<()> {
-        if self.replica.store.references_file(file) {
+        if self.replica.store.references_file(file) || self.replica.store.keeps_file(file) {
             return Ok(());
         }
         self.replica.sync.files_mut().remove(file)

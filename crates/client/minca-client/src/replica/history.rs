@@ -18,6 +18,7 @@ use crate::replica::protocol::gatekeeper::author_account;
 use crate::replica::protocol::lost_edits::{
     RecordVersions, is_same_write, is_withdrawn_work, outranks,
 };
+use crate::replica::protocol::replaced::is_erased_content;
 use crate::storage::local_store::DatabaseError;
 
 /// Why readers do not see a [lost edit](crate::LostEdit).
@@ -35,6 +36,9 @@ pub enum LossCause {
     /// The user has [imported](crate::Client::import_lost_edits) this content from an earlier copy.
     /// **Another account may have written it.** No sync and no later edit restores or erases it.
     Imported,
+    /// Another account or device has replaced this device's write, or a restore has replaced this
+    /// content. Only [`replaced_edits`](crate::SpaceHandle::replaced_edits) lists it.
+    Replaced,
 }
 
 /// Why a [lost edit](crate::LostEdit) should be restored only after the user has looked at it.
@@ -70,6 +74,28 @@ impl Replica {
         let mut edits = self.store.lost_edits().all();
         edits.retain(|edit| self.is_offered(edit));
         edits
+    }
+
+    /// Returns the replaced edits whose content readers do not see, oldest first.
+    pub(crate) fn replaced_edits(&self) -> Vec<Version> {
+        let mut edits = self.store.replaced_edits();
+        edits.retain(|edit| {
+            let record = RecordVersions::of(edit, self.gatekeeper(), &self.store);
+            let visible = record.visible();
+            self.is_rescuable(edit)
+                && !visible.is_some_and(|visible| record.has_same_content(&visible, edit))
+        });
+        edits
+    }
+
+    /// Erases the replaced edits and kept files that have expired or do not fit, if that is due.
+    /// Returns whether the mirrors must delete files.
+    pub(super) fn trim_replaced(&mut self) -> bool {
+        let has_freed_files = self.store.trim_replaced_if_due();
+        if has_freed_files {
+            self.sync.remove_freed_files(&mut self.store);
+        }
+        has_freed_files
     }
 
     /// An access change can make an edit obsolete before the next rescue erases it.
@@ -184,32 +210,51 @@ impl Replica {
         self.store.save_caches();
     }
 
-    /// Writes a lost edit again as the record's next version, which also erases the lost edit.
+    /// Writes a lost or replaced edit again as the record's next version, which also erases that
+    /// edit. The content that it replaces becomes the record's replaced edit.
     pub(crate) fn restore_lost_edit(
         &mut self,
         key: &str,
         id: ContentId,
         now: UnixTime,
     ) -> Result<(), WriteError> {
-        let edits = self.store.lost_edits().all_at(key);
+        let mut edits = self.store.lost_edits().all_at(key).into_iter();
+        let replaced = self.store.replaced_edit(key).filter(|edit| edit.id() == id);
+        let is_replaced = replaced.is_some();
         let lost = edits
-            .iter()
             .find(|edit| edit.id() == id && self.is_offered(edit))
+            .or(replaced)
             .ok_or(WriteError::NoRecord)?;
-        let write = repetition(self.space(), lost)?;
+        let write = repetition(self.space(), &lost)?;
         let version = self.drafter().prepare(write, now)?;
 
+        let winner = RecordVersions::of(&lost, self.gatekeeper(), &self.store).visible();
+        let winner =
+            winner.filter(|winner| is_erased_content(&self.store, self.gatekeeper(), winner));
+
         // Storing the version erases any other kind of lost edit.
-        if self.store.lost_edits().is_imported(lost) {
+        if self.store.lost_edits().is_imported(&lost) {
             self.store.erase_lost_edit(&id);
         }
-        Ok(self.insert_own(version)?)
+        self.stage_own(version);
+        // This follows the write, because a restored delete erases the record's replaced edit.
+        match winner {
+            Some(winner) => self.store.keep_replaced(&winner),
+            None if is_replaced => self.store.erase_replaced(key),
+            None => {}
+        }
+        Ok(self.commit_own()?)
     }
 
-    /// Erases a lost edit, and the files that nothing else references.
+    /// Erases a lost or replaced edit, and the files that nothing else references.
     pub(crate) fn dismiss_lost_edit(&mut self, id: ContentId) -> Result<(), DatabaseError> {
         self.store.lost_edits().mark_reported(id);
         self.store.erase_lost_edit(&id);
+        let stored = self.store.get(&id);
+        let replaced = stored.and_then(|version| self.store.replaced_edit(version.key()));
+        if let Some(edit) = replaced.filter(|edit| edit.id() == id) {
+            self.store.erase_replaced(edit.key());
+        }
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);
         // No version has changed, but the mirrors must delete the files.

@@ -197,6 +197,9 @@ impl Replica {
         let mut outcome = Maintenance::default();
         let account = self.device.account().did();
 
+        if self.trim_replaced() {
+            self.request_push();
+        }
         if self.needs_key_rotation() {
             return Ok(outcome);
         }

@@ -240,7 +240,7 @@ impl Replica {
         })
     }
 
-    pub(super) fn stands(&self, version: &Version) -> bool {
+    pub(crate) fn stands(&self, version: &Version) -> bool {
         self.gatekeeper().verdict(version, &self.store) == Verdict::Stands
     }
 

@@ -23,6 +23,7 @@ use crate::replica::protocol::gatekeeper::author_account;
 use crate::replica::protocol::lost_edits::{
     RecordVersions, erase_obsolete, is_restorable, is_same_write, outranks, written_at,
 };
+use crate::replica::protocol::replaced;
 use crate::storage::local_store::DatabaseError;
 
 const NEW_RECORDS_TASK: &str = "rescue of new records";
@@ -207,6 +208,10 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
     if !replica.gatekeeper().has_reductions() {
         return Ok(());
     }
+    // A restoring host may have later edits, which a rescue would erase.
+    if replica.sync.has_restoring_peer() {
+        return Ok(());
+    }
     replica.collect_withdrawn_writes();
     let forks = OwnForks::new(replica);
     let watermark = replica.store.watermark("rescue", conditions(replica));
@@ -224,6 +229,7 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
         if !is_affected || !replica.is_rescuable(&current) {
             continue;
         }
+        replaced::revive(&mut replica.store, replica.sync.gatekeeper(), &key);
         erase_obsolete(&mut replica.store, replica.sync.gatekeeper(), &key);
         outcome
             .written
@@ -262,7 +268,8 @@ fn edit_to_restore(replica: &Replica, forks: &OwnForks, current: &Version) -> Op
             return None;
         }
         let mut edits = record.lost_edits().iter();
-        edits.find(|edit| is_same_write(edit, source) && record.stands(edit))
+        let edit = edits.find(|edit| is_same_write(edit, source) && record.stands(edit));
+        edit.filter(|edit| !replica.store.lost_edits().needs_decision(edit))
     };
     withdrawn.or_else(hidden).cloned()
 }

@@ -154,6 +154,27 @@ impl Roster<'_> {
             .access_events(changes.filter(|change| self.replica.stands(change)))
     }
 
+    /// Returns whether the space's key is still the one with which an invite was opened.
+    pub(crate) fn has_current_key(self, invite: &str) -> bool {
+        let Some(key_change) = self
+            .replica
+            .gatekeeper()
+            .state()
+            .keys
+            .last()
+            .map(|key| key.event)
+        else {
+            return false;
+        };
+        let events = self.invite_events();
+        let mut history = self.replica.gatekeeper().history();
+        let mut openings = events.iter().filter(|event| {
+            matches!(&event.kind, Kind::Invite { invite_key, open: true, .. } if invite_key == invite)
+        });
+        key_change == self.replica.space().id()
+            || openings.any(|opening| history.saw(&opening.id, &key_change))
+    }
+
     /// Returns whether this account joined with an invite, and its inviters and a founder are among
     /// the other members.
     pub(crate) fn has_inviter_and_founder(self) -> bool {

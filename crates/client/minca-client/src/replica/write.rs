@@ -97,6 +97,10 @@ pub enum WriteError {
     /// The account is not a member of the space.
     #[error("this account is not a member of the space")]
     NotMember,
+    /// Every host of the space refuses this device for good, as after a removal. The next sync that
+    /// a host admits ends this.
+    #[error("every host of the space refuses this device, so the write could not be delivered")]
+    AccessLost,
     /// None of the account's roles permits this write.
     #[error("no role of this account allows this write in {collection}")]
     NotGranted {
@@ -302,7 +306,7 @@ impl Replica {
         self.commit_own()
     }
 
-    fn stage_own(&mut self, version: Version) {
+    pub(super) fn stage_own(&mut self, version: Version) {
         // Tests may insert unsigned versions, which must not enter the history.
         let change =
             is_access_change(&version).then(|| self.gatekeeper().check(version.object().clone()));
@@ -319,7 +323,7 @@ impl Replica {
         }
     }
 
-    fn commit_own(&mut self) -> Result<(), DatabaseError> {
+    pub(super) fn commit_own(&mut self) -> Result<(), DatabaseError> {
         self.store.commit()?;
         self.sync.remove_freed_files(&mut self.store);
         Ok(())

@@ -105,6 +105,29 @@ pub enum ClientError {
         /// The cause.
         source: ConnectionError,
     },
+    /// The host is still loading the space's versions, so this device may lack some. If a sync
+    /// fails with this error, the host has this device's writes.
+    #[error("{}", SyncStatus::Restoring)]
+    HostRestoring,
+    /// The host answers, but has not stored this device's access changes.
+    #[error(
+        "the host did not store this device's access changes, probably because the space's access \
+         history has reached the host's size limit. Its operator can raise the limit with \
+         `space-memory`"
+    )]
+    AccessChangesRefused,
+    /// Every host refuses this device for good, and no host has this many of its writes. See
+    /// [`acknowledge_undelivered_writes`](crate::SpaceHandle::acknowledge_undelivered_writes).
+    #[error(
+        "{} on this device cannot be delivered, because every host refuses the device",
+        plural(*count, "write")
+    )]
+    UndeliveredWrites {
+        /// The space.
+        space: ContentId,
+        /// The number of writes.
+        count: usize,
+    },
     /// The host denied admission, and has stated why.
     #[error("the host does not serve the space. {}", describe(notice).trim_end_matches('.'))]
     Offline {
@@ -290,7 +313,9 @@ pub enum ClientError {
     #[error("no mailbox is available for the link{}", describe_failures(.0))]
     NoMailbox(Vec<(RelayUrl, MailboxError)>),
     /// The link's invite is no longer stored, or is closed.
-    #[error("the link has expired, was closed or is mistyped: ask for a new one")]
+    #[error(
+        "the link has expired, was closed or is mistyped: ask for a new one, or try again later if its host is still restoring a backup"
+    )]
     LinkExpired,
     /// The host does not accept the key in the link's invite.
     #[error(
@@ -453,9 +478,38 @@ impl ClientError {
             ClientError::Sync {
                 unacknowledged,
                 source: ConnectionError::TimedOut { .. },
-            } => *unacknowledged > 0,
+            } => *unacknowledged > 0 && !self.is_host_restoring(),
             error => matches!(error, ClientError::FilesNotStored),
         }
+    }
+
+    /// Returns whether the call failed because a host is still restoring the space.
+    pub fn is_host_restoring(&self) -> bool {
+        matches!(
+            self,
+            ClientError::HostRestoring
+                | ClientError::Sync {
+                    source: ConnectionError::TimedOut {
+                        status: SyncStatus::Restoring,
+                        ..
+                    },
+                    ..
+                }
+        )
+    }
+
+    /// Returns whether a host has ended the reconciliation without storing all versions.
+    pub(crate) fn leaves_versions_unacknowledged(&self) -> bool {
+        matches!(
+            self,
+            ClientError::Sync {
+                source: ConnectionError::TimedOut {
+                    status: SyncStatus::Unacknowledged(_),
+                    ..
+                },
+                ..
+            }
+        )
     }
 
     /// Returns whether a host ended a sync in the way that it disconnects former members (04 §6.3).
@@ -474,18 +528,8 @@ impl ClientError {
 
     /// Returns whether a sync failed only after it had downloaded all of the host's versions.
     pub(crate) fn has_downloaded_all(&self) -> bool {
-        matches!(
-            self,
-            ClientError::FilesNotStored
-                | ClientError::DamagedFile
-                | ClientError::Sync {
-                    source: ConnectionError::TimedOut {
-                        status: SyncStatus::Unacknowledged(_),
-                        ..
-                    },
-                    ..
-                }
-        )
+        matches!(self, ClientError::FilesNotStored | ClientError::DamagedFile)
+            || self.leaves_versions_unacknowledged()
     }
 
     /// Classifies a failed connection for reconnecting. Returns `None` for other errors.

@@ -93,14 +93,14 @@ impl ClientError {
             Space(SpaceError::CurrentKeyMissing) | NoMailbox(_) | NotJoined | EndUnconfirmed => {
                 ErrorKind::Unavailable
             }
-            NotYetHosted => ErrorKind::Unavailable,
+            NotYetHosted | HostRestoring => ErrorKind::Unavailable,
             Obstructed(_) | PaidTimeRemains(_) | NoOtherAddressAnswers(_) => {
                 ErrorKind::NeedsConfirmation
             }
             HostKeyChanged(_) | UnprovenKey(_) | KnownHost { .. } | DifferentHost { .. } => {
                 ErrorKind::Untrusted
             }
-            Leaving => ErrorKind::Denied,
+            Leaving | UndeliveredWrites { .. } | AccessChangesRefused => ErrorKind::Denied,
             Encode(_) | Unfit(_) | InvalidCursor | Space(_) | AccountSpace | NoRuntime => {
                 ErrorKind::Invalid
             }
@@ -131,7 +131,7 @@ fn folder_kind(error: &FolderError) -> ErrorKind {
 fn write_kind(error: &WriteError) -> ErrorKind {
     use WriteError::*;
     match error {
-        NotMember | NotGranted { .. } | Withdrawn | Contract => ErrorKind::Denied,
+        NotMember | AccessLost | NotGranted { .. } | Withdrawn | Contract => ErrorKind::Denied,
         ChangeRefused(_) | ChangeNotGranted { .. } => ErrorKind::Denied,
         DefinitionUnreadable | ContentUnavailable | FirstKeyMissing | SeenMissing => {
             ErrorKind::Unavailable

@@ -12,7 +12,8 @@ use super::error::{ClientError, Result};
 pub struct SyncOutcome {
     /// The space.
     pub space: ContentId,
-    /// The host's node URL, or `None` if the space has no host or could not be opened.
+    /// The host's node URL, or `None` if the space has no host, could not be opened, or has
+    /// [undelivered writes](ClientError::UndeliveredWrites).
     pub url: Option<String>,
     /// The counts, or the reason that the sync failed.
     pub result: Result<SyncStats>,

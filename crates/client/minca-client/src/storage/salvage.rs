@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;
 
+use clock::UnixTime;
 use minca_record::content_id::ContentId;
 use minca_record::version::{self, Version};
 use rusqlite::params;
@@ -17,6 +18,7 @@ const MAX_FAILURES: usize = 100_000;
 
 const VERSIONS: &str = "versions";
 const LOST_EDITS: &str = "lost_edits";
+const REPLACED_EDITS: &str = "replaced_edits";
 /// Further lost edits, in a database of format 1.
 const KEPT_VERSIONS: &str = "kept_versions";
 
@@ -24,7 +26,7 @@ const KEPT_VERSIONS: &str = "kept_versions";
 pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), DatabaseError> {
     let mut stores: HashMap<ContentId, LocalStore> = HashMap::new();
     let copied = Database::read_damaged(directory, |sql| {
-        for table in [LOST_EDITS, KEPT_VERSIONS, VERSIONS] {
+        for table in [LOST_EDITS, KEPT_VERSIONS, REPLACED_EDITS, VERSIONS] {
             for (row, version, is_own) in readable_versions(sql, table) {
                 let is_valid = |space: &ContentId| {
                     version::check(version.object().clone().into(), *space).is_ok()
@@ -42,10 +44,16 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
                     // A body outside `versions` is found through its stub, whose own row may be
                     // unreadable.
                     store.stage(to_stub(&version), is_own);
-                    if table == LOST_EDITS && is_imported(sql, row) {
+                    let has_flag = |column| table == LOST_EDITS && has_flag(sql, row, column);
+                    if table == REPLACED_EDITS {
+                        store.keep_replaced_since(&version, kept_at(sql, row));
+                    } else if has_flag("is_imported") {
                         store.lost_edits().keep_imported(&version);
                     } else {
                         store.lost_edits().keep(&version);
+                    }
+                    if has_flag("needs_decision") {
+                        store.lost_edits().require_decision(&version);
                     }
                 }
             }
@@ -55,10 +63,16 @@ pub(crate) fn salvage(directory: &Path, database: &Database) -> Result<(), Datab
     copied.unwrap_or(Ok(()))
 }
 
-/// The query fails in a database of an earlier format, which has no imported edits.
-fn is_imported(sql: Sql<'_>, row: i64) -> bool {
-    let query = "SELECT 1 FROM lost_edits WHERE rowid = ?1 AND is_imported";
-    sql.exists(query, [row]).unwrap_or(false)
+/// The query fails in a database of an earlier format, whose lost edits lack the column.
+fn has_flag(sql: Sql<'_>, row: i64, column: &str) -> bool {
+    let query = format!("SELECT 1 FROM lost_edits WHERE rowid = ?1 AND {column}");
+    sql.exists(&query, [row]).unwrap_or(false)
+}
+
+fn kept_at(sql: Sql<'_>, row: i64) -> UnixTime {
+    let query = "SELECT kept_at FROM replaced_edits WHERE rowid = ?1";
+    let time = sql.first(query, [row], |row| row.get(0)).unwrap_or(None);
+    time.map_or_else(UnixTime::now, UnixTime::from_milliseconds)
 }
 
 /// Returns each row's id and version, and whether this device wrote the version. Each row has its

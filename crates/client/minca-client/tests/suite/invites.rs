@@ -91,6 +91,7 @@ async fn a_guest_whose_join_is_undone_is_told_which_writes_are_withdrawn() {
     let on_phone = fixture.open_on_phone();
     let options = ReduceOptions {
         skip_sync: true,
+        keep_key: true,
         ..ReduceOptions::default()
     };
     on_phone
@@ -107,4 +108,40 @@ async fn a_guest_whose_join_is_undone_is_told_which_writes_are_withdrawn() {
     }
     assert!(texts(&fixture.on_guest).is_empty());
     assert_eq!(fixture.on_guest.lost_edits().unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn closing_an_invite_changes_the_key_once_and_only_if_the_invite_has_it() {
+    let (_client, space) = crate::support::clients::founder();
+    space.until_synced().await.unwrap();
+    let members = space.members();
+    let [first, second] = [(); 2].map(|()| members.invite(Some("editor")).unwrap().text);
+    let view_only = members.invite_link(None, minca_client::DEFAULT_LINK_LIFETIME);
+    let view_only = view_only.await.unwrap().text;
+    let close = async |invite: &str, keep_key| {
+        let options = ReduceOptions {
+            keep_key,
+            ..ReduceOptions::default()
+        };
+        let (_, reduced) = members.close_invite(invite, options).await.unwrap();
+        let mut written = reduced.written.iter();
+        let has_new_key = written.any(|version| version.collection() == "sys.key");
+        (has_new_key, reduced.kept_key)
+    };
+
+    let kept = Some(minca_client::KeptKey::Requested);
+    assert_eq!(close(&first, true).await, (false, kept));
+    // This is also the state after a crash between the closing and the key change.
+    assert_eq!(close(&first, false).await, (true, None));
+    for ended in [&first, &second, &view_only] {
+        assert_eq!(close(ended, false).await, (false, None));
+    }
+
+    let later = members.invite(Some("editor")).unwrap().text;
+    assert_eq!(close(&later, false).await, (true, None));
+    let view_only = members.invite_link(None, minca_client::DEFAULT_LINK_LIFETIME);
+    assert_eq!(
+        close(&view_only.await.unwrap().text, false).await,
+        (true, None)
+    );
 }

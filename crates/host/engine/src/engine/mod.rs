@@ -161,6 +161,10 @@ impl Engine {
             Event::Restore { versions, bytes } => {
                 self.ingest.restore(versions, bytes, now, &mut self.out)
             }
+            Event::VersionsRestored => {
+                self.ingest.restore_wait_mut().finish_versions();
+                self.stop_waiting_for_bucket(now);
+            }
             Event::RestoreComplete => {
                 self.ingest.restore_wait_mut().finish();
                 self.fetcher.rescan();

@@ -139,6 +139,8 @@ pub enum Event {
     /// Versions restored from the bucket, to be ingested like a peer's. [`Effect::Handled`] for
     /// [`PeerId::BUCKET`] follows once each is stored, waiting or refused.
     Restore { versions: Vec<Value>, bytes: usize },
+    /// The restore has supplied all versions, and continues with the files.
+    VersionsRestored,
     /// Ends the restore that [`Event::RestoreStarted`] announced.
     RestoreComplete,
     /// The result of [`Effect::CheckWho`]: the note, if it is valid.

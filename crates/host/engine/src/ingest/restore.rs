@@ -25,11 +25,18 @@ enum State {
 #[derive(Debug, Default)]
 pub(crate) struct RestoreWait {
     state: State,
+    /// Whether only the files remain to be restored.
+    has_versions: bool,
 }
 
 impl RestoreWait {
     pub(crate) fn start(&mut self) {
         self.state = State::Started;
+        self.has_versions = false;
+    }
+
+    pub(crate) fn finish_versions(&mut self) {
+        self.has_versions = true;
     }
 
     pub(crate) fn finish(&mut self) {
@@ -47,10 +54,14 @@ impl RestoreWait {
         self.state != State::NotRunning
     }
 
+    pub(crate) fn is_loading_versions(&self) -> bool {
+        self.is_running() && !self.has_versions
+    }
+
     /// Whether the bucket may still supply versions of `collection`. The driver restores the access
     /// history before it admits a peer.
     pub(crate) fn may_supply(&self, collection: &str) -> bool {
-        self.is_running() && !ACCESS_COLLECTIONS.contains(&collection)
+        self.is_loading_versions() && !ACCESS_COLLECTIONS.contains(&collection)
     }
 
     /// Whether uploads to `collection` must wait for the bucket.

@@ -6,7 +6,9 @@
 //! `gaps` describes the only hellos that get no answer.
 
 use limits::RateLimiter;
-use minca_sync::message::{Hello, Holds, MAX_HELLO_COLLECTIONS, Message, write_hello};
+use minca_sync::message::{
+    Hello, Holds, MAX_HELLO_COLLECTIONS, Message, add_restoring, write_hello,
+};
 use minca_sync::shallow::Depth;
 
 use super::{ItemSets, PeerSync};
@@ -273,7 +275,7 @@ impl PeerSync {
                 self.hellos.next_full_comparison = now + HELLO_INTERVAL;
             }
             self.sessions.replace_queue(differing, sets);
-            if ingest.restore_wait().is_running() {
+            if ingest.restore_wait().is_loading_versions() {
                 self.sessions.allow_downloads(hello);
             }
         }
@@ -317,7 +319,12 @@ impl PeerSync {
             let page = collections.next_page(holds, hellos.depth());
             let is_last = page.rotating == 0 || rotated + page.fingerprints.len() >= total;
             rotated += page.rotating;
-            io.send(|buffer| write_hello(buffer, holds, page.fingerprints, reply));
+            io.send(|buffer| {
+                write_hello(buffer, holds, page.fingerprints, reply);
+                if ingest.restore_wait().is_loading_versions() {
+                    add_restoring(buffer);
+                }
+            });
             if is_last || io.backlog() > self.config.max_backlog_bytes {
                 break;
             }

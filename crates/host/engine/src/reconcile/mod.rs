@@ -288,6 +288,7 @@ mod tests {
         for replies in [1, 0] {
             let hello = Hello {
                 checks_files: false,
+                is_restoring: false,
                 holds: Holds::All,
                 sums: Default::default(),
                 reply: false,

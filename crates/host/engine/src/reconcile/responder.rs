@@ -240,7 +240,7 @@ impl PeerSync {
         ingest: &Ingest,
     ) -> bool {
         // Only Holdfast's client sets this flag, and its `want`s confirm nothing.
-        if !ingest.restore_wait().is_running() || self.interests().checks_files {
+        if !ingest.restore_wait().is_loading_versions() || self.interests().checks_files {
             return false;
         }
         let mut queued = self.sessions.queued();

@@ -211,6 +211,7 @@ fn a_push_reaches_every_peer_that_holds_its_collection_and_no_other() {
                 peer,
                 Message::Hello(Hello {
                     checks_files: false,
+                    is_restoring: false,
                     holds,
                     sums,
                     reply,
@@ -334,6 +335,7 @@ fn an_unanswered_session_times_out_and_restarts_on_the_next_hello() {
         let sums = [("app.note".into(), Some([7; 16]))].into();
         Message::Hello(Hello {
             checks_files: false,
+            is_restoring: false,
             holds: Holds::All,
             sums,
             reply: false,
@@ -372,6 +374,7 @@ fn the_peer_whose_did_sorts_first_initiates_and_the_other_replies_once() {
     let hello = |reply| {
         Message::Hello(Hello {
             checks_files: false,
+            is_restoring: false,
             holds: Holds::All,
             sums: [("app.note".into(), None)].into(),
             reply,

@@ -192,6 +192,7 @@ fn the_memory_estimate_is_close_to_actual_usage() {
                 let sums = names.iter().map(|name| (name.clone(), Some([7; 16])));
                 let hello = Hello {
                     checks_files: false,
+                    is_restoring: false,
                     holds: Holds::Only(names.clone()),
                     sums: sums.collect(),
                     reply: false,

@@ -89,6 +89,7 @@ impl Fixture {
     fn hello(&mut self, from: u64) {
         let hello = Hello {
             checks_files: false,
+            is_restoring: false,
             holds: Holds::All,
             sums: Default::default(),
             reply: false,

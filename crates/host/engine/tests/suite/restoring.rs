@@ -237,8 +237,7 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         // The bucket has lost the first ten versions.
         for segment in versions[10..].chunks(730) {
             sent += run_replica(&mut host, &mut replica, Vec::new(), 8_000);
-            let is_level = replica.sync().status(&host.node) == SyncStatus::Level;
-            assert_eq!(is_level, host.rows.versions.len() == versions.len());
+            assert_eq!(replica.sync().status(&host.node), SyncStatus::Restoring);
             restore(&mut host, segment);
         }
         host.event(Event::RestoreComplete);
@@ -247,5 +246,35 @@ fn holdfasts_client_uploads_only_what_the_bucket_lacks() {
         assert_eq!(host.rows.versions.len(), versions.len());
         assert_eq!(replica.sync().status(&host.node), SyncStatus::Level);
         assert!(sent < total / 20, "sent {sent} of {total} bytes");
+    }
+}
+
+#[test]
+fn holdfasts_client_is_not_level_with_the_part_that_is_restored_so_far() {
+    let versions = records(20);
+    for initiates in [false, true] {
+        let constitution = space(&[&key(1)], &[]);
+        let mut randomness = Box::new(SeededRandomness::new(1));
+        let device = Account::from_seed([5; 16]).new_device(&mut *randomness);
+        let device = device.unwrap();
+        let did = device.did();
+        let mut host = Host::new(did_after(did, initiates), &constitution);
+        let space = Space::with_keys(constitution, []);
+        let mut replica = Replica::new(space, device, LocalStore::in_memory(), randomness);
+
+        host.event(Event::RestoreStarted);
+        host.join(1, did);
+        let mut effects = replica.on_connected(host.node);
+        for segment in versions.chunks(10) {
+            run_replica(&mut host, &mut replica, std::mem::take(&mut effects), 2_000);
+            assert_eq!(replica.sync().status(&host.node), SyncStatus::Restoring);
+            restore(&mut host, segment);
+        }
+
+        // The files are not restored yet.
+        host.event(Event::VersionsRestored);
+        run_replica(&mut host, &mut replica, Vec::new(), 2_000);
+        assert_eq!(replica.sync().status(&host.node), SyncStatus::Level);
+        assert_eq!(replica.store().len(), versions.len());
     }
 }

@@ -11,7 +11,7 @@ use rustix::process::geteuid;
 use store::DATABASE_FILE;
 
 use crate::config::Config;
-use durable_fs::write_private;
+use durable_fs::{hide_folder_from_git, write_private};
 
 /// Names the kind of store that the data folder is used with.
 const STORE_FILE: &str = "store-kind";
@@ -74,12 +74,17 @@ pub fn check(config: &Config) -> Result<(), DataFolderError> {
     }
 }
 
-/// Records the kind of store, once the database has proved to be the right one.
+/// Records the kind of store, once the database has proved to be the right one. Also hides the
+/// folder, which has keys, from git.
 pub(crate) fn record_store(config: &Config) -> Result<(), DataFolderError> {
     let file = config.data.join(STORE_FILE);
-    if !config.is_stateless() && !file.exists() {
+    if config.is_stateless() {
+        return Ok(());
+    }
+    if !file.exists() {
         write_private(&file, config.store_kind().as_bytes())?;
     }
+    hide_folder_from_git(&config.data);
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use rustix::fs::{Access, StatVfsMountFlags, statvfs};
 use rustix::process::{getegid, geteuid, getgroups};
 
 use super::data_folder::{AccessError, check_access, check_writable};
-use durable_fs::write_private;
+use durable_fs::{hide_file_from_git, write_private};
 
 /// The name of the host property that records the host's DID in the database.
 pub const HOST_DID_PROPERTY: &str = "host-did";
@@ -115,6 +115,7 @@ pub fn open_or_create(
         return Ok((key, KeyOrigin::Existing));
     }
     write(path, new_seed)?;
+    hide_file_from_git(path);
     // Some volumes ignore the requested mode. Fail now rather than at the next start.
     read(path)?;
     Ok((derive::identity_key(new_seed), KeyOrigin::Created))

@@ -238,6 +238,7 @@ impl SpaceTask {
             BucketEvent::Versions(versions) => {
                 Next::Continue(Some(Event::Restore { versions, bytes: 0 }))
             }
+            BucketEvent::VersionsRestored => Next::Continue(Some(Event::VersionsRestored)),
             BucketEvent::Restored => {
                 let event = self.finish_restore();
                 if self.is_idle() && inputs.is_empty() {
@@ -578,6 +579,7 @@ impl SpaceTask {
                         can_admit = true;
                         continue;
                     }
+                    BucketEvent::VersionsRestored => Event::VersionsRestored,
                     BucketEvent::Restored => {
                         can_admit = true;
                         self.finish_restore()

@@ -30,6 +30,9 @@ pub struct Hello {
     /// Holdfast's extension: the sender asks about each file before it counts it as kept, so a host
     /// may confirm a version whose files it has no room for.
     pub checks_files: bool,
+    /// Holdfast's extension: the sender is still loading the space's versions from its backup, so
+    /// `sums` are incomplete.
+    pub is_restoring: bool,
 }
 
 /// The collections a node holds (05 §5).
@@ -85,6 +88,7 @@ impl Hello {
             reply: object.get("reply").and_then(Value::as_bool) == Some(true),
             depth: Depth::from_json(object),
             checks_files: object.get("checksFiles").and_then(Value::as_bool) == Some(true),
+            is_restoring: object.get("restoring").and_then(Value::as_bool) == Some(true),
         })
     }
 }

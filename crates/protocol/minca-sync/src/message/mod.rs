@@ -25,7 +25,7 @@ pub use stored::{MAX_STORED_IDS, Stored, is_plain_stored};
 pub use versions::{PushUpdate, Versions, prepare_batch};
 pub use want::{MAX_IDS, Want};
 pub use write::{
-    add_checks_files, is_file_message, is_hello_that_checks_files, write_file_bytes,
+    add_checks_files, add_restoring, is_file_message, is_hello_that_checks_files, write_file_bytes,
     write_file_done, write_file_slowed, write_hello, write_not_held, write_push_update,
     write_reconcile, write_reconciled, write_stored, write_unreadable, write_versions,
     write_versions_with, write_want, write_want_file,

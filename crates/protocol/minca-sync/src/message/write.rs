@@ -71,6 +71,12 @@ pub fn is_hello_that_checks_files(message: &[u8]) -> bool {
     message.ends_with(b",\"checksFiles\":true}}")
 }
 
+/// Sets [`Hello::is_restoring`](super::Hello::is_restoring) in the hello that `out` ends with.
+pub fn add_restoring(out: &mut Vec<u8>) {
+    out.pop();
+    out.extend_from_slice(b",\"restoring\":true}");
+}
+
 /// Writes a `reconcile` for a session that we initiated.
 pub fn write_reconcile(
     out: &mut Vec<u8>,

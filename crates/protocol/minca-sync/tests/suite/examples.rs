@@ -29,6 +29,7 @@ fn section_4_hello() {
     let parsed = Message::from_json(from_slice(example.as_bytes(), MAX_MESSAGE_DEPTH).unwrap());
     let hello = Hello {
         checks_files: false,
+        is_restoring: false,
         holds: Holds::All,
         sums: sums.map(|(name, sum)| (name.into(), Some(sum))).into(),
         reply: false,

@@ -65,7 +65,7 @@ proptest! {
             write_hello(out, &holds, sums.iter().map(|(name, sum)| (&**name, *sum)), reply);
         });
         let sums = sums.into_iter().map(|(name, sum)| (name, Some(sum))).collect();
-        prop_assert_eq!(message, Message::Hello(Hello { checks_files: false, holds, sums, reply, depth: Depth::Full }));
+        prop_assert_eq!(message, Message::Hello(Hello { checks_files: false, is_restoring: false, holds, sums, reply, depth: Depth::Full }));
     }
 
     #[test]

@@ -360,6 +360,7 @@ impl SyncClient {
             reply,
             depth: self.depth,
             checks_files: false,
+            is_restoring: false,
         };
         self.send(Message::Hello(hello));
     }

@@ -11,8 +11,8 @@ use super::reduction::ReduceArgs;
 use crate::member::args::CommonArgs;
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, SAVED_LOCALLY, print_json};
-use crate::member::program::{Advice, MEMBER};
-use minca_client::{Client, Closing, DEFAULT_LINK_LIFETIME};
+use crate::member::program::MEMBER;
+use minca_client::{Client, Closing, DEFAULT_LINK_LIFETIME, KeptKey, ReduceOptions};
 
 /// `holdfast member invite`
 #[derive(Clone, Debug, Subcommand)]
@@ -25,9 +25,12 @@ pub(crate) enum InviteCommand {
         #[command(flatten)]
         args: CreateArgs,
     },
-    /// Print a view-only invite. It cannot be closed, but ends when a private space's key changes.
+    /// Print a view-only invite. It ends when a private space's key changes.
     View(CreateArgs),
-    /// Close an invite. The accounts that have joined with it stay members.
+    /// Close an invite, and change the key of a private space so that its holders cannot read.
+    ///
+    /// The accounts that have joined stay members. After a key change, all viewers and open invites
+    /// need new links. The key stays if it has changed since the invite was opened.
     Close(CloseArgs),
 }
 
@@ -51,6 +54,10 @@ pub(crate) struct CloseArgs {
     /// The invite or link, or its key as listed by `member access`.
     #[arg(allow_hyphen_values = true)]
     invite: String,
+    /// Keep the key, so that viewers and other invites keep working. The invite's holders can then
+    /// still read.
+    #[arg(long)]
+    keep_key: bool,
     #[command(flatten)]
     pub(crate) options: ReduceArgs,
 }
@@ -114,35 +121,52 @@ async fn close(client: &Client, args: &CloseArgs, out: Output<'_>) -> Result<()>
     let reduce = &args.options;
     let change = AccessChange::open(client, &reduce.common, ("Closed", "closing"), "the invite")?;
     let space = change.space();
-    let still_readable = Advice(if space.description()?.is_private() {
-        "\nIts holders can still read the space until you run `holdfast member key change`."
-    } else {
-        ""
-    });
-
-    let closed = space
-        .members()
-        .close_invite(&args.invite, reduce.options())
-        .await;
+    let options = ReduceOptions {
+        keep_key: args.keep_key,
+        ..reduce.options()
+    };
+    let closed = space.members().close_invite(&args.invite, options).await;
     let (closing, reduced) = change.check(closed, out)?;
 
     let (outcome, message) = match closing {
-        Closing::Closed(key) => ("closed", format!("Closed the invite {key}{still_readable}")),
+        Closing::Closed(key) => ("closed", format!("Closed the invite {key}")),
         Closing::AlreadyClosed => ("alreadyClosed", "The invite was already closed.".to_owned()),
-        Closing::LinkWithdrawn => (
-            "linkWithdrawn",
-            format!(
-                "Withdrew the link. Its copies in mailboxes work until it expires or you run \
-                     `{MEMBER} key change`."
-            ),
-        ),
+        Closing::LinkWithdrawn => ("linkWithdrawn", "Withdrew the link.".to_owned()),
     };
+    let mut written = reduced.written.iter();
+    let has_new_key = written.any(|version| version.collection() == "sys.key");
+
     if reduce.common.json {
-        print_json(out, &Object::from([("outcome", outcome)]))?;
+        let mut summary = Object::from([("outcome", outcome)]);
+        summary.insert("keyChanged", has_new_key);
+        summary.insert("keyKept", reduced.kept_key.is_some());
+        print_json(out, &summary)?;
     } else {
         writeln!(out, "{message}")?;
+        if has_new_key {
+            writeln!(
+                out,
+                "Changed the space's key. Members stay, but all viewers and open invites need new links."
+            )?;
+        }
+        if let Some(reason) = reduced.kept_key {
+            writeln!(out, "{}", describe_kept_key(reason))?;
+        }
     }
     reduce.report_upload(space, &reduced, out)
+}
+
+fn describe_kept_key(reason: KeptKey) -> String {
+    let remedy = match reason {
+        KeptKey::NotAllowed => "This account may not change the key: ask a member who may to run",
+        KeptKey::TooManyChanges => {
+            "The key has changed 300 times, and removals need the remaining changes. To use one anyway, run"
+        }
+        _ => "To end that, run",
+    };
+    format!(
+        "The key was kept, so the invite's holders can still read the space. {remedy} `{MEMBER} key change`."
+    )
 }
 
 /// Parses the lifetime of a link, such as `12h`.

@@ -50,7 +50,7 @@ impl ReduceArgs {
         ReduceOptions {
             force: self.force,
             skip_sync: self.no_sync,
-            withdraw_all_writes: false,
+            ..ReduceOptions::default()
         }
     }
 

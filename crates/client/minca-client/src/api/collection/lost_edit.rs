@@ -3,12 +3,13 @@
 use std::marker::PhantomData;
 
 use minca_record::files::FileRef;
+use minca_record::version::Version;
 use serde::de::DeserializeOwned;
 
 use super::item::Item;
 use crate::api::handle::SpaceHandle;
 use crate::model::space::OpenedBody;
-use crate::replica::{LossCause, Record, RestoreRisk, signing_key};
+use crate::replica::{LossCause, Record, Replica, RestoreRisk, signing_key};
 use crate::reports::{Result, Unfit};
 
 /// An edit or a delete that readers do not see, from
@@ -39,6 +40,25 @@ impl SpaceHandle {
     pub fn lost_edits(&self) -> Result<Vec<LostEdit>> {
         LostEdit::list(self, |_| true)
     }
+
+    /// Returns this device's writes that another account or device has replaced, and the contents
+    /// that a [restore](LostEdit::restore) has replaced, oldest first. They need no decision.
+    ///
+    /// The device keeps one for each record, with its files, for 30 days or until the account
+    /// deletes the record. Beyond about 64 MiB of bodies or 1 GiB of files, it erases the oldest.
+    ///
+    /// # Errors
+    /// A local failure.
+    pub fn replaced_edits(&self) -> Result<Vec<LostEdit>> {
+        self.inspect(|replica| {
+            let risk = Some(RestoreRisk::NewerWork);
+            let versions = replica.replaced_edits().into_iter();
+            let edits = versions.filter_map(|version| {
+                LostEdit::new(self, replica, &version, LossCause::Replaced, risk)
+            });
+            edits.collect()
+        })
+    }
 }
 
 impl<T: DeserializeOwned> LostEdit<T> {
@@ -51,17 +71,34 @@ impl<T: DeserializeOwned> LostEdit<T> {
             let versions = replica.lost_edits().into_iter();
             let versions = versions.filter(|version| is_wanted(version.collection()));
             let edits = versions.filter_map(|version| {
-                Some(LostEdit {
-                    space: space.clone(),
-                    record: replica.to_record(&version)?,
-                    cause: replica.loss_cause(&version),
-                    risk: replica.restore_risk(&version),
-                    device_key: signing_key(&version),
-                    missing_files: replica.missing_files(&version),
-                    item_type: PhantomData,
-                })
+                let cause = replica.loss_cause(&version);
+                LostEdit::new(
+                    space,
+                    replica,
+                    &version,
+                    cause,
+                    replica.restore_risk(&version),
+                )
             });
             edits.collect()
+        })
+    }
+
+    fn new(
+        space: &SpaceHandle,
+        replica: &Replica,
+        version: &Version,
+        cause: LossCause,
+        risk: Option<RestoreRisk>,
+    ) -> Option<LostEdit<T>> {
+        Some(LostEdit {
+            space: space.clone(),
+            record: replica.to_record(version)?,
+            cause,
+            risk,
+            device_key: signing_key(version),
+            missing_files: replica.missing_files(version),
+            item_type: PhantomData,
         })
     }
 
@@ -111,7 +148,8 @@ impl<T: DeserializeOwned> LostEdit<T> {
     }
 
     /// Writes the edit or the delete again, with this account as its author. **This replaces the
-    /// record's whole body, links and files.** To combine both versions, call
+    /// record's whole body, links and files**, which become a
+    /// [replaced edit](SpaceHandle::replaced_edits). To combine both versions, call
     /// [`Collection::update`](super::Collection::update) and then [`dismiss`](LostEdit::dismiss). A
     /// device whose key was revoked first takes a new key.
     ///
@@ -132,7 +170,7 @@ impl<T: DeserializeOwned> LostEdit<T> {
     /// # Errors
     /// A local failure.
     pub fn dismiss(self) -> Result<()> {
-        self.space
-            .change(|replica, _| Ok(replica.dismiss_lost_edit(self.record.id)?))
+        let replica = self.space.replica()?;
+        replica.write(|replica| replica.dismiss_lost_edit(self.record.id))
     }
 }

@@ -53,7 +53,7 @@ pub enum Closing {
     Closed(String),
     /// The invite was closed earlier.
     AlreadyClosed,
-    /// The account stopped serving a view-only link. Copies of it work until the key changes.
+    /// The account stopped serving a view-only link.
     LinkWithdrawn,
 }
 
@@ -90,6 +90,7 @@ impl Invites {
         self.spaces
             .open(&entry)?
             .write(|replica| -> Result<CreatedInvite> {
+                self.spaces.check_deliverable(replica)?;
                 let invitation = self.sign_invitation(&entry, replica, role)?;
                 if let Some((role, key)) = role.zip(key) {
                     replica.write(
@@ -172,8 +173,8 @@ impl Invites {
         Ok(CreatedInvite { text, key })
     }
 
-    /// Closes the invite with this key, or withdraws the link with this topic, and deletes the
-    /// link's record.
+    /// Closes the invite with this key, or withdraws the link with this topic. Then changes the key
+    /// that it contains, and deletes the link's record.
     pub(crate) fn close_invite(
         &self,
         reducer: &mut Reducer<'_>,
@@ -185,9 +186,18 @@ impl Invites {
             links.find(|link| link.invite.as_ref() == Some(&key) || Some(link.topic()) == topic);
         let closing = match &link {
             Some(link) if link.invite.is_none() => Closing::LinkWithdrawn,
-            _ if close_invite(reducer, &key)? => Closing::Closed(key),
+            _ if close_invite(reducer, &key)? => Closing::Closed(key.clone()),
             _ => Closing::AlreadyClosed,
         };
+
+        reducer.change_invited_key(|replica| match &link {
+            Some(link) if link.invite.is_none() => {
+                let state = replica.gatekeeper().state();
+                let current = state.keys.last().and_then(|key| key.key_id.as_str());
+                current == link.key_id.as_deref()
+            }
+            _ => replica.roster().has_current_key(&key),
+        })?;
         if let Some(link) = link {
             self.links.delete(&link)?;
         }

@@ -14,14 +14,14 @@ use super::sample::{Sample, chunk_bytes, list_bytes};
 use super::{Loss, Progress, Report};
 use crate::account::Claim;
 use crate::api::components::Components;
-use crate::network::connection::audit::{Audit, Inconclusive};
+use crate::network::connection::audit::{Audit, Inconclusive, last_chunk};
 use crate::network::connection::{Connection, ConnectionError, Redial, ReplicaAccess};
 use crate::replica::mirrors::is_valid_copy;
 use crate::reports::{ClientError, Result};
 use crate::sync::sessions::{PassAge, Transfers, Visit, close_with};
 
-/// The number of chunk lists that are requested at once. A host allows a device 128 open requests.
-const LISTS_IN_FLIGHT: usize = 32;
+/// A lost connection repeats the check of at most this many files.
+const FILES_PER_STEP: usize = 128;
 
 /// Why a check has ended early.
 #[derive(Debug, Error)]
@@ -251,15 +251,20 @@ impl<'a> HostCheck<'a> {
             }
         }
 
-        for files in unsampled.chunks(LISTS_IN_FLIGHT) {
-            for file in audit.missing_lists(&mut self.replica, files).await? {
-                let is_confirmed = self.is_confirmed(file, node)?;
-                self.report.add_absent_file(file, is_confirmed);
+        for files in unsampled.chunks(FILES_PER_STEP) {
+            let unserved = audit.unserved(&mut self.replica, files).await?;
+            for &file in files {
+                // Only a request that waits behind no other is conclusive.
+                if unserved.contains(&file) {
+                    let mut chunks = BTreeSet::from([last_chunk(file)]);
+                    self.read_file(&mut audit, node, file, &mut chunks, progress)
+                        .await?;
+                } else {
+                    progress(chunk_bytes(file, last_chunk(file)));
+                }
+                unread.chunks.remove(&file);
+                progress(list_bytes(file));
             }
-            for file in files {
-                unread.chunks.remove(file);
-            }
-            progress(files.iter().copied().map(list_bytes).sum());
         }
         Ok(())
     }

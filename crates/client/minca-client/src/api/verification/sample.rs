@@ -7,6 +7,7 @@ use minca_record::content_id::ContentId;
 use minca_record::files::{FileRef, chunk_count, chunk_len};
 
 use super::{Coverage, Loss};
+use crate::network::connection::audit::last_chunk;
 use crate::replica::Replica;
 
 /// A sample downloads the space's size divided by this number, or `MIN_SAMPLE_BYTES` if that is
@@ -22,7 +23,7 @@ const RESPONSE_BYTES: u64 = 1024;
 pub(super) struct Sample {
     /// Each version with its encoded size in bytes.
     pub(super) versions: Vec<(ContentId, u64)>,
-    /// A file without chunks is only checked for its existence.
+    /// For a file without chunks, a mirror must have a copy, and a host must serve the last chunk.
     pub(super) chunks: BTreeMap<FileRef, BTreeSet<u32>>,
     /// Whether `chunks` has each of the space's files that the places must have.
     pub(super) has_all_files: bool,
@@ -77,7 +78,10 @@ impl Sample {
 
     /// Estimates the download from one host, in bytes.
     pub(super) fn download_bytes(&self) -> u64 {
+        let unsampled = self.chunks.iter().filter(|(_, chunks)| chunks.is_empty());
+        let last_chunks = unsampled.map(|(file, _)| chunk_bytes(*file, last_chunk(*file)));
         self.items().map(|item| item.download_bytes()).sum::<u64>()
+            + last_chunks.sum::<u64>()
             + self.chunks.keys().copied().map(list_bytes).sum::<u64>()
     }
 

@@ -11,6 +11,7 @@ use minca_record::json::{Object, Text, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::moves::Moves;
 use super::unknown::Part;
 use super::{EncodeError, from_body, to_body};
 
@@ -26,7 +27,11 @@ pub(crate) fn merge_edit<T: Serialize + DeserializeOwned>(
     let read = |body: &Value| Some(sort_arrays(to_body(&from_body::<T>(body).ok()?).ok()?));
     let expected = read(after).ok_or(EncodeError::NotReadBack)?;
     let merge_checked = |stored: &Value, after: &Value| {
-        let merged = merge(&Part::whole(stored, &read), before, after)?;
+        let mut moves = Moves::default();
+        let merged = merge(&Part::whole(stored, &read), before, after, &mut moves)?;
+        if moves.drops_unknown_members() {
+            return Err(EncodeError::MovedObject);
+        }
         let is_read_back = read(&merged).as_ref() == Some(&expected);
         is_read_back
             .then_some(merged)
@@ -59,17 +64,29 @@ fn with_omitted_objects(stored: &Value, before: &Value, after: &Value) -> Value 
     result.into()
 }
 
-fn merge(part: &Part<'_>, before: &Value, after: &Value) -> Result<Value, EncodeError> {
+fn merge<'a>(
+    part: &Part<'a>,
+    before: &Value,
+    after: &Value,
+    moves: &mut Moves<'a>,
+) -> Result<Value, EncodeError> {
     Ok(match (part.value(), before, after) {
-        (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-            merge_objects(part, stored, before, after)?.into()
+        (Value::Object(stored), Value::Object(old), Value::Object(new)) => {
+            if before != after {
+                moves.note_changed(part.clone(), before, after);
+            }
+            merge_objects(part, stored, old, new, moves)?.into()
         }
         (Value::Array(stored), Value::Array(before), Value::Array(after)) => {
-            merge_arrays(part, stored, before, after)?.into()
+            merge_arrays(part, stored, before, after, moves)?.into()
         }
         // The type may have read the value inexactly, as an `f32` or a catch-all variant does.
         (stored, _, _) if before == after => stored.clone(),
-        _ => after.clone(),
+        _ => {
+            moves.note_removed(part.clone(), before);
+            moves.note_added(after);
+            after.clone()
+        }
     })
 }
 
@@ -78,23 +95,33 @@ fn merge_objects<'a>(
     stored: &'a Object,
     before: &Object,
     after: &Object,
+    moves: &mut Moves<'a>,
 ) -> Result<Object, EncodeError> {
     let mut merged = stored.clone();
-    for name in before.iter().filter_map(|(name, _)| name.as_str()) {
-        if !after.contains(name) {
+    for (name, old) in before.iter() {
+        if let Some(name) = name.as_str().filter(|name| !after.contains(name))
+            && let Some(member) = stored.get(name)
+        {
+            moves.note_removed(part.child(member), old);
             merged.remove(name);
         }
     }
 
     for (name, new) in after.iter() {
         let value = match (stored.get_text(name), before.get_text(name)) {
-            (Some(stored), Some(old)) => merge(&part.child(stored), old, new)?,
+            (Some(stored), Some(old)) => merge(&part.child(stored), old, new, moves)?,
             // The type omits an object whose known members are empty. It may have unknown ones.
             (Some(stored @ Value::Object(_)), None) => {
-                merge(&part.child(stored), &Object::new().into(), new)?
+                moves.note_added(new);
+                merge(&part.child(stored), &Object::new().into(), new, moves)?
             }
             (None, Some(Value::Null)) if new.is_null() => continue,
-            _ => new.clone(),
+            (_, old) => {
+                if old != Some(new) {
+                    moves.note_added(new);
+                }
+                new.clone()
+            }
         };
         merged.insert(name.clone(), value);
     }
@@ -107,6 +134,7 @@ fn merge_arrays<'a>(
     stored: &'a [Value],
     before: &[Value],
     after: &[Value],
+    moves: &mut Moves<'a>,
 ) -> Result<Vec<Value>, EncodeError> {
     // A set reorders its elements when it is read.
     let sources = match_elements(&known_parts(stored, before), before);
@@ -122,8 +150,14 @@ fn merge_arrays<'a>(
             && let Some(source) = sources[origin]
         {
             removed.remove(&source);
-            merged.push(merge(&part.child(&stored[source]), &before[origin], new)?);
+            merged.push(merge(
+                &part.child(&stored[source]),
+                &before[origin],
+                new,
+                moves,
+            )?);
         } else {
+            moves.note_added(new);
             added.push(new);
             merged.push(new.clone());
         }
@@ -141,8 +175,15 @@ fn merge_arrays<'a>(
         .map(Value::canonical)
         .collect();
 
-    for index in removed.into_iter().filter(|_| !added.is_empty()) {
+    for index in removed {
         let known = known_parts.get(&index).copied();
+        if let Some(known) = known {
+            moves.note_removed(part.child(&stored[index]), known);
+        }
+        if added.is_empty() {
+            continue;
+        }
+
         // An id counts only if it is stored and the type reads it.
         let stored_id = known
             .and_then(id)
@@ -435,6 +476,61 @@ mod tests {
             merge_points(points),
             Err(EncodeError::AmbiguousElement)
         ));
+    }
+
+    #[test]
+    fn moving_an_object_with_unknown_members_is_refused() {
+        #[derive(Clone, Serialize, Deserialize)]
+        struct Card {
+            text: String,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Board {
+            todo: Vec<Card>,
+            done: Vec<Card>,
+            top: Option<Card>,
+            next: Option<Card>,
+            named: HashMap<String, Card>,
+        }
+        let try_edit = |has_colors: bool, change: fn(&mut Board)| {
+            let card = |text: &str| {
+                if has_colors {
+                    json!({"text": text, "color": text})
+                } else {
+                    json!({"text": text})
+                }
+            };
+            let stored = json!({
+                "todo": [card("a")], "done": [], "top": card("b"), "next": card("c"),
+                "named": {"old": card("d")},
+            });
+            let stored = to_body(&stored).unwrap();
+            let mut board: Board = from_body(&stored).unwrap();
+            let before = to_body(&board).unwrap();
+            change(&mut board);
+            merge_edit::<Board>(&stored, &before, &to_body(&board).unwrap())
+        };
+
+        let moves: [fn(&mut Board); 6] = [
+            |board| board.done.append(&mut board.todo),
+            |board| board.done.extend(board.top.take()),
+            |board| board.top = board.next.take(),
+            |board| std::mem::swap(&mut board.top, &mut board.next),
+            |board| board.named = [("new".into(), board.named["old"].clone())].into(),
+            |board| {
+                board.todo[0].text.push('!');
+                board.done.append(&mut board.todo);
+            },
+        ];
+        for change in moves {
+            assert!(matches!(
+                try_edit(true, change),
+                Err(EncodeError::MovedObject)
+            ));
+            try_edit(false, change).unwrap();
+        }
+        try_edit(true, |board| board.top = None).unwrap();
+        try_edit(true, |board| board.done.extend(board.top.clone())).unwrap();
     }
 
     #[test]

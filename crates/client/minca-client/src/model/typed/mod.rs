@@ -2,6 +2,7 @@
 
 mod finite;
 mod merge;
+mod moves;
 mod unknown;
 
 use minca_record::json::{MAX_SAFE_INTEGER, Object, Value};
@@ -34,6 +35,12 @@ pub enum EncodeError {
          and move elements in separate edits, or give each element a unique `id`"
     )]
     AmbiguousElement,
+    /// The edit may have moved an object with unknown members to another field or array.
+    #[error(
+        "the edit could drop data that another app or release stored in an object that it moves: leave the \
+         object in its place, or keep its other members in a `#[serde(flatten)]` field"
+    )]
+    MovedObject,
 }
 
 /// Converts a value to a body, with the representation that `serde_json` uses.

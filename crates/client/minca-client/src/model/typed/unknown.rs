@@ -13,6 +13,7 @@ const PROBE: &str = "holdfast-unknown-member-probe";
 const MAX_TUPLE_LENGTH: usize = 32;
 
 /// One part of a body, whose members can be tested.
+#[derive(Clone)]
 pub(super) struct Part<'a> {
     /// The body, and the references that lead from it to the part.
     path: Vec<&'a Value>,

@@ -1,11 +1,11 @@
 //! Requests versions and chunks from a host without storing them (05 §6.4, §16.6).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use minca_record::content_id::ContentId;
-use minca_record::files::{ChunkList, FileRef};
+use minca_record::files::{ChunkList, FileId, FileRef, chunk_count};
 use minca_record::version::Version;
 use minca_sync::files::{FetchProgress, FileFetch};
 use minca_sync::message::{
@@ -19,6 +19,23 @@ use super::push_only::parse_sync_message;
 use super::{Connection, ConnectionError, ConnectionEvent, ReplicaAccess};
 use crate::replica::Replica;
 use crate::replica::protocol::{CONCLUSIVE_ANSWER_MS, MIN_PROGRESS_BYTES};
+
+/// The number of files of which a part is requested at once.
+const FILES_IN_FLIGHT: usize = 16;
+
+/// Returns the index of a file's last chunk, which is its smallest.
+pub(crate) fn last_chunk(file: FileRef) -> u32 {
+    let last = chunk_count(file.size).unwrap_or(0).saturating_sub(1);
+    u32::try_from(last).unwrap_or(u32::MAX)
+}
+
+/// A request for one part of a file.
+struct Spot {
+    file: FileRef,
+    list: Option<ChunkList>,
+    fetch: FileFetch,
+    received: Option<(Part, Vec<u8>)>,
+}
 
 /// Why a request proves nothing.
 #[derive(Debug, Error)]
@@ -52,6 +69,29 @@ impl Connection {
         let effects = replica.replica().push(version);
         self.apply_effects(effects);
         self.sync_until_level(replica, timeout).await
+    }
+
+    /// Downloads one chunk of each of `files`, and returns the files for which that fails. Call this
+    /// before giving up another copy, because a host confirms a file from its database alone. This
+    /// replaces the connection's observer.
+    ///
+    /// # Errors
+    /// [`ConnectionError`] if the connection fails. `timeout` limits the time without progress.
+    pub async fn unserved_files(
+        &mut self,
+        replica: &mut dyn ReplicaAccess,
+        files: &[FileRef],
+        timeout: Duration,
+    ) -> Result<Vec<FileRef>, ConnectionError> {
+        let unserved = Audit::new(self, timeout).unserved(replica, files).await;
+        self.observer = None;
+        unserved.map_err(|reason| match reason {
+            Inconclusive::Connection(error) => error,
+            Inconclusive::Slowed | Inconclusive::Unanswered => ConnectionError::TimedOut {
+                elapsed: timeout,
+                status: replica.replica().sync().status(&self.node),
+            },
+        })
     }
 
     /// Replaces the observer with one that reports each version that the host turns out to lack.
@@ -117,15 +157,7 @@ impl<'a> Audit<'a> {
         list: Option<&ChunkList>,
         selection: PartSelection,
     ) -> Result<Vec<(Part, Vec<u8>)>, Inconclusive> {
-        let id = self.request(|out, id| write_want_file(out, id, &file.id, &selection));
-        let mut fetch = FileFetch::new(
-            WantFile {
-                id,
-                file: file.id,
-                selection,
-            },
-            file.size,
-        );
+        let (id, mut fetch) = self.request_parts(file, selection);
 
         let sent_at = Instant::now();
         let mut parts = Vec::new();
@@ -157,37 +189,89 @@ impl<'a> Audit<'a> {
         Ok(parts)
     }
 
-    /// Asks for the chunk lists of all `files` at once, and returns those that the host does not
-    /// deliver. Unlike a probe, such a request makes the host read its storage.
-    pub(crate) async fn missing_lists(
+    /// Returns those of `files` of which the host has not served a verified last chunk. That may
+    /// also be due to a limit. Unlike a probe or a chunk list, a chunk comes from the host's bucket.
+    pub(crate) async fn unserved(
         &mut self,
         replica: &mut dyn ReplicaAccess,
         files: &[FileRef],
     ) -> Result<Vec<FileRef>, Inconclusive> {
-        let mut awaited = HashMap::new();
-        for file in files {
-            self.request(|out, id| write_want_file(out, id, &file.id, &PartSelection::List));
-            awaited.insert(file.id, *file);
-        }
+        let mut queue = files.iter().copied();
+        let mut awaited: HashMap<FileId, Spot> = HashMap::new();
+        let mut served = HashSet::new();
+        loop {
+            while awaited.len() < FILES_IN_FLIGHT
+                && let Some(file) = queue.next()
+            {
+                awaited.insert(file.id, self.request_spot(file, None));
+            }
+            if awaited.is_empty() {
+                break;
+            }
 
-        let sent_at = Instant::now();
-        let mut missing = Vec::new();
-        while !awaited.is_empty() {
+            // Each new piece ends one wait, which restarts the timeout.
             let response = self.receive(replica, |message| match message {
-                Message::FileDone(done) => Some((awaited.remove(&done.file)?, done)),
+                Message::File(bytes) => {
+                    let is_progress = bytes.bytes.len() >= MIN_PROGRESS_BYTES;
+                    let spot = awaited.get_mut(&bytes.file)?;
+                    match spot.fetch.receive(bytes, spot.list.as_ref()) {
+                        FetchProgress::Dropped => return None,
+                        FetchProgress::Complete { part, pieces, .. } => {
+                            spot.received = Some((part, pieces.concat()));
+                        }
+                        FetchProgress::Partial | FetchProgress::Corrupt(_) => {}
+                    }
+                    is_progress.then_some(None)
+                }
+                Message::FileDone(done) => {
+                    awaited.get(&done.file)?.fetch.finish(&done)?;
+                    Some(awaited.remove(&done.file))
+                }
                 _ => None,
             });
-            let (file, done) = response.await?;
-            if done.missing.is_empty() {
+            let Some(Spot { file, received, .. }) = response.await? else {
                 continue;
+            };
+
+            match received {
+                Some((Part::Chunk(_), _)) => _ = served.insert(file.id),
+                Some((_, bytes)) => {
+                    if let Ok(list) = ChunkList::parse(&file.id, file.size, &bytes) {
+                        awaited.insert(file.id, self.request_spot(file, Some(list)));
+                    }
+                }
+                None => {}
             }
-            if done.is_slowed || is_late(sent_at) {
-                return Err(Inconclusive::Slowed);
-            }
-            missing.push(file);
         }
 
-        Ok(missing)
+        let unserved = files.iter().filter(|file| !served.contains(&file.id));
+        Ok(unserved.copied().collect())
+    }
+
+    /// Requests a file's last chunk, or first the list that verifies it.
+    fn request_spot(&mut self, file: FileRef, list: Option<ChunkList>) -> Spot {
+        let last = last_chunk(file);
+        let selection = if last == 0 || list.is_some() {
+            PartSelection::Chunks(last..=last)
+        } else {
+            PartSelection::List
+        };
+        Spot {
+            file,
+            list,
+            fetch: self.request_parts(file, selection).1,
+            received: None,
+        }
+    }
+
+    fn request_parts(&mut self, file: FileRef, selection: PartSelection) -> (RequestId, FileFetch) {
+        let id = self.request(|out, id| write_want_file(out, id, &file.id, &selection));
+        let want = WantFile {
+            id,
+            file: file.id,
+            selection,
+        };
+        (id, FileFetch::new(want, file.size))
     }
 
     fn request(&mut self, write: impl FnOnce(&mut Vec<u8>, RequestId)) -> RequestId {

@@ -84,7 +84,19 @@ pub(super) async fn dial(
     let hello = write_hello(&view, &challenge, params.session, &params.read_keys, None);
     socket.send(Message::text(hello)).await?;
 
-    let message = with_timeout(HANDSHAKE_TIMEOUT, "the welcome", next_message(&mut socket)).await?;
+    let welcome = with_timeout(HANDSHAKE_TIMEOUT, "the welcome", next_message(&mut socket)).await;
+    let message = welcome.map_err(|error| match (error, pin) {
+        // Another host's denial says nothing about this device's access.
+        (DialError::Closed { code, .. }, Some(pin))
+            if code == Some(Close::NotAReader.code()) && pin != challenge.node =>
+        {
+            DialError::PinMismatch {
+                pin: Box::new(pin),
+                found: Box::new(challenge.node),
+            }
+        }
+        (error, _) => error,
+    })?;
     let now = UnixTime::now().seconds();
     if let Err(error) = check_welcome(as_frame(&message), &view, &challenge, now) {
         close_with(&mut socket, Close::ProtocolError).await;

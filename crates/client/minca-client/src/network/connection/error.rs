@@ -34,7 +34,7 @@ pub enum DialError {
         retry_after: Option<u64>,
     },
     /// The host closed the connection before sending its welcome.
-    #[error("the host closed the connection during the handshake{}", format_close(*code, reason))]
+    #[error("the host closed the connection during the handshake{}{}", format_close(*code, reason), explain_handshake_close(*code))]
     Closed {
         /// The close code, if any.
         code: Option<u16>,
@@ -152,6 +152,15 @@ impl From<tungstenite::Error> for DialError {
             }
             error => DialError::WebSocket(Box::new(error)),
         }
+    }
+}
+
+fn explain_handshake_close(code: Option<u16>) -> &'static str {
+    // A host admits nobody before it has restored the space's access history.
+    if code == Some(Close::TryAgainLater.code()) {
+        ", because it is busy or still restoring the space"
+    } else {
+        ""
     }
 }
 

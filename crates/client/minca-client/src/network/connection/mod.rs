@@ -15,6 +15,7 @@ mod redial;
 mod stream;
 mod sync_clock;
 mod tcp;
+pub(crate) mod working_addresses;
 
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,8 @@ use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::http::Uri;
 use tower::{ServiceExt, service_fn};
 
+use super::working_addresses::{in_preferred_order, note_working};
+
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time for each address of one family. It allows for two lost SYNs and a round trip of 2 s.
@@ -25,7 +27,11 @@ const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the name server does not answer");
     let lookup = timeout(LOOKUP_TIMEOUT, lookup_host((host, port))).await;
-    connect_to_any(lookup.map_err(too_slow)??.collect()).await
+    let stream = connect_to_any(in_preferred_order(host, lookup.map_err(too_slow)??)).await?;
+    if let Ok(address) = stream.peer_addr() {
+        note_working(host, address);
+    }
+    Ok(stream)
 }
 
 /// Tries the IPv6 and the IPv4 addresses at the same time, and each family's addresses in turn.

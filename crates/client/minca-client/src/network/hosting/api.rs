@@ -24,7 +24,7 @@ use reqwest::{Response, header};
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
-use crate::network::connection::{describe_failure, proxy};
+use crate::network::connection::{describe_failure, proxy, working_addresses};
 
 /// Default timeout for a whole request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -194,6 +194,9 @@ impl HostClient {
                 .body(request.body.to_vec());
         }
         let mut response = builder.send().await.map_err(map_error)?;
+        if let Some((host, address)) = response.url().host_str().zip(response.remote_addr()) {
+            working_addresses::note_working(host, address);
+        }
         let body = outbound::read_body(&mut response, MAX_RESPONSE_BYTES).await;
         let body = body.map_err(map_error)?;
         check_response(&response, body.ok_or(CallError::ResponseTooLarge)?)
@@ -205,7 +208,9 @@ fn client_builder(
     url: &reqwest::Url,
     extra_roots: &[CertificateDer<'static>],
 ) -> io::Result<reqwest::ClientBuilder> {
-    let builder = outbound::client_builder(extra_roots)?.no_proxy();
+    let builder = outbound::client_builder(extra_roots)?
+        .no_proxy()
+        .dns_resolver(working_addresses::Resolver);
     let url = url.as_str().parse().map_err(io::Error::other)?;
     let Some(selected) = proxy::for_url(&url)? else {
         return Ok(builder);

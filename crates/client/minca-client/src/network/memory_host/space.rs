@@ -117,6 +117,10 @@ impl HostedSpace {
     }
 
     pub(super) fn on_message(&mut self, from: Did, payload: Value) -> Result<(), DatabaseError> {
+        let kind = payload
+            .as_object()
+            .and_then(|message| message.str_member("type"));
+        let asks_for_file = kind == Some("want-file");
         let effects = self.sync.on_message(from, payload, &mut self.store)?;
         let mut ingested = Vec::new();
         for effect in &effects {
@@ -133,6 +137,9 @@ impl HostedSpace {
             self.forward(from, &ingested);
             let files = ingested.iter().flat_map(file_refs);
             self.wanted_files.extend(files.map(|file| (file.id, file)));
+        }
+        // A client serves a kept file only once it has the version that names it again.
+        if asks_for_file || !ingested.is_empty() {
             self.fetch_files(from);
         }
         Ok(())

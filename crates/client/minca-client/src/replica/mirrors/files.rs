@@ -188,11 +188,12 @@ impl FileIndex {
 
     /// Deletes this writer's files that only superseded versions list. A file that no version lists
     /// is kept, because its version may be in a segment that has not arrived.
-    /// Returns the superseded files.
+    /// Returns the superseded files, including those that stay because of `is_kept`.
     pub(super) fn remove_superseded(
         &mut self,
         writer: &str,
         store: &LocalStore,
+        is_kept: impl Fn(&FileId) -> bool,
     ) -> Result<Vec<FileId>, StorageError> {
         let references = store.file_references();
         if self.needs_cleanup {
@@ -203,13 +204,12 @@ impl FileIndex {
         // A file that stays returns to the queue through the store's pending deletions.
         self.unreferenced
             .retain(|id| !store.references_file(id) && references.is_listed_by_superseded(id));
-        let ids: Vec<FileId> = self.unreferenced.iter().copied().collect();
-        if ids.is_empty() {
-            return Ok(ids);
+        let mut ids: Vec<FileId> = self.unreferenced.iter().copied().collect();
+        ids.retain(|id| !is_kept(id));
+        if !ids.is_empty() {
+            self.remove(writer, store, &ids)?;
         }
-        self.remove(writer, store, &ids)?;
-        self.unreferenced.clear();
-        Ok(ids)
+        Ok(self.unreferenced.drain().collect())
     }
 
     /// Deletes this writer's copies of `ids`, which then do not count as lost.

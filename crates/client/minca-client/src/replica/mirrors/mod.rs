@@ -308,10 +308,12 @@ impl Mirror {
 
         // An unread version may reference a file again.
         if !self.segments.has_unsettled(writer) {
-            let deleted = self.files.remove_superseded(writer, store)?;
+            // The data folder has this device's only copy of a kept file.
+            let is_kept = |file: &FileId| self.extra_path.is_none() && store.keeps_file(file);
+            let settled = self.files.remove_superseded(writer, store, is_kept)?;
             // An extra mirror that misses a deletion catches up when it is next listed.
             if self.extra_path.is_none() {
-                for file in &deleted {
+                for file in &settled {
                     store.file_references().mark_deleted(file);
                 }
             }
@@ -339,6 +341,9 @@ impl Mirrors {
                 .for_each(|mirror| mirror.files.invalidate());
         }
         let pulled = pulled?;
+        if replica.trim_replaced() {
+            self.all.iter_mut().for_each(|mirror| mirror.pushed = None);
+        }
         let connected = self.all.iter_mut().filter(|mirror| mirror.is_pulled);
         files::compare(connected.map(|mirror| &mut mirror.files).collect());
         // Keys come first, so that no version is published without its key.

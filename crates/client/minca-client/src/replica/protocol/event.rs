@@ -128,6 +128,8 @@ pub enum SyncStatus {
     NoHello,
     /// Sessions or requests are in flight, or a difference is known.
     InProgress,
+    /// The peer is still loading the space's versions from its backup, so it may have more.
+    Restoring,
     /// Nothing is in flight, but the peer has not acknowledged this many versions.
     Unacknowledged(usize),
     /// The collections that both sides hold are level, but this device has a collection that the
@@ -150,6 +152,9 @@ impl std::fmt::Display for SyncStatus {
         match self {
             SyncStatus::NoHello => f.write_str("no hello from the peer"),
             SyncStatus::InProgress => f.write_str("sync in progress"),
+            SyncStatus::Restoring => {
+                f.write_str("the host is still restoring the space from its backup")
+            }
             SyncStatus::Unacknowledged(count) => write!(f, "{count} versions unacknowledged"),
             SyncStatus::NotHeld => f.write_str("the peer does not hold every collection"),
             SyncStatus::Level => f.write_str("records in sync"),

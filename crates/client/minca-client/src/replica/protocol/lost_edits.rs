@@ -2,7 +2,7 @@
 //!
 //! A device keeps its own write until a user has replaced it. It keeps any other standing body only
 //! while a withdrawn version hides it. It also keeps the withdrawn writes of its account's other
-//! devices.
+//! devices. [`replaced`] decides what outlasts a replacement.
 //!
 //! A *repeat* writes a standing version's content again. It has the account and the `createdAt` of
 //! that version, so a device recognises it without either body. A record's *source* is its latest
@@ -18,6 +18,7 @@ use minca_record::time::parse_date_time;
 use minca_record::version::{Version, supersedes};
 
 use super::gatekeeper::{Gatekeeper, author_account, is_access_change};
+use super::replaced;
 use crate::model::space::OpenedBody;
 use crate::storage::local_store::LocalStore;
 
@@ -29,10 +30,12 @@ pub(crate) fn stage(
     version: Version,
     is_own: bool,
 ) -> bool {
-    if let Some((displaced, by)) = store.displacement(&version)
-        && must_keep(store, gatekeeper, &displaced, &by)
-    {
-        store.lost_edits().keep(&displaced);
+    if let Some((displaced, by)) = store.displacement(&version) {
+        if must_keep(store, gatekeeper, &displaced, &by) {
+            store.lost_edits().keep(&displaced);
+        } else if !is_own && by.id() == version.id() {
+            replaced::keep(store, gatekeeper, &displaced, &by);
+        }
     }
     if let Some(delete) = visible_own_delete(store, gatekeeper, &version)
         && outranks(&version, &delete)
@@ -41,8 +44,12 @@ pub(crate) fn stage(
         store.lost_edits().keep(&delete);
     }
     let key = version.key().to_owned();
+    let delete = version.deleted().then(|| version.clone());
     let is_new = store.stage(version, is_own);
     erase_obsolete(store, gatekeeper, &key);
+    if let Some(delete) = delete.filter(|_| is_new) {
+        replaced::erase_after_own_delete(store, gatekeeper, &delete);
+    }
     is_new
 }
 
@@ -129,8 +136,13 @@ pub(crate) fn erase_obsolete(store: &mut LocalStore, gatekeeper: &Gatekeeper, ke
     for edit in store.lost_edits().at(key) {
         let record = RecordVersions::of(&edit, gatekeeper, store);
         if record.is_obsolete(&edit) {
+            let replacement = record.visible().filter(|visible| {
+                !store.is_own(&visible.id()) && !record.has_same_content(visible, &edit)
+            });
             if !record.stands(&edit) {
                 store.lost_edits().mark_reported(edit.id());
+            } else if let Some(by) = replacement {
+                replaced::keep(store, gatekeeper, &edit, &by);
             }
             store.erase_lost_edit(&edit.id());
         }

@@ -19,6 +19,7 @@ pub(crate) mod lost_edits;
 mod pending;
 mod progress;
 mod records;
+pub(crate) mod replaced;
 
 #[cfg(test)]
 mod tests;
@@ -257,6 +258,25 @@ impl SyncMachine {
         peer.map_or(SyncStatus::NoHello, |peer| peer.records.status())
     }
 
+    /// Like [`status`](SyncMachine::status), for the versions that a restoring peer has loaded so
+    /// far. That suffices to deliver writes.
+    pub(crate) fn status_so_far(&self, peer: &Did) -> SyncStatus {
+        let peer = self.peers.get(peer);
+        peer.map_or(SyncStatus::NoHello, |peer| peer.records.status_so_far())
+    }
+
+    /// Returns whether a peer is [restoring](SyncStatus::Restoring) the space.
+    pub(crate) fn has_restoring_peer(&self) -> bool {
+        let mut peers = self.peers.values();
+        peers.any(|peer| peer.records.status() == SyncStatus::Restoring)
+    }
+
+    /// Returns whether this device has all access changes of a peer.
+    pub(crate) fn has_a_peers_access_history(&self) -> bool {
+        let mut peers = self.peers.values();
+        peers.any(|peer| peer.records.has_access_history())
+    }
+
     /// Returns a collection that this device has and that a peer does not hold, if there is one.
     pub(crate) fn collection_not_held(&self, peer: &Did) -> Option<&str> {
         self.peers.get(peer)?.records.collection_not_held()
@@ -409,12 +429,19 @@ impl SyncMachine {
         peer.map_or(0, |peer| peer.uploads.bytes_served(file))
     }
 
-    /// Removes the files whose last referencing body was dropped, and cancels their downloads.
+    /// Removes the files whose last referencing body was dropped, unless the store keeps them, and
+    /// cancels their downloads.
     pub(crate) fn remove_freed_files(&mut self, store: &mut LocalStore) {
         for file in store.take_freed_files() {
             if !store.references_file(&file) {
-                // If this fails, the file is removed at the next start.
-                let _ = self.files.remove(&file);
+                if store.keeps_file(&file) && !self.files.is_complete(&file) {
+                    store.forget_kept_file(&file);
+                    store.save_caches();
+                }
+                if !store.keeps_file(&file) {
+                    // If this fails, the file is removed at the next start.
+                    let _ = self.files.remove(&file);
+                }
                 let result = Err(TransferError::Unreferenced);
                 self.for_each_peer(|peer, cx| peer.downloads.finish(&file, result, cx));
             }

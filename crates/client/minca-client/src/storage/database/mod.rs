@@ -26,16 +26,17 @@ pub(crate) use space::SpaceDatabase;
 use sql::{Sql, id_column};
 use version_cache::VersionCache;
 
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 
 /// Each later format, with the statements that convert the format before it.
-const MIGRATIONS: [(u32, &str); 2] = [
+const MIGRATIONS: [(u32, &str); 3] = [
     (2, include_str!("format-2.sql")),
     (3, include_str!("format-3.sql")),
+    (4, include_str!("format-4.sql")),
 ];
 
 /// More than the number of distinct statements.
-const CACHED_STATEMENTS: usize = 128;
+const CACHED_STATEMENTS: usize = 160;
 
 /// Exclusive locking needs no shared memory, which some file systems lack. The library syncs the
 /// log itself, after it has saved the change stamp, because a process that is killed is most likely

@@ -129,6 +129,8 @@ CREATE TABLE lost_edits (
     id TEXT NOT NULL,
     json BLOB NOT NULL,
     is_imported INTEGER NOT NULL DEFAULT 0,
+    -- Whether the rescue must leave the edit to the user.
+    needs_decision INTEGER NOT NULL DEFAULT 0,
     UNIQUE (space, key, id)
 );
 
@@ -138,6 +140,29 @@ CREATE TABLE lost_edit_files (
     id TEXT NOT NULL,
     PRIMARY KEY (space, file, id)
 ) WITHOUT ROWID;
+
+-- For 30 days, the content that another key or a restore has replaced. `size` is the length of `json`.
+CREATE TABLE replaced_edits (
+    space INTEGER NOT NULL,
+    key TEXT NOT NULL,
+    id TEXT NOT NULL,
+    kept_at INTEGER NOT NULL,
+    size INTEGER NOT NULL,
+    json BLOB NOT NULL,
+    UNIQUE (space, key)
+);
+
+-- For 30 days, the files of replaced edits, and the other files that a sync has freed in the record `key`.
+CREATE TABLE kept_files (
+    space INTEGER NOT NULL,
+    file BLOB NOT NULL,
+    key TEXT NOT NULL,
+    kept_at INTEGER NOT NULL,
+    size INTEGER NOT NULL,
+    is_of_edit INTEGER NOT NULL,
+    PRIMARY KEY (space, file, key)
+) WITHOUT ROWID;
+CREATE INDEX kept_files_by_key ON kept_files (space, key);
 
 -- The versions that the user knows about. A withdrawn write that is listed here and not in `lost_edits` is dismissed.
 CREATE TABLE reported_versions (

@@ -110,7 +110,7 @@ pub(super) fn update(sql: Sql<'_>, space: i64, row: i64, version: &Version) -> R
     Ok(())
 }
 
-fn is_referenced(sql: Sql<'_>, space: i64, file: &FileId) -> Result<bool> {
+pub(super) fn is_referenced(sql: Sql<'_>, space: i64, file: &FileId) -> Result<bool> {
     let query = "SELECT 1 FROM file_refs WHERE space = ?1 AND is_whole = 1 AND file = ?2";
     sql.exists(query, params![space, file.as_bytes()])
 }

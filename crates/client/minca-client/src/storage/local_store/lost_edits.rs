@@ -60,6 +60,23 @@ impl<'a> LostEdits<'a> {
         });
     }
 
+    /// Keeps the rescue from restoring a kept edit.
+    pub(crate) fn require_decision(self, edit: &Version) {
+        self.database.write(|sql, space| {
+            sql.execute(
+                "UPDATE lost_edits SET needs_decision = 1 WHERE space = ?1 AND key = ?2 AND id = ?3",
+                params![space, edit.key(), edit.id().to_string()],
+            )
+        });
+    }
+
+    pub(crate) fn needs_decision(self, edit: &Version) -> bool {
+        let query =
+            "SELECT 1 FROM lost_edits WHERE space = ?1 AND key = ?2 AND id = ?3 AND needs_decision";
+        self.database
+            .exists(query, params![edit.key(), edit.id().to_string()])
+    }
+
     pub(crate) fn is_imported(self, edit: &Version) -> bool {
         let query =
             "SELECT 1 FROM lost_edits WHERE space = ?1 AND key = ?2 AND id = ?3 AND is_imported";

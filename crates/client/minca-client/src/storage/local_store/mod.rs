@@ -9,6 +9,7 @@ mod lost_edits;
 pub(crate) mod mirror_index;
 mod queries;
 pub(crate) mod record_index;
+mod replaced;
 mod rows;
 pub(crate) mod verified_files;
 mod watermark;
@@ -54,6 +55,7 @@ pub struct LocalStore {
     collections: BTreeMap<Box<str>, Collection>,
     /// Files referenced by bodies dropped since the last `take_freed_files`.
     freed_files: Vec<FileId>,
+    trim_schedule: replaced::TrimSchedule,
     revision: u64,
     /// The result of [`body_bytes`](LocalStore::body_bytes), which is kept current once it is
     /// known.
@@ -112,6 +114,7 @@ impl LocalStore {
         let mut store = LocalStore {
             collections: BTreeMap::new(),
             freed_files: Vec::new(),
+            trim_schedule: replaced::TrimSchedule::default(),
             revision: database.read(rows::last_revision),
             body_bytes: OnceLock::new(),
             changes: None,
@@ -279,6 +282,13 @@ impl LocalStore {
     /// `conditions` change.
     pub(crate) fn watermark(&self, task: &str, conditions: String) -> Watermark {
         Watermark::new(self.database.clone(), task, conditions)
+    }
+
+    /// Returns whether a task whose name starts with `prefix` has a watermark above 0.
+    pub(crate) fn has_watermark_starting_with(&self, prefix: &str) -> bool {
+        let query =
+            "SELECT 1 FROM watermarks WHERE space = ?1 AND instr(task, ?2) = 1 AND revision > 0";
+        self.database.exists(query, rusqlite::params![prefix])
     }
 
     pub(crate) fn with_account(mut self, account: Did) -> LocalStore {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Text;
-use minca_sync::message::is_system;
 
 use crate::account::{Claim, Spaces};
 use crate::folder::entry::Purpose;
@@ -77,7 +76,7 @@ impl Departures {
 
         // A withdrawn write can also be unsent, so the sum could count it twice.
         let discarded =
-            replica.read(|replica| count_unsent(replica).max(count_withdrawn(replica)))?;
+            replica.read(|replica| replica.unsent_writes().len().max(count_withdrawn(replica)))?;
         replica.remove_from(self.spaces.folder())?;
         self.spaces.notify(Notice::SpaceLeft(space));
         if discarded > 0 {
@@ -162,7 +161,7 @@ pub(crate) fn departure_obstacles(replica: &Replica) -> Vec<Obstacle> {
     if founders.len() == 1 && replica.is_founder(&replica.device().account().did()) {
         obstacles.push(Obstacle::LastFounder);
     }
-    if let unsent @ 1.. = count_unsent(replica) {
+    if let unsent @ 1.. = replica.unsent_writes().len() {
         obstacles.push(Obstacle::UnsentWrites(unsent));
     }
     if let lost @ 1.. = count_withdrawn(replica) {
@@ -183,16 +182,6 @@ fn count_withdrawn(replica: &Replica) -> usize {
 fn must_resign(replica: &Replica) -> bool {
     let members = replica.keys().readers();
     members.len() > 1 && members.contains(&replica.device().account().did())
-}
-
-/// Counts this device's versions outside the system collections that no peer has confirmed.
-fn count_unsent(replica: &Replica) -> usize {
-    let store = replica.store();
-    let unconfirmed = store.confirmations().unconfirmed();
-    let versions = unconfirmed.iter().filter_map(|id| store.get(id));
-    versions
-        .filter(|version| !is_system(version.collection()))
-        .count()
 }
 
 fn is_sole_member(replica: &Replica) -> bool {

@@ -28,7 +28,7 @@ use crate::network::hosting::{account_spaces, links, memberships, retirements};
 use crate::network::memory_host::MemoryHost;
 use crate::replica::Replica;
 use crate::reports::{ClientError, Notice, Result, Subscriber};
-use crate::sync::sessions::{PassAge, Transfers, Visit};
+use crate::sync::sessions::{DuringRestore, PassAge, Transfers, Visit};
 use crate::sync::space::report_gaps;
 
 /// How long to keep trying to notify a host that the account has left it (08 §10.4).
@@ -140,7 +140,8 @@ impl AccountSync {
         let registry = self.spaces.open_registry()?;
         let node = self.addresses.endpoint(host)?;
 
-        let is_fetched = self.fetch_registry(&node).await?;
+        // The spaces' writes must not wait for the restore of the account's own spaces.
+        let is_fetched = self.sync_registry(&node, DuringRestore::Proceed).await?;
         let size = || registry.read(|registry| registry.store().len());
         let fetched_size = size()?;
         self.follow_registry().await?;
@@ -154,7 +155,7 @@ impl AccountSync {
         let mut visit = Visit::new(&self.transfers, &carry, &node, pass_age);
 
         let updated = async {
-            let pulled = Box::pin(visit.until_level()).await;
+            let pulled = Box::pin(visit.until_level_so_far()).await;
             // A denial is not signed, and the address may have changed hands.
             let is_denied = pulled.as_ref().is_err_and(ClientError::is_admission_denied);
             // A payment overrides a closing that followed a lapse (08 §10.4).
@@ -169,7 +170,7 @@ impl AccountSync {
 
             let has_new_pass = registry
                 .read(|registry| carry.write(|carry| self.write_passes(registry, carry)))??;
-            Box::pin(visit.until_level()).await?;
+            Box::pin(visit.until_level_so_far()).await?;
             Ok(has_new_pass)
         };
 
@@ -188,10 +189,17 @@ impl AccountSync {
 
     /// Syncs the registry with a node. Returns `false` if the node does not host it.
     pub(crate) async fn fetch_registry(&self, node: &str) -> Result<bool> {
-        match self
-            .exchange(&self.spaces.registry_entry()?, node, PassAge::Established)
-            .await
-        {
+        self.sync_registry(node, DuringRestore::Wait).await
+    }
+
+    async fn sync_registry(&self, node: &str, during_restore: DuringRestore) -> Result<bool> {
+        let replica = self.spaces.claim(&self.spaces.registry_entry()?).await?;
+        let mut visit = Visit::new(&self.transfers, &replica, node, PassAge::Established);
+        let result = match during_restore {
+            DuringRestore::Wait => Box::pin(visit.until_level()).await,
+            DuringRestore::Proceed => Box::pin(visit.until_level_so_far()).await,
+        };
+        match visit.close(result).await {
             Err(error) if error.is_admission_denied() => Ok(false),
             synced => synced.map(|()| true),
         }
@@ -379,7 +387,7 @@ impl AccountSync {
     async fn exchange(&self, entry: &SpaceEntry, node: &str, pass_age: PassAge) -> Result<()> {
         let replica = self.spaces.claim(entry).await?;
         let mut visit = Visit::new(&self.transfers, &replica, node, pass_age);
-        let result = Box::pin(visit.until_level()).await;
+        let result = Box::pin(visit.until_level_so_far()).await;
         visit.close(result).await
     }
 

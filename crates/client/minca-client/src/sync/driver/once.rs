@@ -10,8 +10,10 @@ use crate::folder::FolderError;
 use crate::folder::entry::{SpaceEntry, is_same_node};
 use crate::reports::{ClientError, Notice, Result, SyncOutcome, parse_node_url, require_synced};
 use crate::sync::account::AccountSync;
-use crate::sync::sessions::{LinkFailures, PassAge, run_concurrently, run_with_retries};
-use crate::sync::space::{MirrorCheck, SingleSync};
+use crate::sync::sessions::{
+    DuringRestore, LinkFailures, PassAge, run_concurrently, run_with_retries,
+};
+use crate::sync::space::{MirrorCheck, SingleSync, SyncRequest};
 
 /// Runs the single syncs of one client.
 #[derive(Clone)]
@@ -47,12 +49,16 @@ impl Syncer {
         }
     }
 
-    /// Syncs a space, and fails unless at least one host succeeds.
+    /// Syncs a space, and fails unless at least one host has this device's writes. This does not
+    /// wait for a host's restore.
     pub(crate) async fn sync_with_any_host(&self, space: ContentId) -> Result<()> {
-        let outcomes = Box::pin(self.sync(space, &[]))
+        let outcomes = Box::pin(self.sync_one(space, &[], DuringRestore::Proceed))
             .await
             .or_else(ClientError::into_outcomes)?;
-        let results = outcomes.into_iter().map(|outcome| outcome.result.map(drop));
+        let results = outcomes.into_iter().map(|outcome| match outcome.result {
+            Err(ClientError::HostRestoring) => Ok(()),
+            result => result.map(drop),
+        });
         results
             .reduce(Result::or)
             .unwrap_or(Err(FolderError::NoSpace(space).into()))
@@ -64,6 +70,15 @@ impl Syncer {
         space: ContentId,
         new_nodes: &[String],
     ) -> Result<Vec<SyncOutcome>> {
+        self.sync_one(space, new_nodes, DuringRestore::Wait).await
+    }
+
+    pub(crate) async fn sync_one(
+        &self,
+        space: ContentId,
+        new_nodes: &[String],
+        during_restore: DuringRestore,
+    ) -> Result<Vec<SyncOutcome>> {
         for node in new_nodes {
             parse_node_url(node)?;
         }
@@ -71,7 +86,12 @@ impl Syncer {
         let pass_age = self.account.sync_account().await?;
         // The registry may have shown that the account left the space.
         let entries = self.spaces.entry(space)?.into_iter().collect();
-        self.sync_spaces(entries, new_nodes, pass_age).await
+        let request = SyncRequest {
+            new_nodes,
+            pass_age,
+            during_restore,
+        };
+        self.sync_spaces(entries, request).await
     }
 
     /// See [`Client::sync`](crate::Client::sync).
@@ -82,22 +102,20 @@ impl Syncer {
 
     /// Like [`sync_all`](Syncer::sync_all), for a caller that has just synced the account.
     pub(crate) async fn sync_user_spaces(&self, pass_age: PassAge) -> Result<Vec<SyncOutcome>> {
-        self.sync_spaces(self.spaces.user_spaces()?, &[], pass_age)
+        self.sync_spaces(self.spaces.user_spaces()?, SyncRequest::new(pass_age))
             .await
     }
 
     async fn sync_spaces(
         &self,
         entries: Vec<SpaceEntry>,
-        new_nodes: &[String],
-        pass_age: PassAge,
+        request: SyncRequest<'_>,
     ) -> Result<Vec<SyncOutcome>> {
         let mut mirrors = MirrorCheck::start(&self.spaces)?;
         let synced = async {
             // Erasing the types keeps the callers' futures within the compiler's recursion limit.
             let attempts = run_with_retries(&entries, |entry, earlier| {
-                self.attempt(entry, new_nodes, pass_age, &mirrors, earlier)
-                    .boxed()
+                self.attempt(entry, request, &mirrors, earlier).boxed()
             });
             let mut attempts = attempts.boxed().await;
 
@@ -135,8 +153,7 @@ impl Syncer {
     async fn attempt<'a>(
         &self,
         entry: &SpaceEntry,
-        new_nodes: &[String],
-        pass_age: PassAge,
+        request: SyncRequest<'_>,
         mirrors: &MirrorCheck<'a>,
         earlier: Option<Attempt<'a>>,
     ) -> (Attempt<'a>, LinkFailures) {
@@ -152,8 +169,7 @@ impl Syncer {
             let replica = self.spaces.claim(entry).await?;
             let synced = self.single.sync_space(
                 &replica,
-                new_nodes,
-                pass_age,
+                request,
                 &mut attempt.mirrors,
                 &mut attempt.outcomes,
                 &mut attempt.unfinished,

@@ -30,6 +30,8 @@ impl LinkFailures {
         let is_unavailable = error.kind() == ErrorKind::Unavailable;
         match error {
             ClientError::Connect(_) if is_unavailable => self.unreachable.push(url.to_owned()),
+            // A second attempt would double the wait.
+            _ if error.is_host_restoring() => {}
             ClientError::Sync { .. } if is_unavailable => self.note_interrupted(url),
             // A stalled upload looks like a refusal.
             ClientError::FilesNotStored => self.note_interrupted(url),

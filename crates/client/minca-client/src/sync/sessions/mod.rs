@@ -14,5 +14,5 @@ pub use session::{Disconnection, Session, SessionEvent};
 pub(crate) use transfers::{
     ROOM_CHECK_DELAY, Transfers, UploadProgress, close_with, fetch_access_history,
 };
-pub(crate) use visit::{PassAge, Step, Visit, timed_out};
+pub(crate) use visit::{DuringRestore, PassAge, Step, Visit, timed_out};
 pub(crate) use warnings::{HostWarnings, offline_error};

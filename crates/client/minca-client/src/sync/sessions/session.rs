@@ -273,6 +273,14 @@ impl Session {
             .is_some_and(SyncStatus::has_all_versions)
     }
 
+    /// Like [`status`](Session::status), for what a restoring host has loaded so far.
+    pub(crate) fn status_so_far(&self, replica: &Replica) -> Option<SyncStatus> {
+        match &self.state {
+            State::Connected(link) => Some(replica.sync().status_so_far(&link.connection.node())),
+            State::Waiting | State::Dialing(_) => None,
+        }
+    }
+
     /// Returns the number of connections so far, which identifies the current one.
     pub(crate) fn connection_count(&self) -> u64 {
         self.connection_count

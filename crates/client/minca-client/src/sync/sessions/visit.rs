@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use minca_record::did::Did;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use tokio::time::Instant;
 
 use super::session::{Disconnection, HOSTING_TIMEOUT, Session, SessionEvent};
@@ -12,10 +13,12 @@ use super::transfers::Transfers;
 use super::warnings::offline_error;
 use crate::account::Claim;
 use crate::model::alarm::Alarm;
-use crate::network::connection::{ConnectError, Connection, ConnectionError, DialError};
+use crate::network::connection::{
+    ConnectError, Connection, ConnectionError, DialError, working_addresses,
+};
 use crate::replica::Replica;
 use crate::replica::protocol::SyncStatus;
-use crate::reports::{ClientError, Result};
+use crate::reports::{ClientError, Notice, Result};
 
 /// Whether a host is expected to know a space already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,15 @@ pub(crate) enum PassAge {
     Established,
     /// The space's pass is new, so a host that does not serve the space is asked again for a while.
     New,
+}
+
+/// What a call does while a host is restoring the space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DuringRestore {
+    /// It waits within its timeout, because it needs all versions.
+    Wait,
+    /// It ends once it has exchanged what the host has so far.
+    Proceed,
 }
 
 /// The decision of a step in [`Visit::run`].
@@ -103,6 +115,15 @@ impl<'a> Visit<'a> {
         self.until(|status| status == SyncStatus::Level).await
     }
 
+    /// Like [`until_level`](Visit::until_level), for the versions that a restoring host has loaded
+    /// so far.
+    pub(crate) async fn until_level_so_far(&mut self) -> Result<()> {
+        self.until_replica(|session, replica| {
+            session.status_so_far(replica) == Some(SyncStatus::Level)
+        })
+        .await
+    }
+
     /// Like [`until`](Visit::until), for any condition.
     pub(crate) async fn until_replica(
         &mut self,
@@ -141,6 +162,20 @@ impl<'a> Visit<'a> {
     /// Closes the connection, if there is one, and returns `result`.
     pub(crate) async fn close<T>(mut self, result: Result<T>) -> Result<T> {
         if let Some(connection) = self.session.take_connection() {
+            if let Some(file) = self.transfers.spaces().folder().address_cache() {
+                working_addresses::save(&file);
+            }
+            let node = connection.node();
+            if result
+                .as_ref()
+                .is_err_and(ClientError::leaves_versions_unacknowledged)
+                && let Ok(true) = self
+                    .replica
+                    .read(|replica| lacks_access_changes(replica, &node))
+            {
+                let cause = Notice::Failed(ClientError::AccessChangesRefused);
+                self.transfers.spaces().notify(cause);
+            }
             self.replica.disconnect();
             Box::pin(connection.close_socket()).await;
         }
@@ -215,6 +250,16 @@ impl Drop for Visit<'_> {
             self.replica.disconnect();
         }
     }
+}
+
+/// Returns whether `node` has yet to confirm a standing access change of this device.
+fn lacks_access_changes(replica: &Replica, node: &Did) -> bool {
+    let store = replica.store();
+    ACCESS_COLLECTIONS
+        .iter()
+        .flat_map(|name| store.confirmations().versions_not_at(node, name))
+        .filter_map(|id| store.get(&id))
+        .any(|change| replica.stands(&change))
 }
 
 /// Returns the error for a session that has made no progress for `elapsed`.

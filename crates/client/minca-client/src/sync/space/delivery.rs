@@ -92,7 +92,8 @@ impl Delivery {
         now: Instant,
     ) -> Result<DeliveryStatus, DatabaseError> {
         let node = self.node;
-        let status = replica.sync().status(&node);
+        let status = replica.sync().status_so_far(&node);
+        let is_level = replica.sync().status(&node) == SyncStatus::Level;
         let revision = replica.store().revision();
         if status.has_all_versions() {
             self.files.list(scope, node, replica, now);
@@ -119,7 +120,7 @@ impl Delivery {
         let since = self.waiting_since.unwrap_or(now);
         self.waiting_since = match self.goal {
             Some(_) => Some(since.max(connection.transfer_at())),
-            None => (status != SyncStatus::Level).then_some(since.max(connection.progress_at())),
+            None => (!is_level).then_some(since.max(connection.progress_at())),
         };
 
         Ok(DeliveryStatus {

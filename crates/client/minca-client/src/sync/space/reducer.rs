@@ -25,6 +25,22 @@ use crate::sync::sessions::{PassAge, Transfers, Visit};
 /// How long a forced change waits for each step with a host, even if that step makes progress.
 const FORCED_WAIT: Duration = Duration::from_secs(15);
 
+/// After this many key changes, closing an invite keeps the key. Each change contains all earlier
+/// keys, so their number is limited, and removals need the rest.
+const MAX_OPTIONAL_KEY_CHANGES: usize = 300;
+
+/// Why the holders of a closed invite can still read a private space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeptKey {
+    /// The caller has set [`ReduceOptions::keep_key`].
+    Requested,
+    /// This account may not change the key, or this device lacks the first key.
+    NotAllowed,
+    /// The key has changed 300 times, and removals need the remaining changes.
+    TooManyChanges,
+}
+
 /// Options for a call that takes access away, such as [`Members::remove`](crate::Members::remove).
 ///
 /// By default, the call reads every host and mirror, writes the change, uploads it and waits for
@@ -46,6 +62,10 @@ pub struct ReduceOptions {
     /// this needs `force`. Records that they have edited lose their content, unless their earlier
     /// versions were retained.
     pub withdraw_all_writes: bool,
+    /// Do not change the key in [`close_invite`](crate::Members::close_invite), so that viewers and
+    /// other invites keep working. **The invite's holders can then still read.** No other call
+    /// heeds this.
+    pub keep_key: bool,
 }
 
 impl ReduceOptions {
@@ -53,6 +73,7 @@ impl ReduceOptions {
         force: true,
         skip_sync: false,
         withdraw_all_writes: false,
+        keep_key: false,
     };
 
     /// Runs a step with a host. It fails if the options bound its time, and that time has passed.
@@ -88,6 +109,8 @@ pub struct Reduced {
     /// The keys of the invites that the call has closed.
     /// [`Members::open_invites`](crate::Members::open_invites) lists those that remain.
     pub closed_invites: Vec<String>,
+    /// Why [`close_invite`](crate::Members::close_invite) has kept a key that the invite contains.
+    pub kept_key: Option<KeptKey>,
     /// The obstacles that [`ReduceOptions::force`] has overridden.
     pub overridden: Vec<Obstacle>,
     /// The node URLs of the hosts that have confirmed the change. **Until a host has the change, it
@@ -110,6 +133,7 @@ pub(crate) struct Reducer<'a> {
     written: Vec<Version>,
     /// The changes that had already taken the access away.
     earlier: Vec<ContentId>,
+    kept_key: Option<KeptKey>,
 }
 
 impl<'a> Reducer<'a> {
@@ -130,6 +154,7 @@ impl<'a> Reducer<'a> {
             obstacles: Vec::new(),
             written: Vec::new(),
             earlier: Vec::new(),
+            kept_key: None,
         };
         if options.skip_sync {
             return Ok(reducer);
@@ -140,7 +165,10 @@ impl<'a> Reducer<'a> {
         for url in reducer.hosts()? {
             let mut visit = Visit::new(transfers, replica, &url, pass_age);
             let download = Box::pin(visit.until(SyncStatus::has_all_versions));
-            let result = options.bound(transfers, download).await.flatten();
+            let mut result = options.bound(transfers, download).await.flatten();
+            if result.is_err() && replica.read(|replica| replica.sync().has_restoring_peer())? {
+                result = Err(ClientError::HostRestoring);
+            }
             match visit.close(result).await {
                 Ok(()) => reducer.read_hosts.push(url),
                 Err(cause) => reducer.obstacles.push(Obstacle::HostNotRead { url, cause }),
@@ -251,11 +279,41 @@ impl<'a> Reducer<'a> {
         })
     }
 
+    /// Changes the key if `has_current_key` finds that an ended invite contains it, unless there is
+    /// a [reason to keep it](KeptKey).
+    pub(crate) fn change_invited_key(
+        &mut self,
+        has_current_key: impl FnOnce(&Replica) -> bool,
+    ) -> Result<()> {
+        let spaces = self.spaces;
+        self.replica.write(|replica| -> Result<()> {
+            if !replica.space().is_private() || !has_current_key(replica) {
+                return Ok(());
+            }
+
+            let key_count = replica.gatekeeper().state().keys.len();
+            if self.options.keep_key {
+                self.kept_key = Some(KeptKey::Requested);
+            } else if !replica.key_exposure().can_change_key() {
+                self.kept_key = Some(KeptKey::NotAllowed);
+            } else if key_count > MAX_OPTIONAL_KEY_CHANGES {
+                self.kept_key = Some(KeptKey::TooManyChanges);
+            } else {
+                spaces.follow_device_key(replica);
+                spaces.replace_reused_key(replica)?;
+                let written = replica.key_writer().change_key(spaces.write_time())?;
+                self.written.extend(written);
+            }
+            Ok(())
+        })
+    }
+
     /// Sends the new versions and the earlier changes to the mirrors and hosts, and waits for each
     /// host's confirmation.
     pub(crate) async fn upload(self) -> Result<Reduced> {
         let mut reduced = Reduced {
             is_repeat: !self.earlier.is_empty(),
+            kept_key: self.kept_key,
             ..Reduced::default()
         };
         if reduced.is_repeat || !self.written.is_empty() {
@@ -331,10 +389,11 @@ impl<'a> Reducer<'a> {
             // A repeat downloads the host's versions, because they may show that the account has
             // joined again. No acknowledgement is recorded for another device's change, so only a
             // reconciliation confirms it.
-            let status = session.status(replica);
+            let status = session.status_so_far(replica);
             let is_checked = |id| {
                 status == Some(SyncStatus::Level)
-                    || (confirmations.has_version(id) && session.has_all_versions(replica))
+                    || (confirmations.has_version(id)
+                        && status.is_some_and(SyncStatus::has_all_versions))
             };
             if !self.earlier.iter().all(is_checked) {
                 return false;

@@ -22,9 +22,11 @@ use super::steps::SpaceSync;
 use crate::account::{Claim, SharedReplica, Spaces, check_address_in, nodes_to_dial};
 use crate::folder::entry::is_same_node;
 use crate::replica::Replica;
+use crate::replica::protocol::SyncStatus;
 use crate::reports::{ClientError, Notice, Result, SyncOutcome, SyncStats};
 use crate::sync::sessions::{
-    PassAge, ROOM_CHECK_DELAY, Session, Step, Transfers, UploadProgress, Visit, timed_out,
+    DuringRestore, PassAge, ROOM_CHECK_DELAY, Session, Step, Transfers, UploadProgress, Visit,
+    timed_out,
 };
 
 /// Syncs spaces for a call. It takes each space's connection from the background task meanwhile.
@@ -33,6 +35,25 @@ pub(crate) struct SingleSync {
     downloads: DownloadVisits,
     transfers: Arc<Transfers>,
     spaces: Arc<Spaces>,
+}
+
+/// What a call asks of a space's sync.
+#[derive(Clone, Copy)]
+pub(crate) struct SyncRequest<'a> {
+    /// The node URLs of hosts to add.
+    pub(crate) new_nodes: &'a [String],
+    pub(crate) pass_age: PassAge,
+    pub(crate) during_restore: DuringRestore,
+}
+
+impl SyncRequest<'_> {
+    pub(crate) fn new(pass_age: PassAge) -> SyncRequest<'static> {
+        SyncRequest {
+            new_nodes: &[],
+            pass_age,
+            during_restore: DuringRestore::Wait,
+        }
+    }
 }
 
 /// What one visit has done so far.
@@ -45,6 +66,9 @@ struct Exchange<'a> {
     node: Option<Did>,
     written: usize,
     is_delivered: bool,
+    during_restore: DuringRestore,
+    /// Whether this device has had all of the host's versions.
+    has_downloaded: bool,
     upload: Option<UploadProgress<'a>>,
 }
 
@@ -63,14 +87,13 @@ impl SingleSync {
         *self.scope.lock() = FileScope::Except(unawaited);
     }
 
-    /// Syncs a space with its mirrors, its hosts and `new_nodes`, and adds each host's result to
+    /// Syncs a space with its mirrors, its hosts and the new ones, and adds each host's result to
     /// `outcomes`. `unfinished` gets the hosts that failed when only the downloads for a mirror
     /// were left.
     pub(crate) async fn sync_space(
         &self,
         replica: &Claim,
-        new_nodes: &[String],
-        pass_age: PassAge,
+        request: SyncRequest<'_>,
         mirrors: &mut MirrorCheck<'_>,
         outcomes: &mut Vec<SyncOutcome>,
         unfinished: &mut Vec<(String, ClientError)>,
@@ -79,7 +102,7 @@ impl SingleSync {
         let mut sync = self.start()?;
         // An open space may lack what other processes have written.
         replica.write(|replica| sync.sync_folder(replica))?;
-        let nodes = self.nodes(replica, new_nodes)?;
+        let nodes = self.nodes(replica, request.new_nodes)?;
         if nodes.is_empty() {
             self.sync_without_host(&mut sync, replica)?;
         }
@@ -88,15 +111,15 @@ impl SingleSync {
         let mut is_interrupted = false;
         for node in nodes.clone() {
             let before = replica.read(|replica| replica.store().len())?;
-            let result =
-                Box::pin(self.visit(&mut sync, replica, &node, pass_age, unfinished)).await;
+            let result = Box::pin(self.visit(&mut sync, replica, &node, request, unfinished)).await;
             match &result {
-                Ok(stats) if new_nodes.contains(&node) => {
+                Ok(stats) if request.new_nodes.contains(&node) => {
                     self.remember_host(space, &node, stats.node)?
                 }
                 Err(error @ ClientError::Sync { .. }) => {
                     is_interrupted |= !error.has_downloaded_all()
                 }
+                Err(ClientError::HostRestoring) => is_interrupted = true,
                 // The attempt that has failed may be a redial.
                 Err(ClientError::Connect(_)) => {
                     is_interrupted |= replica.read(|replica| replica.store().len())? > before
@@ -118,6 +141,18 @@ impl SingleSync {
             });
         }
 
+        if !outcomes.is_empty()
+            && outcomes.iter().all(|outcome| outcome.has_lost_access)
+            && let count @ 1.. = replica.read(Replica::unacknowledged_unsent_writes)?
+        {
+            outcomes.push(SyncOutcome {
+                space,
+                url: None,
+                result: Err(ClientError::UndeliveredWrites { space, count }),
+                has_lost_access: false,
+            });
+        }
+
         replica.write(|replica| sync.check_mirrors(replica, mirrors, &nodes, is_current))?;
         sync.take_folder_result().transpose()?;
         if is_current && !is_interrupted && (mirrors.has_mirrors() || !outcomes.is_empty()) {
@@ -134,7 +169,7 @@ impl SingleSync {
             &mut sync,
             replica,
             url,
-            PassAge::Established,
+            SyncRequest::new(PassAge::Established),
             &mut unfinished,
         );
         let result = Box::pin(visit).await;
@@ -271,7 +306,7 @@ impl SingleSync {
         sync: &mut SpaceSync,
         replica: &Claim,
         url: &str,
-        pass_age: PassAge,
+        request: SyncRequest<'_>,
         unfinished: &mut Vec<(String, ClientError)>,
     ) -> Result<SyncStats> {
         let timeout = self.transfers.timeout();
@@ -285,10 +320,12 @@ impl SingleSync {
             node: None,
             written: 0,
             is_delivered: false,
+            during_restore: request.during_restore,
+            has_downloaded: false,
             upload: None,
         };
 
-        let mut visit = Visit::new(&self.transfers, replica, url, pass_age);
+        let mut visit = Visit::new(&self.transfers, replica, url, request.pass_age);
         let mut result = visit
             .run(|session, replica| exchange.step(session, replica))
             .await;
@@ -361,18 +398,29 @@ impl Exchange<'_> {
             .iter_mut()
             .for_each(|upload| upload.report(replica));
 
-        self.is_delivered |= delivery.delivered.is_some() && !delivery.has_damaged_file;
+        self.has_downloaded |= session.has_all_versions(replica);
+        let is_restoring = session.status(replica) == Some(SyncStatus::Restoring);
+        let is_exchanged = delivery.delivered.is_some() && self.has_downloaded;
+        self.is_delivered |= is_exchanged && !delivery.has_damaged_file;
         if self.sync.is_downloading() {
             return Ok(Step::Wait(progress.wake_at));
         }
-        match delivery.delivered {
-            Some(_) if delivery.has_damaged_file => return Err(ClientError::DamagedFile),
-            Some(_) => return Ok(Step::Done(node)),
-            None => {}
+        if is_exchanged && delivery.has_damaged_file {
+            return Err(ClientError::DamagedFile);
+        }
+        if is_exchanged {
+            return Ok(Step::Done(node));
         }
 
+        let awaits_only_restore = is_restoring && delivery.delivered.is_some();
+        if awaits_only_restore && self.during_restore == DuringRestore::Proceed {
+            return Err(ClientError::HostRestoring);
+        }
+
+        // A restoring host requests no files yet.
+        let awaits_only_files = delivery.awaits_only_files && self.has_downloaded;
         let timeout = self.transfers.timeout();
-        let patience = if delivery.awaits_only_files {
+        let patience = if awaits_only_files {
             self.file_patience
         } else {
             timeout
@@ -381,7 +429,10 @@ impl Exchange<'_> {
             .waiting_since
             .and_then(|since| since.checked_add(patience))
         {
-            Some(deadline) if deadline <= now && delivery.awaits_only_files => {
+            Some(deadline) if deadline <= now && awaits_only_restore => {
+                Err(ClientError::HostRestoring)
+            }
+            Some(deadline) if deadline <= now && awaits_only_files => {
                 Err(ClientError::FilesNotStored)
             }
             Some(deadline) if deadline <= now => Err(timed_out(session, replica, timeout)),

@@ -16,6 +16,7 @@ use super::requests::{FileRequest, Reply};
 use super::uploads::Uploads;
 use crate::account::Spaces;
 use crate::replica::Replica;
+use crate::replica::protocol::SyncStatus;
 use crate::reports::{Notice, Result};
 use crate::storage::StorageError;
 use crate::sync::sessions::Session;
@@ -40,9 +41,9 @@ pub(crate) struct SpaceSync {
     spaces: Arc<Spaces>,
 }
 
-/// The store's revision, and the number of space keys. A key can arrive without a version, through
-/// the data folder.
-type Contents = (u64, usize);
+/// The store's revision, the number of space keys, and whether the host is restoring the space. A
+/// key can arrive without a version, through the data folder.
+type Contents = (u64, usize, bool);
 
 /// The length of the access history, and the id of the space's key.
 type AccessState = (usize, Option<String>);
@@ -230,8 +231,11 @@ impl SpaceSync {
     }
 
     /// Returns whether the replica has all versions of the connected host, or of a mirror if the
-    /// space has no host.
+    /// space has no host. Joins and key changes need only a restoring host's access history.
     fn has_read_a_place(&self, session: &Session, replica: &Replica) -> bool {
+        if session.status(replica) == Some(SyncStatus::Restoring) {
+            return replica.sync().has_a_peers_access_history();
+        }
         if session.host_count() > 0 {
             return session.has_all_versions(replica);
         }
@@ -269,7 +273,8 @@ impl SpaceSync {
 
 fn contents(replica: &Replica) -> Contents {
     let key_count = replica.space().space_keys().count();
-    (replica.store().revision(), key_count)
+    let is_restoring = replica.sync().has_restoring_peer();
+    (replica.store().revision(), key_count, is_restoring)
 }
 
 fn access_state(replica: &Replica) -> AccessState {

@@ -93,6 +93,7 @@ impl Mode {
             force: matches!(self, Mode::Forced | Mode::ForcedNoCutoff),
             skip_sync: self == Mode::SkipSync,
             withdraw_all_writes: matches!(self, Mode::NoCutoff | Mode::ForcedNoCutoff),
+            ..ReduceOptions::default()
         }
     }
 

@@ -195,10 +195,9 @@ fn handmade_folder_opens_with_the_example_passphrase() {
     assert_eq!(notes(&replica), ["two"]);
     assert_eq!(read_file(&mut replica, &file).unwrap(), film());
     drop(replica);
-    assert!(
-        snapshot(&foreign.root().join("folder")) == before,
-        "reading changed the folder"
-    );
+    let mut after = snapshot(&foreign.root().join("folder"));
+    after.retain(|path, _| !path.ends_with(".gitignore"));
+    assert!(after == before, "reading changed the folder");
 }
 
 #[test]
@@ -342,6 +341,7 @@ fn new_folder_has_only_the_standard_layout() {
     let file = file.reference.id;
     let mut expected = vec![
         shared.path("folder/accounts.json"),
+        shared.path(&format!("folder/accounts/{}/.gitignore", account.id())),
         shared.path(&format!("folder/accounts/{}/account.json", account.id())),
         shared.stored("registry/kv/holdfast%3A{id}"),
         shared.stored("registry/kv/space%3A{id}"),

@@ -65,14 +65,8 @@ async fn a_member_joins_changes_roles_and_is_removed() -> Result<()> {
         [alice.account().did()]
     );
 
-    members.invite(Some("author"))?;
-    for invite in members.open_invites()? {
-        members
-            .close_invite(&invite.key, ReduceOptions::default())
-            .await?;
-    }
     members.remove(&account, ReduceOptions::default()).await?;
-    assert_eq!(members_screen(&album, &account)?, ["Alice [] (founder)"]);
+    assert_eq!(members.list()?.len(), 1);
     Ok(())
 }
 

@@ -23,7 +23,7 @@ use minca_sync::handshake::{
     HostView, Nonce, SpaceAccess, parse_hello, prepare_proof, welcome_label, write_challenge,
     write_welcome,
 };
-use minca_sync::message::Holds;
+use minca_sync::message::{Holds, add_restoring};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 use tokio_tungstenite::WebSocketStream;
@@ -47,6 +47,8 @@ pub(crate) struct HostedSpace {
     pub(crate) messages_received: usize,
     /// The number of admitted connections so far.
     pub(crate) connections: usize,
+    /// Whether the hellos say that the space is being restored.
+    pub(crate) is_restoring: bool,
 }
 
 /// Faults that the host can simulate.
@@ -79,6 +81,7 @@ impl HostedSpace {
             store,
             messages_received: 0,
             connections: 0,
+            is_restoring: false,
         }
     }
 
@@ -150,6 +153,10 @@ impl FakeHost {
 
     pub(crate) async fn forget_space(&self) {
         *self.space.lock().await = None;
+    }
+
+    pub(crate) async fn set_restoring(&self, is_restoring: bool) {
+        self.space.lock().await.as_mut().unwrap().is_restoring = is_restoring;
     }
 
     /// Makes the host sync only `sys.*` from the next connection on, as it does for a carry space.
@@ -257,7 +264,11 @@ pub(crate) async fn serve(
 
     loop {
         for effect in effects {
-            if let Effect::Send { payload, .. } = effect {
+            if let Effect::Send { mut payload, .. } = effect {
+                let is_hello = payload.windows(7).any(|bytes| bytes == b"\"sums\":");
+                if is_hello && hosted.lock().await.as_ref()?.is_restoring {
+                    add_restoring(&mut payload);
+                }
                 send(&mut socket, &node, &payload).await?;
             }
         }

@@ -20,6 +20,7 @@ pub fn did_after(node: Did, after: bool) -> Did {
 pub fn hello(sums: &[(&str, Option<[u8; 16]>)], reply: bool) -> Message {
     Message::Hello(Hello {
         checks_files: false,
+        is_restoring: false,
         holds: Holds::All,
         sums: sums
             .iter()

@@ -66,6 +66,7 @@ pub(super) enum TaskMessage {
         done: oneshot::Sender<HashSet<ContentId>>,
     },
     AccessRestored,
+    VersionsRestored,
 }
 
 /// The handle through which a restore or a pull feeds versions to the space's task.
@@ -147,6 +148,10 @@ impl SegmentFeed {
         // Sending fails only if the space's task has ended. Ignore that here, because the restore
         // gets the same failure when it sends its next batch, and stops then.
         let _ = self.to_space.send(TaskMessage::AccessRestored).await;
+    }
+
+    pub(super) async fn report_versions_restored(&self) {
+        let _ = self.to_space.send(TaskMessage::VersionsRestored).await;
     }
 
     /// Reads the stored rows for the ids that a segment's entries claim, and adds each entry to the

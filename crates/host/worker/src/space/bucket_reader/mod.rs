@@ -35,6 +35,8 @@ pub(super) enum BucketEvent {
     Versions(Vec<Value>),
     /// The access history is complete, so peers can be admitted.
     AccessRestored,
+    /// Only the files remain.
+    VersionsRestored,
     Restored,
     RestoreFailed,
 }
@@ -141,6 +143,7 @@ impl BucketReader {
                         self.restore_scope = Some(RestoreScope::All);
                         return BucketEvent::AccessRestored;
                     }
+                    TaskMessage::VersionsRestored => return BucketEvent::VersionsRestored,
                 },
                 ended = task.running.join_next() => {
                     self.task = None;

@@ -142,6 +142,9 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
         source.segments_lost.inc_by(lost);
     }
 
+    // A slow or unreadable file must not keep devices from relying on the versions.
+    feed.report_versions_restored().await;
+
     let store = &*source.store;
     forget_missing_segments(store, &source.bucket, &feed.lease, space, segments.unlisted).await?;
     adopt_files(store, &source.bucket, &feed.lease, space).await?;

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
 use minca_sync::message::{
     Hello, Holds, MAX_HELLO_COLLECTIONS, Reconciled, RequestId, Want, add_checks_files, is_system,
@@ -66,6 +67,8 @@ pub(super) struct RecordSync {
     /// Whether a memory limit has dropped some of the peer's versions, or requests for them. The
     /// peer is not level until a hello compares all collections again.
     has_dropped: bool,
+    /// Whether the peer may have versions that the compared sums did not include.
+    is_restoring: bool,
     sessions: Sessions,
     wants: Wants,
     refusals: Refusals,
@@ -79,6 +82,25 @@ pub(super) struct RecordSync {
 
 impl RecordSync {
     pub(super) fn status(&self) -> SyncStatus {
+        if self.is_restoring {
+            SyncStatus::Restoring
+        } else {
+            self.status_so_far()
+        }
+    }
+
+    /// Returns whether this device has the access changes that the peer's last hello summed.
+    pub(super) fn has_access_history(&self) -> bool {
+        let is_level = |name: &&str| {
+            !self.differing.contains(*name)
+                && !self.in_progress.contains(*name)
+                && !self.aborted.contains(*name)
+        };
+        self.holds.is_some() && !self.has_dropped && ACCESS_COLLECTIONS.iter().all(is_level)
+    }
+
+    /// Returns the status for the versions that a restoring peer has loaded so far.
+    pub(super) fn status_so_far(&self) -> SyncStatus {
         let is_idle = self.sessions.is_empty() && self.wants.is_empty();
         match self.unacknowledged.len() {
             _ if self.holds.is_none() => SyncStatus::NoHello,
@@ -148,6 +170,12 @@ impl RecordSync {
     /// Compares the peer's sums with ours and starts reconciling the collections that differ (05
     /// §6.2).
     pub(super) fn on_hello(&mut self, hello: Hello, store: &mut LocalStore, cx: &mut Context) {
+        // A host admits nobody before it has restored the access history.
+        let needs_records = !matches!(cx.holds, Holds::Only(names) if names.is_empty());
+        // A session that began during the restore compares only a part of the versions.
+        self.is_restoring &= !self.in_progress.is_empty();
+        self.is_restoring |= hello.is_restoring && needs_records;
+
         let mut names: BTreeSet<Box<str>> = hello.sums.keys().cloned().collect();
         names.extend(store.sums().map(|(name, _)| Box::from(name)));
         let is_page = hello.sums.len() >= MAX_HELLO_COLLECTIONS;
@@ -316,7 +344,7 @@ impl RecordSync {
         store: &LocalStore,
         cx: &mut Context,
     ) {
-        if self.status() != SyncStatus::InProgress && self.refusals.is_stale(history_len) {
+        if self.status_so_far() != SyncStatus::InProgress && self.refusals.is_stale(history_len) {
             self.refusals = Refusals::default();
             send_hello(false, store, cx);
         }
@@ -333,7 +361,7 @@ impl RecordSync {
         self.wants.send_queued(cx);
         self.finish_collections(store, cx);
         self.start_sessions(store, cx);
-        if self.status() == SyncStatus::Level {
+        if self.status_so_far() == SyncStatus::Level {
             cx.progress.on_level();
         }
     }

@@ -300,7 +300,7 @@ fn absent_or_unreferenced_file_is_reported_missing() {
 }
 
 #[test]
-fn file_is_removed_with_its_last_reference() {
+fn only_its_writer_removes_a_file_with_its_last_reference() {
     let (mut pair, _, reference) = pair_with_raw_file(&content(300_000));
     reference_file(&mut pair[0], "other", reference);
     let mut link = TestLink::connect(&mut pair);
@@ -314,9 +314,10 @@ fn file_is_removed_with_its_last_reference() {
         let effects = pair[0].push(&edit);
         link.apply_effects(0, effects);
         link.run(&mut pair);
-        for replica in &pair {
-            assert_eq!(replica.sync().files().is_complete(&reference.id), is_kept);
-        }
+        assert_eq!(pair[0].sync().files().is_complete(&reference.id), is_kept);
+        assert_eq!(pair[1].store().references_file(&reference.id), is_kept);
+        // A file that a sync frees stays for 30 days.
+        assert!(pair[1].sync().files().is_complete(&reference.id));
     }
 }
 
