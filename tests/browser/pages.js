@@ -60,7 +60,7 @@ try {
   await page.goto(subscriptionUrl);
   await page.getByLabel('Storage quota').fill('200 GB');
   await click('button', 'Set quota');
-  await check('quota', 'The quota is set');
+  await check('quota', 'The quota is 200 GB');
 
   await page.getByLabel('Dollars').fill('-2,50');
   await page.getByLabel('Note').fill('x'.repeat(200));
@@ -70,7 +70,7 @@ try {
   await click('button', 'Suspend subscription');
   await check('suspended', 'The suspension is in effect');
   await click('button', 'Lift suspension');
-  await page.getByText('The suspension is lifted').waitFor();
+  await page.getByText('The subscription is not suspended').waitFor();
   await click('link', 'Audit log');
   await check('audit', 'xxx');
   expectStatus(404);

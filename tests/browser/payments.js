@@ -73,6 +73,8 @@ try {
   await page.goto(`${origin}/console/subscriptions/${renewing}`);
   await check('monthly-payments', 'Monthly payments');
   await click('button', 'Cancel payment');
+  await check('cancel-confirmation', 'Cancel this monthly payment?');
+  await click('button', 'Cancel payment');
   await page.getByText('now has 0 monthly payments').waitFor();
   const [download] = await Promise.all([
     page.waitForEvent('download'),

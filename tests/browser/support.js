@@ -68,6 +68,8 @@ try {
   await check('erasure-preview', 'upload their data again');
   await click('button', 'Erase for good');
   await check('erased', 'The subscription is erased');
+  await page.goBack({ waitUntil: 'commit' });
+  await check('erased-search', 'was erased on');
 
   await click('link', 'Audit log');
   await check('support-audit', 'takedown erase');

@@ -542,6 +542,13 @@ async fn an_incomplete_export_of_an_account_fails_and_says_why() {
         let error = error.unwrap_err();
         assert!(error.contains(cause), "{error}");
     }
+    let audit = host.admin(&["audit"]).await;
+    assert_eq!(audit.matches("export incomplete").count(), 2, "{audit}");
+    assert_eq!(
+        audit.matches("the export is incomplete").count(),
+        1,
+        "{audit}"
+    );
     // The archive has everything else.
     let other = Kit::start().await;
     let imported = run_holdfast(&other.config().data, &["import", archive]).await;

@@ -211,6 +211,31 @@ impl Admin {
         }
     }
 
+    /// Returns at most `limit` admitted accounts whose note contains `text` in any case, or whose
+    /// approval code is `text`.
+    pub(super) async fn find_admitted(
+        &self,
+        text: &str,
+        limit: usize,
+    ) -> Result<Vec<AccountView>, AdminError> {
+        let lowercase = text.to_lowercase();
+        let is_match = |view: &AccountView| {
+            let note = view.note.as_deref().unwrap_or_default();
+            view.code() == text || note.to_lowercase().contains(&lowercase)
+        };
+        let mut found = Vec::new();
+        let mut after = String::new();
+        while self.is_private_host() && found.len() < limit {
+            let page = self.store.admissions(&after, PAGE_SIZE).await?;
+            let page: Vec<_> = page.into_iter().filter_map(AccountView::admitted).collect();
+            let Some(last) = page.last() else { break };
+            after.clone_from(&last.account);
+            found.extend(page.into_iter().filter(is_match));
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
+
     /// Returns the note on the admission of `account`.
     pub(super) async fn admission_note(&self, account: &Did) -> Result<Option<String>, AdminError> {
         let id = DecisionKey::admission(account).id();
@@ -273,7 +298,7 @@ impl Admin {
         })
     }
 
-    async fn parse_account(&self, text: &str) -> Result<Did, AdminError> {
+    pub(super) async fn parse_account(&self, text: &str) -> Result<Did, AdminError> {
         self.require_private_host()?;
         let found = self.find_account(text.trim()).await?;
         Did::parse(found.as_ref().map_or(text.trim(), |view| &view.account)).map_err(|_| {
@@ -296,7 +321,14 @@ impl Admin {
         let admission = DecisionContent::Admission(account);
         let update = self.audited(event, async move {
             if let Admission::Allow(note) = &choice {
-                admin.decide_with_note(&admission, note.as_deref()).await?;
+                // A new note does not change who admitted the account, or when.
+                let (by, at) = match admin.store.decision(&admission.key().id()).await? {
+                    Some(earlier) => (earlier.by, earlier.at),
+                    None => (admin.operator.name.clone(), (admin.clock)()),
+                };
+                admin
+                    .decide_as(&admission, note.as_deref(), &by, at)
+                    .await?;
             } else {
                 admin.withdraw(&admission).await?;
             }

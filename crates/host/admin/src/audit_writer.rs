@@ -11,6 +11,7 @@ use super::error::AdminError;
 use super::{Admin, AdminContext};
 
 /// The description of a request in the audit log.
+#[derive(Clone)]
 pub(super) struct AuditEvent {
     operation: &'static str,
     target: Option<String>,
@@ -24,6 +25,10 @@ impl AuditEvent {
             target: None,
             detail: None,
         }
+    }
+
+    pub(super) fn operation(self, operation: &'static str) -> AuditEvent {
+        AuditEvent { operation, ..self }
     }
 
     pub(super) fn target(self, target: impl ToString) -> AuditEvent {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use control_plane::explanation::ExplainError;
 use control_plane::web::FormatNumber;
+use minca_hosting::lifecycle::applicant_key;
 use minca_hosting::retention::{Cause, Ending};
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
@@ -13,7 +14,7 @@ use store::{DecisionKey, SpaceCondition, SpaceReferences, SuspensionTarget};
 use utoipa::ToSchema;
 
 use super::error::AdminError;
-use super::space_state::describe_state;
+use super::space_state::{data_problems, describe_state};
 use super::spaces::parse_space;
 use super::suspensions::targets_of;
 use super::{
@@ -103,6 +104,8 @@ impl Admin {
         let mut findings = host_findings(&status, &cluster);
         findings.extend(self.suspension_findings(subscription).await?);
         findings.extend(service_finding(subscription, details));
+        findings.extend(payment_findings(details));
+        findings.extend(self.admission_finding(subscription).await?);
         findings.extend(space_findings(&spaces));
         findings.extend(limit_findings(details));
         findings.extend(activity_finding(&spaces, (self.clock)()));
@@ -154,6 +157,24 @@ impl Admin {
             suspension.reason.as_deref().unwrap_or("none given")
         );
         Ok(Some(FindingView::new(Severity::Blocking, text)))
+    }
+
+    /// Reports that the account behind a subscription without a carry space waits for approval.
+    async fn admission_finding(
+        &self,
+        subscription: &Subscription,
+    ) -> Result<Option<FindingView>, AdminError> {
+        let applicant = subscription.lifecycle.applicant.as_ref();
+        let Some(key) = applicant.filter(|_| subscription.carry.is_none()) else {
+            return Ok(None);
+        };
+        let mut pending = self.pending_accounts().await?.into_iter();
+        let found = pending.find(|view| applicant_key(&view.account) == *key);
+        Ok(found.map(|view| {
+            let code = view.code();
+            let text = format!("The account is waiting for approval, with the code {code}.");
+            FindingView::new(Severity::Blocking, text)
+        }))
     }
 
     async fn suspension_findings(
@@ -296,7 +317,7 @@ fn space_state(
     let (state, reason) = describe_state(&references, &facts);
     let obstacle = obstacle(subscription, usage.state);
 
-    let (severity, reason) = if references.is_suspended || facts.is_deleting {
+    let (mut severity, mut reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
     } else if !references.is_hosted {
         // A user who deletes a pass does not expect its space to sync. The spaces of a subscription
@@ -319,6 +340,11 @@ fn space_state(
             obstacle.map(|obstacle| format!("{obstacle} The host still serves the space."));
         (Severity::Normal, reason)
     };
+
+    for problem in data_problems(&facts) {
+        severity = severity.min(Severity::Warning);
+        reason = Some(reason.map_or(problem.to_owned(), |reason| format!("{reason} {problem}")));
+    }
 
     let carry = subscription.carry.as_ref();
     SpaceStateView {
@@ -389,6 +415,19 @@ fn service_finding(
     Some(FindingView::new(severity, text))
 }
 
+fn payment_findings(details: &SubscriptionDetails) -> impl Iterator<Item = FindingView> {
+    let payments = details.subscription.monthly_payments.iter();
+    payments
+        .filter(|payment| payment.state == "failing")
+        .map(|payment| {
+            let text = format!(
+                "The monthly payment {} is failing. The payer should check the card or pay again.",
+                payment.id
+            );
+            FindingView::new(Severity::Warning, text)
+        })
+}
+
 fn describe_ending(ending: Ending) -> String {
     let date = ending.at.date();
     match ending.cause {
@@ -422,6 +461,11 @@ fn space_findings(spaces: &[SpaceStateView]) -> Vec<FindingView> {
         .into_iter()
         .map(|((severity, state, reason), count)| {
             let verb = if count == 1 { "is" } else { "are" };
+            let state = if state == "hosted" {
+                "hosted, with a problem"
+            } else {
+                state
+            };
             let text = format!("{} {verb} {state}. {reason}", count.counted("space"));
             FindingView::new(severity, text)
         });

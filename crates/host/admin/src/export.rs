@@ -114,6 +114,8 @@ fn stream_archive(
     );
 
     let caller = Arc::clone(&admin);
+    let auditor = Arc::clone(&admin);
+    let incomplete = event.clone().operation("export incomplete");
     let (finished, is_finished) = oneshot::channel();
     let export = async move {
         let _permit = EXPORT_PERMITS.acquire().await;
@@ -127,16 +129,18 @@ fn stream_archive(
             .map_err(AdminError::unavailable)?
             .map_err(AdminError::unavailable)?;
 
-        if gaps.is_empty() || query.allow_incomplete {
-            // Sending fails only if the client has disconnected.
-            let _ = finished.send(());
+        if !gaps.is_empty() {
+            if !query.allow_incomplete {
+                let message = format!("the export is incomplete: {gaps}");
+                return Err(AdminError::unavailable(message));
+            }
+            auditor
+                .audited(incomplete.detail(gaps), async { Ok(()) })
+                .await?;
         }
-        if gaps.is_empty() {
-            return Ok(());
-        }
-        Err(AdminError::unavailable(format!(
-            "the export is incomplete: {gaps}"
-        )))
+        // Sending fails only if the client has disconnected.
+        let _ = finished.send(());
+        Ok(())
     };
 
     let task = tokio::spawn(async move { admin.audited(event, export).await });

@@ -20,6 +20,9 @@ use super::{Admin, PAGE_SIZE};
 const MAX_KEY_LENGTH: usize = 64;
 const MAX_NOTE_LENGTH: usize = 200;
 
+/// How many audit entries before a credit's time are searched for the request that made it.
+const SEARCHED_AUDIT_ENTRIES: usize = 100;
+
 /// The prefixes of Stripe's ids for a payment, a refund or a dispute, and for the events that
 /// report them.
 const STRIPE_PREFIXES: [&str; 11] = [
@@ -192,7 +195,11 @@ impl Admin {
             request.key,
             request.note
         );
-        let event = AuditEvent::new("credit")
+        let entries = self.store.ledger_entries(&id).await?;
+        let is_repeat = entries
+            .iter()
+            .any(|entry| entry.key == posting.key && entry.event == posting.event);
+        let event = AuditEvent::new(if is_repeat { "repeat" } else { "credit" })
             .target(id)
             .detail(detail.trim_end());
         // On a host that takes no payments, a credit is the only way to pay. There the whole credit
@@ -227,13 +234,37 @@ impl Admin {
         credited.await
     }
 
-    /// Fails if `id` is the DID of an account instead of the id of that account's subscription.
+    /// Returns the operator and the note of the credit with `key`, which took effect at `at`.
+    /// Returns `None` if the audit log no longer has them.
+    pub(super) async fn credit_author(
+        &self,
+        id: &SubscriptionId,
+        key: &str,
+        at: u64,
+    ) -> Result<Option<(String, String)>, AdminError> {
+        let subject = Some(id.to_string());
+        let marker = format!("(key {key})");
+        let entries = self.audit_entries_until(at, SEARCHED_AUDIT_ENTRIES).await?;
+        let calls = entries.into_iter().map(|entry| entry.call);
+        let mut credits = calls.filter(|call| call.call == "credit" && call.subject == subject);
+        Ok(credits.find_map(|call| {
+            let (_amount, rest) = call.detail.as_deref()?.split_once(' ')?;
+            Some((call.actor, rest.strip_prefix(&marker)?.trim().to_owned()))
+        }))
+    }
+
+    /// Fails if `id` is the DID of an account or of the host, instead of a subscription's id.
     /// Crediting the DID would create a new subscription that nobody uses.
     async fn reject_account(&self, id: &SubscriptionId) -> Result<(), AdminError> {
         let resolved = self.resolve(&id.to_string()).await?;
         if resolved != *id {
             let message = format!("this is an account's DID: use its subscription, {resolved}");
             return Err(AdminError::invalid(message));
+        }
+        if self.store.subscription_revision(id).await?.is_none() && self.is_host(id).await {
+            return Err(AdminError::invalid(
+                "this is the host's own DID, not a subscription's",
+            ));
         }
         Ok(())
     }

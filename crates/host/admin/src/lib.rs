@@ -18,6 +18,7 @@ mod diagnosis;
 mod erasure;
 mod error;
 mod export;
+mod identifiers;
 mod ledger;
 mod membership;
 mod openapi;
@@ -134,17 +135,18 @@ impl Deref for Admin {
 impl Admin {
     /// Stores an operator's decision, such as a suspension, and backs it up.
     async fn decide(&self, content: &DecisionContent) -> Result<(), AdminError> {
-        self.decide_with_note(content, None).await
+        self.decide_as(content, None, &self.operator.name, (self.clock)())
+            .await
     }
 
-    /// Like [`Admin::decide`], and stores `note` with the decision.
-    async fn decide_with_note(
+    /// Like [`Admin::decide`], with a note, an author and a time in seconds since 1970.
+    async fn decide_as(
         &self,
         content: &DecisionContent,
         note: Option<&str>,
+        by: &str,
+        at: u64,
     ) -> Result<(), AdminError> {
-        let by = &self.operator.name;
-        let at = (self.clock)();
         self.store.decide_with_note(content, note, by, at).await?;
         let key = content.key();
         self.records.backups().back_up_decision(&key).await;

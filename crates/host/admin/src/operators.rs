@@ -46,7 +46,7 @@ pub struct OperatorView {
 }
 
 impl OperatorView {
-    fn new(operator: Operator, now: u64) -> OperatorView {
+    pub(super) fn new(operator: Operator, now: u64) -> OperatorView {
         OperatorView {
             name: operator.name,
             role: operator.role.name().to_owned(),
@@ -77,60 +77,10 @@ pub(super) async fn list_operators(
 #[utoipa::path(post, path = "/admin/operators", responses((status = OK, body = OperatorView), AdminError))]
 pub(super) async fn add_operator(
     Extension(admin): Extension<Arc<Admin>>,
-    Json(OperatorRequest { name, role, days }): Json<OperatorRequest>,
+    Json(request): Json<OperatorRequest>,
 ) -> Result<Json<OperatorView>, AdminError> {
-    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
-    if !(1..=MAX_NAME_LENGTH).contains(&name.len()) || !name.bytes().all(is_allowed) {
-        return Err(AdminError::invalid(format!(
-            "expected a name of 1 to {MAX_NAME_LENGTH} lowercase letters, digits, - or _"
-        )));
-    }
-
-    if [BOOTSTRAP_ACTOR, UNKNOWN_ACTOR].contains(&name.as_str()) {
-        return Err(AdminError::invalid(
-            "the audit log reserves this name: choose another",
-        ));
-    }
-
-    let role = Role::ALL.into_iter().find(|known| known.name() == role);
-    let role =
-        role.ok_or_else(|| AdminError::invalid("expected the role viewer, support or admin"))?;
-    if !(1..=MAX_DAYS).contains(&days) {
-        return Err(AdminError::invalid(format!(
-            "expected 1 to {MAX_DAYS} days"
-        )));
-    }
-
-    let now = (admin.clock)();
-    let token = new_secret(&name)?;
-    if admin
-        .named_operator(&name)
-        .await?
-        .is_some_and(|operator| now < operator.expires_at)
-    {
-        return Err(AdminError::conflict(
-            "this operator already has a token: revoke it first",
-        ));
-    }
-
-    let event = AuditEvent::new("operator add").target(&name);
-    let event = event.detail(format!("{}, {days} days", role.name()));
-    let operator = Operator {
-        name,
-        role,
-        token_hash: ContentId::of(token.as_bytes()),
-        expires_at: now + days * DAY,
-    };
-    let caller = Arc::clone(&admin);
-    let content = DecisionContent::Operator(operator.clone());
-    admin
-        .audited(event, async move { caller.decide(&content).await })
-        .await?;
-
-    Ok(Json(OperatorView {
-        token: Some(token),
-        ..OperatorView::new(operator, now)
-    }))
+    let token = new_secret(&request.name)?;
+    admin.add_operator(request, token).await.map(Json)
 }
 
 /// Revokes an operator's token, which also ends that operator's sessions.
@@ -148,6 +98,67 @@ pub(super) async fn revoke_operator(
         .audited(event, async move { caller.withdraw(&content).await })
         .await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+impl Admin {
+    /// Makes `token` the token of the operator that `request` describes.
+    pub(super) async fn add_operator(
+        self: &Arc<Self>,
+        request: OperatorRequest,
+        token: String,
+    ) -> Result<OperatorView, AdminError> {
+        let OperatorRequest { name, role, days } = request;
+        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+        if !(1..=MAX_NAME_LENGTH).contains(&name.len()) || !name.bytes().all(is_allowed) {
+            return Err(AdminError::invalid(format!(
+                "expected a name of 1 to {MAX_NAME_LENGTH} lowercase letters, digits, - or _"
+            )));
+        }
+
+        if [BOOTSTRAP_ACTOR, UNKNOWN_ACTOR].contains(&name.as_str()) {
+            return Err(AdminError::invalid(
+                "the audit log reserves this name: choose another",
+            ));
+        }
+
+        let role = Role::ALL.into_iter().find(|known| known.name() == role);
+        let role =
+            role.ok_or_else(|| AdminError::invalid("expected the role viewer, support or admin"))?;
+        if !(1..=MAX_DAYS).contains(&days) {
+            return Err(AdminError::invalid(format!(
+                "expected 1 to {MAX_DAYS} days"
+            )));
+        }
+
+        let now = (self.clock)();
+        if self
+            .named_operator(&name)
+            .await?
+            .is_some_and(|operator| now < operator.expires_at)
+        {
+            return Err(AdminError::conflict(
+                "this operator already has a token: revoke it first",
+            ));
+        }
+
+        let event = AuditEvent::new("operator add").target(&name);
+        let event = event.detail(format!("{}, {days} days", role.name()));
+        let operator = Operator {
+            name,
+            role,
+            token_hash: ContentId::of(token.as_bytes()),
+            expires_at: now + days * DAY,
+        };
+        let caller = Arc::clone(self);
+        let content = DecisionContent::Operator(operator.clone());
+        self.audited(event, async move { caller.decide(&content).await })
+            .await?;
+
+        Ok(OperatorView {
+            token: Some(token),
+            ..OperatorView::new(operator, now)
+        })
+    }
 }
 
 impl super::AdminContext {

@@ -4,17 +4,26 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
+use control_plane::web::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::error::AdminError;
+use super::identifiers::identifiers;
 use super::subscription_list::Selection;
 use super::subscriptions::parse_id;
+use super::suspensions::SUBSCRIPTION_PREFIX;
 use super::{AccountView, Admin, PAGE_SIZE, SubscriptionView};
 
 /// An error names at most this many of the subscriptions that an ambiguous identifier matches.
 const LISTED_CANDIDATES: usize = 5;
+
+/// A search by note finds at most this many accounts.
+const LISTED_ACCOUNTS: usize = 50;
+
+const HOSTS_OWN_DID: &str = "This is the host's own DID, which every user's app shows. Ask for \
+    the account's DID, a space id, a payment id or the reminder address.";
 
 /// Everything that an identifier matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -27,13 +36,19 @@ pub struct SearchView {
     pub subscriptions: Vec<SubscriptionView>,
     /// The ids of deleted subscriptions whose ledger or reminder address matches.
     pub former_subscriptions: Vec<String>,
+    /// Up to 50 admitted accounts whose note or former approval code matches.
+    #[serde(default)]
+    pub admitted_accounts: Vec<AccountView>,
+    /// What else the host knows of the identifier, such as that it was erased, in sentences.
+    #[serde(default)]
+    pub remarks: Vec<String>,
 }
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SearchQuery {
     /// An account's DID or approval code, a subscription id or its start, a space id, a payment id
-    /// or a reminder address.
+    /// or a reminder address, alone or within a message or a link. Or part of an admission's note.
     q: String,
 }
 
@@ -59,8 +74,66 @@ pub(super) async fn search(
 }
 
 impl Admin {
-    /// Returns the space, the account and at most `limit` subscriptions that `search` matches.
+    /// Returns what `search` matches, with at most `limit` subscriptions. If the whole text matches
+    /// nothing, tries each identifier in it.
     pub(super) async fn find(
+        &self,
+        search: Selection<'_>,
+        limit: usize,
+    ) -> Result<SearchView, AdminError> {
+        let mut remarks = Vec::new();
+        let mut texts = identifiers(search.text);
+        texts.retain(|text| text != search.text);
+        texts.insert(0, search.text.to_owned());
+
+        for text in &texts {
+            let selection = Selection { text, ..search };
+            let mut found = Box::pin(self.find_exactly(selection, limit)).await?;
+            let is_match = found != SearchView::default();
+            if let Ok(id) = parse_id(text) {
+                remarks.extend(self.remark(&id, is_match).await?);
+            }
+            if is_match {
+                remarks.retain(|remark| remark != HOSTS_OWN_DID);
+                found.remarks = remarks;
+                return Ok(found);
+            }
+        }
+        Ok(SearchView {
+            remarks,
+            ..SearchView::default()
+        })
+    }
+
+    /// Says that `id` was erased, or is the host's. `is_known` is whether the search found it.
+    async fn remark(
+        &self,
+        id: &SubscriptionId,
+        is_known: bool,
+    ) -> Result<Option<String>, AdminError> {
+        if self.store.subscription_revision(id).await?.is_some() {
+            return Ok(None);
+        }
+        if let Some(at) = self.store.deleted_at(id, (self.clock)()).await? {
+            let subject = match id {
+                SubscriptionId::Account(did) => format!("The subscription {did}"),
+                SubscriptionId::Space(space) => format!("The space {space}"),
+            };
+            return Ok(Some(format!(
+                "{subject} was erased on {}. The audit log names the operator, unless the \
+                 retention period had ended.",
+                at.date()
+            )));
+        }
+        Ok((!is_known && self.is_host(id).await).then(|| HOSTS_OWN_DID.to_owned()))
+    }
+
+    pub(super) async fn is_host(&self, id: &SubscriptionId) -> bool {
+        matches!(id, SubscriptionId::Account(_))
+            && (self.check_status)().await.did == Some(id.to_string())
+    }
+
+    async fn find_exactly(
         &self,
         search: Selection<'_>,
         limit: usize,
@@ -79,6 +152,19 @@ impl Admin {
         }
         if !search.text.is_empty() {
             found.account = self.find_account(search.text).await?;
+        }
+        match parse_id(search.text) {
+            Ok(id) => {
+                if self.store.subscription_revision(&id).await?.is_none()
+                    && !self.store.ledger_entries(&id).await?.is_empty()
+                {
+                    found.former_subscriptions.push(id.to_string());
+                }
+            }
+            Err(_) if search.text.is_empty() => {}
+            Err(_) => {
+                found.admitted_accounts = self.find_admitted(search.text, LISTED_ACCOUNTS).await?;
+            }
         }
 
         let ids = self.by_address_or_payment(search.text).await?;
@@ -101,6 +187,20 @@ impl Admin {
             }
         }
 
+        if found.subscriptions.is_empty() && search.after.is_none() {
+            for view in &found.admitted_accounts {
+                let by_account = Selection {
+                    text: &view.account,
+                    ..search
+                };
+                // Stay below `limit`, which would promise a further page.
+                let room = limit.saturating_sub(found.subscriptions.len() + 1);
+                found
+                    .subscriptions
+                    .extend(self.list(by_account, room).await?);
+            }
+        }
+
         Ok(found)
     }
 
@@ -117,6 +217,7 @@ impl Admin {
     pub(super) async fn resolve(&self, text: &str) -> Result<SubscriptionId, AdminError> {
         self.service()?;
         let text = text.trim();
+        let text = text.strip_prefix(SUBSCRIPTION_PREFIX).unwrap_or(text);
         let Ok(id) = parse_id(text) else {
             let ids = self.by_address_or_payment(text).await?;
             return match ids[..] {

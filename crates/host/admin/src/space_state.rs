@@ -232,6 +232,7 @@ impl Admin {
             Err(error) => vec![format!("The space cannot be read: {error}.")],
             Ok(warnings) => warnings,
         };
+        warnings.extend(facts.iter().flat_map(data_problems).map(str::to_owned));
         let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
         if found.is_hosted && !cluster.outages.is_empty() {
             warnings.extend(describe_outages(&cluster));
@@ -356,6 +357,26 @@ impl Admin {
         let found = spaces.find(|usage| usage.space == space.to_string());
         Ok(found.map(|usage| usage.state.describe().to_owned()))
     }
+}
+
+/// Describes what is wrong with a space's data, whatever its state.
+pub(super) fn data_problems(facts: &SpaceFacts) -> Vec<&'static str> {
+    let problems = [
+        (
+            facts.lacks_files,
+            "Some files have not arrived, so other devices and exports lack them. The user should \
+             open the app on the device that added them.",
+        ),
+        (
+            facts.has_scrub_findings,
+            "The last scrub found a difference between the database and the bucket. Run `holdfast \
+             verify --repair`.",
+        ),
+    ];
+    let found = problems
+        .into_iter()
+        .filter(|(applies, _)| *applies && !facts.is_deleting);
+    found.map(|(_, text)| text).collect()
 }
 
 /// Returns the name of a space's state, and a sentence that explains the state.

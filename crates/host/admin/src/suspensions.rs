@@ -23,7 +23,7 @@ use super::{Admin, PAGE_SIZE, SpaceView};
 
 /// In a suspension's target, this prefix marks a DID as a subscription's id. A DID without the
 /// prefix always means an account.
-const SUBSCRIPTION_PREFIX: &str = "subscription:";
+pub(super) const SUBSCRIPTION_PREFIX: &str = "subscription:";
 
 const MAX_REASON_LENGTH: usize = 500;
 

@@ -5,21 +5,24 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Redirect, Response};
-use axum::{Extension, Form, Json};
+use axum::response::Response;
+use axum::{Extension, Json};
 use control_plane::web::{FormatMoney, FormatNumber, page};
 use serde::Deserialize;
 
-use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
+use super::form::{self, Context, Step};
+use super::report::Question;
+use super::subject::{State, Subject};
+use super::{Admin, AdminError, Layout, paginate};
 use crate::AccountView;
 use crate::admission::{self, AllowQuery, ListAccountsQuery};
-
-const PATH: &str = "/console/accounts";
 
 #[derive(Template)]
 #[template(path = "console/accounts.html")]
 struct AccountsPage {
     layout: Layout,
+    /// Only the first page lists the pending accounts.
+    is_first_page: bool,
     pending: Vec<AccountView>,
     /// The cursor of the next page of admitted accounts.
     next: Option<String>,
@@ -29,11 +32,14 @@ struct AccountsPage {
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
+    /// Admits a listed account.
     Allow,
+    /// Admits an account whose DID or code the operator has typed.
+    Admit,
     /// Replaces or removes the note of an admitted account.
     Note,
     Deny,
-    /// Shows a page that asks the operator to confirm `Deny` for an admitted account.
+    /// Asks the operator to confirm `Deny` for an admitted account.
     Remove,
 }
 
@@ -50,6 +56,7 @@ pub(super) async fn show(
     Extension(layout): Extension<Layout>,
     query: Query<ListAccountsQuery>,
 ) -> Result<Response, AdminError> {
+    let is_first_page = query.after.is_none();
     let Json(all) = admission::list_accounts(admin, query).await?;
     let (pending, mut admitted) = all
         .into_iter()
@@ -59,6 +66,7 @@ pub(super) async fn show(
         StatusCode::OK,
         &AccountsPage {
             layout,
+            is_first_page,
             pending,
             next,
             admitted,
@@ -66,50 +74,36 @@ pub(super) async fn show(
     ))
 }
 
-pub(super) async fn submit(
-    admin: Extension<Arc<Admin>>,
-    Extension(layout): Extension<Layout>,
-    Form(ActionForm {
-        action,
-        account,
-        note,
-    }): Form<ActionForm>,
-) -> Result<Response, AdminError> {
-    match action {
-        Action::Allow => {
-            // An empty field keeps the note of an account that is already admitted.
-            let note = Some(note).filter(|note| !note.trim().is_empty());
-            drop(admission::allow_account(admin, Path(account), Query(AllowQuery { note })).await?);
-        }
-        Action::Note => {
-            // Saving a note on an outdated page must not admit an account that was removed
-            // meanwhile.
-            let found = admin.find_account(&account).await?;
-            if found.is_none_or(|found| found.admitted_by.is_none()) {
-                return Err(AdminError::conflict("the account is no longer admitted"));
-            }
-            let query = AllowQuery { note: Some(note) };
-            drop(admission::allow_account(admin, Path(account), Query(query)).await?);
-        }
-        Action::Deny => drop(admission::deny_account(admin, Path(account)).await?),
-        Action::Remove => {
-            let mut effects = vec![format!("Ends the admission of {account}.")];
-            let found = admin.find_account(&account).await?;
-            if let Some(note) = found.and_then(|found| found.note) {
-                effects.push(format!("Deletes its note: {note}"));
-            }
-
-            let confirmation = ConfirmationPage {
-                layout,
-                title: "Stop hosting this account?",
-                effects,
-                warnings: vec![AccountView::DENIAL_WARNING.to_owned()],
-                fields: vec![("action", "deny".to_owned()), ("account", account)],
-                button: "Stop hosting",
-                back: PATH.to_owned(),
-            };
-            return Ok(page(StatusCode::OK, &confirmation));
-        }
+impl form::Action for ActionForm {
+    async fn subject(&self, context: &Context) -> Result<Subject, AdminError> {
+        let account = context.admin.parse_account(&self.account).await?;
+        Ok(Subject::Admission(account.to_string()))
     }
-    Ok(Redirect::to(PATH).into_response())
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = Extension(Arc::clone(&context.admin));
+        let account = self.account;
+        match self.action {
+            Action::Allow | Action::Admit | Action::Note => {
+                let note = Some(self.note);
+                let query = Query(AllowQuery { note });
+                drop(admission::allow_account(admin, Path(account), query).await?);
+            }
+            Action::Deny => drop(admission::deny_account(admin, Path(account)).await?),
+            Action::Remove => {
+                let mut effects = vec![format!("Ends the admission of {account}.")];
+                let found = admin.find_account(&account).await?;
+                if let Some(note) = found.and_then(|found| found.note) {
+                    effects.push(format!("Deletes its note: {note}"));
+                }
+                let fields = [("action", "deny"), ("account", &account)];
+                return Ok(Step::Ask(Question {
+                    effects,
+                    warnings: vec![AccountView::DENIAL_WARNING.to_owned()],
+                    ..Question::new("Stop hosting this account?", "Stop hosting", &fields)
+                }));
+            }
+        }
+        Ok(Step::Applied)
+    }
 }

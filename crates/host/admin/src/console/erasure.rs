@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::{Redirect, Response};
-use axum::{Extension, Form, Json};
+use axum::response::Response;
+use axum::{Extension, Json};
 use control_plane::web::page;
 
-use super::{Admin, AdminError, ConfirmationPage, Layout};
+use super::form::{self, Context, Step};
+use super::report::{ConfirmationPage, Question};
+use super::subject::{Part, Subject};
+use super::{Admin, AdminError, Layout, subscriptions};
 use crate::{ErasureRequest, erasure};
 
 pub(super) async fn show(
@@ -16,25 +19,37 @@ pub(super) async fn show(
     Extension(layout): Extension<Layout>,
     id: Path<String>,
 ) -> Result<Response, AdminError> {
-    let Json(preview) = erasure::preview_erasure(admin, id).await?;
-    let first = preview.subscriptions.first().map_or("", String::as_str);
+    let resolved = admin.resolve(&id).await?;
+    let subject = Subject::Subscription(resolved.to_string(), Part::Existence);
+    let seen = subject.state(&admin).await?.fingerprint;
+    let preview = match erasure::preview_erasure(admin.clone(), id).await {
+        Ok(Json(preview)) => preview,
+        Err(error) => return subscriptions::explain_missing(&admin, &resolved, error).await,
+    };
+
+    let fields = [("confirmation", preview.confirmation.as_str())];
     let confirmation = ConfirmationPage {
         layout,
-        title: "Erase this subscription?",
-        effects: preview.effects(),
-        back: format!("/console/subscriptions/{first}"),
-        warnings: preview.warnings,
-        fields: vec![("confirmation", preview.confirmation)],
-        button: "Erase for good",
+        question: Question {
+            effects: preview.effects(),
+            warnings: preview.warnings.clone(),
+            ..Question::new("Erase this subscription?", "Erase for good", &fields)
+        },
+        seen,
+        back: format!("/console/subscriptions/{resolved}"),
     };
     Ok(page(StatusCode::OK, &confirmation))
 }
 
-pub(super) async fn submit(
-    admin: Extension<Arc<Admin>>,
-    id: Path<String>,
-    Form(request): Form<ErasureRequest>,
-) -> Result<Redirect, AdminError> {
-    drop(erasure::erase(admin, id, Json(request)).await?);
-    Ok(Redirect::to("/console/subscriptions?erased=true"))
+impl form::Action for ErasureRequest {
+    async fn subject(&self, context: &Context) -> Result<Subject, AdminError> {
+        let id = context.admin.resolve(&context.id).await?;
+        Ok(Subject::Subscription(id.to_string(), Part::Existence))
+    }
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = Extension(Arc::clone(&context.admin));
+        drop(erasure::erase(admin, Path(context.id.clone()), Json(self)).await?);
+        Ok(Step::Applied)
+    }
 }

@@ -1,5 +1,6 @@
 //! The page that shows a ledger alone, which is all that remains of a deleted subscription.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use askama::Template;
@@ -8,10 +9,14 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
 use control_plane::web::{FormatMoney, FormatNumber, page};
+use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
 
-use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, subscriptions};
 use crate::StatementView;
+
+/// The operator and the note of each credit, by its entry's number.
+pub(super) type Authors = HashMap<usize, (String, String)>;
 
 #[derive(Deserialize)]
 pub(super) struct PageQuery {
@@ -28,6 +33,7 @@ struct LedgerPage {
     /// The cursor of the next page.
     next: Option<usize>,
     statement: StatementView,
+    authors: Authors,
 }
 
 pub(super) async fn show(
@@ -37,13 +43,34 @@ pub(super) async fn show(
     Query(query): Query<PageQuery>,
 ) -> Result<Response, AdminError> {
     let id = admin.resolve(&id).await?;
-    let mut statement = admin.statement(&id, query.before, PAGE_ROWS + 1).await?;
+    let mut statement = match admin.statement(&id, query.before, PAGE_ROWS + 1).await {
+        Ok(statement) => statement,
+        Err(error) => return subscriptions::explain_missing(&admin, &id, error).await,
+    };
     let ledger = LedgerPage {
         layout,
         query,
         id: id.to_string(),
         next: paginate(&mut statement.entries).map(|last| last.number),
+        authors: authors(&admin, &id, &statement).await?,
         statement,
     };
     Ok(page(StatusCode::OK, &ledger))
+}
+
+/// Looks up the credits of `statement` in the audit log, which alone has their operators and notes.
+pub(super) async fn authors(
+    admin: &Admin,
+    id: &SubscriptionId,
+    statement: &StatementView,
+) -> Result<Authors, AdminError> {
+    let mut authors = Authors::new();
+    for entry in &statement.entries {
+        if let Some(key) = entry.key.strip_prefix("credit:")
+            && let Some(author) = admin.credit_author(id, key, entry.at).await?
+        {
+            authors.insert(entry.number, author);
+        }
+    }
+    Ok(authors)
 }

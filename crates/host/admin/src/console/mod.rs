@@ -7,16 +7,22 @@
 mod accounts;
 mod audit;
 mod erasure;
+mod form;
 mod ledger;
 mod operators;
 mod overview;
 mod plot;
+mod report;
 mod session;
 mod spaces;
+mod subject;
 mod subscription;
+mod subscription_form;
 mod subscriptions;
 mod transfers;
 mod usage;
+
+use std::sync::Arc;
 
 use askama::Template;
 use axum::body::to_bytes;
@@ -32,7 +38,9 @@ use store::Role;
 use super::access::{Authenticator, with_role};
 use super::error::AdminError;
 use super::{Admin, Severity, address_export, export, usage_export};
+use form::{Submissions, submit};
 use overview::TotalsCache;
+use report::{Banner, Report};
 
 /// Rows per page.
 const PAGE_ROWS: usize = 50;
@@ -49,9 +57,19 @@ struct Layout {
     role: Role,
     is_private_host: bool,
     takes_wallet_payments: bool,
+    /// What became of the form that led to this page.
+    report: Option<Arc<Report>>,
+    banner: Option<Banner>,
 }
 
 impl Layout {
+    /// What the operator typed into `field`, if the form with this `action` was just refused.
+    fn typed(&self, action: &str, field: &str) -> &str {
+        let field_of = |name| Some(self.report.as_ref()?.fields.get(name)?.as_str());
+        let value = field_of(field).filter(|_| field_of("action") == Some(action));
+        value.unwrap_or_default()
+    }
+
     /// Whether the operator's role allows changes to accounts and spaces. Pages show the forms for
     /// those changes only if it does.
     fn may_change(&self) -> bool {
@@ -74,21 +92,6 @@ impl Severity {
     }
 }
 
-/// A page that lists the effects of an action and asks for confirmation. The page's form posts
-/// `fields` to the page's own URL.
-#[derive(Template)]
-#[template(path = "console/confirm.html")]
-struct ConfirmationPage<'a> {
-    layout: Layout,
-    title: &'a str,
-    effects: Vec<String>,
-    warnings: Vec<String>,
-    fields: Vec<(&'a str, String)>,
-    button: &'a str,
-    /// The page to which cancelling returns.
-    back: String,
-}
-
 #[derive(Template)]
 #[template(path = "console/error.html")]
 struct ErrorPage<'a> {
@@ -106,7 +109,7 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         (
             Role::Support,
             "/subscriptions/{id}",
-            post(subscription::submit),
+            post(submit::<subscription_form::ActionForm>),
         ),
         // The preview shows email addresses.
         (
@@ -117,7 +120,7 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         (
             Role::Support,
             "/subscriptions/{id}/erasure",
-            post(erasure::submit),
+            post(submit::<crate::ErasureRequest>),
         ),
         (
             Role::Support,
@@ -136,14 +139,30 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         ),
         (Role::Viewer, "/spaces", get(spaces::list)),
         (Role::Viewer, "/spaces/{space}", get(spaces::show)),
-        (Role::Support, "/spaces/{space}", post(spaces::submit)),
+        (
+            Role::Support,
+            "/spaces/{space}",
+            post(submit::<spaces::ActionForm>),
+        ),
         (Role::Viewer, "/transfers", get(transfers::show)),
-        (Role::Support, "/transfers", post(transfers::submit)),
+        (
+            Role::Support,
+            "/transfers",
+            post(submit::<transfers::ActionForm>),
+        ),
         (Role::Viewer, "/usage", get(usage::show)),
         (Role::Viewer, "/accounts", get(accounts::show)),
-        (Role::Support, "/accounts", post(accounts::submit)),
+        (
+            Role::Support,
+            "/accounts",
+            post(submit::<accounts::ActionForm>),
+        ),
         (Role::Admin, "/operators", get(operators::show)),
-        (Role::Admin, "/operators", post(operators::submit)),
+        (
+            Role::Admin,
+            "/operators",
+            post(submit::<operators::ActionForm>),
+        ),
         (Role::Viewer, "/audit", get(audit::show)),
         (Role::Viewer, "/usage.csv", get(usage_export::export_usage)),
         (
@@ -152,6 +171,7 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
             post(address_export::export_reminder_addresses),
         ),
         (Role::Viewer, "/logout", post(session::log_out)),
+        (Role::Viewer, "/{*unknown}", get(unknown_page)),
     ]
 }
 
@@ -164,6 +184,7 @@ pub(super) fn routes(authenticator: Authenticator) -> Router {
     }
     router
         .route_layer(from_fn(render_errors))
+        .route_layer(from_fn(report::show))
         .route_layer(from_fn_with_state(
             authenticator.clone(),
             session::require_session,
@@ -177,7 +198,12 @@ pub(super) fn routes(authenticator: Authenticator) -> Router {
         .merge(assets())
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .layer(Extension(TotalsCache::default()))
+        .layer(Extension(Submissions::default()))
         .with_state(authenticator)
+}
+
+async fn unknown_page() -> AdminError {
+    AdminError::not_found("the console has no page at this address")
 }
 
 /// Middleware that turns the plain-text errors of operations and extractors into pages.

@@ -5,73 +5,100 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::Path;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Redirect, Response};
-use axum::{Extension, Form, Json};
+use axum::response::Response;
+use axum::{Extension, Json};
 use control_plane::web::{FormatNumber, page};
+use minca_record::content_id::ContentId;
 use serde::Deserialize;
 
+use super::form::{self, Context, Step};
+use super::report::SessionKey;
+use super::subject::{State, Subject};
 use super::{Admin, AdminError, Layout};
 use crate::{OperatorRequest, OperatorView, operators};
+
+/// How long the session that issued a token can still see it.
+const TOKEN_SHOWN_SECONDS: u64 = 5 * 60;
 
 #[derive(Template)]
 #[template(path = "console/operators.html")]
 struct OperatorsPage {
     layout: Layout,
     operators: Vec<OperatorView>,
-    /// A newly issued token, which the page shows once.
+    /// A newly issued token.
     token: Option<String>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Issue,
+    Revoke,
 }
 
 #[derive(Deserialize)]
 pub(super) struct ActionForm {
+    action: Action,
     name: String,
-    #[serde(default)]
-    revoke: bool,
     #[serde(default)]
     role: String,
     #[serde(default)]
-    days: u64,
+    days: String,
 }
 
 pub(super) async fn show(
     admin: Extension<Arc<Admin>>,
+    Extension(key): Extension<SessionKey>,
     Extension(layout): Extension<Layout>,
 ) -> Result<Response, AdminError> {
-    render(admin, layout, None).await
-}
-
-pub(super) async fn submit(
-    admin: Extension<Arc<Admin>>,
-    Extension(layout): Extension<Layout>,
-    Form(ActionForm {
-        name,
-        revoke,
-        role,
-        days,
-    }): Form<ActionForm>,
-) -> Result<Response, AdminError> {
-    if revoke {
-        operators::revoke_operator(admin, Path(name)).await?;
-        return Ok(Redirect::to("/console/operators").into_response());
+    let mut token = None;
+    if let Some(report) = &layout.report
+        && let Some(Subject::Operator(name)) = &report.subject
+        && (admin.clock)().abs_diff(report.at) < TOKEN_SHOWN_SECONDS
+        && let Some(operator) = admin.named_operator(name).await?
+    {
+        let is_current = |token: &String| ContentId::of(token.as_bytes()) == operator.token_hash;
+        token = Some(derive_token(&key, name, &report.nonce)).filter(is_current);
     }
-    // Render the page instead of redirecting, because the new token must not appear in a URL.
-    let request = Json(OperatorRequest { name, role, days });
-    let Json(added) = operators::add_operator(admin.clone(), request).await?;
-    render(admin, layout, added.token).await
+
+    let Json(operators) = operators::list_operators(admin).await?;
+    let shown = OperatorsPage {
+        layout,
+        operators,
+        token,
+    };
+    Ok(page(StatusCode::OK, &shown))
 }
 
-async fn render(
-    admin: Extension<Arc<Admin>>,
-    layout: Layout,
-    token: Option<String>,
-) -> Result<Response, AdminError> {
-    let Json(operators) = operators::list_operators(admin).await?;
-    Ok(page(
-        StatusCode::OK,
-        &OperatorsPage {
-            layout,
-            operators,
-            token,
-        },
-    ))
+/// Derives a token, so that the page after the redirect can show it although neither the URL nor
+/// the database contains it.
+fn derive_token(key: &SessionKey, name: &str, nonce: &str) -> String {
+    format!("{name}.{}", key.sign("token", nonce))
+}
+
+impl form::Action for ActionForm {
+    async fn subject(&self, _: &Context) -> Result<Subject, AdminError> {
+        Ok(Subject::Operator(self.name.trim().to_owned()))
+    }
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = &context.admin;
+        let name = self.name.trim().to_owned();
+        match self.action {
+            Action::Issue => {
+                let token = derive_token(&context.key, &name, &context.nonce);
+                let request = OperatorRequest {
+                    name,
+                    role: self.role,
+                    // The error for 0 names the valid range.
+                    days: self.days.trim().parse().unwrap_or(0),
+                };
+                admin.add_operator(request, token).await?;
+            }
+            Action::Revoke => {
+                operators::revoke_operator(Extension(Arc::clone(admin)), Path(name)).await?;
+            }
+        }
+        Ok(Step::Applied)
+    }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::body::{Body, to_bytes};
-use axum::extract::{FromRequest, Query, Request, State};
+use axum::extract::{Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
@@ -19,7 +19,8 @@ use minca_record::content_id::ContentId;
 use serde::Deserialize;
 use store::Operator;
 
-use super::{Admin, AdminError, Layout, MAX_FORM_BYTES, error_page};
+use super::report::SessionKey;
+use super::{Admin, AdminError, Layout, MAX_FORM_BYTES, error_page, form};
 use crate::access::{Authenticator, Caller, are_equal, new_secret};
 use crate::audit_writer::AuditEvent;
 
@@ -34,6 +35,7 @@ const FORGED_FORM: &str = "the form is from another site or an earlier session, 
 struct LoginPage<'a> {
     host_name: &'a str,
     error: Option<&'a str>,
+    is_form_unsent: bool,
 }
 
 #[derive(Deserialize)]
@@ -41,6 +43,9 @@ pub(super) struct LoginQuery {
     /// The page to open after login.
     #[serde(default)]
     next: String,
+    /// Whether a form was sent after its session had ended.
+    #[serde(default)]
+    unsent: bool,
 }
 
 #[derive(Deserialize)]
@@ -65,8 +70,16 @@ struct CsrfField {
     csrf: String,
 }
 
-pub(super) async fn show_login(State(authenticator): State<Authenticator>) -> Response {
-    authenticator.login_page(StatusCode::OK, None)
+pub(super) async fn show_login(
+    State(authenticator): State<Authenticator>,
+    Query(query): Query<LoginQuery>,
+) -> Response {
+    let login = LoginPage {
+        host_name: &authenticator.context.host_name,
+        error: None,
+        is_form_unsent: query.unsent,
+    };
+    page(StatusCode::OK, &login)
 }
 
 /// Checks the operator's token and starts a session. The login form needs no CSRF token: to forge
@@ -151,8 +164,11 @@ pub(super) async fn require_session(
         Err(error) => return authenticator.login_page(error.status, Some(&error.message)),
     };
     let Some((operator, cookie)) = found else {
-        if !request.method().is_safe() || request.uri() == "/console" {
+        if request.uri() == "/console" || request.uri() == "/console/logout" {
             return Redirect::to("/console/login").into_response();
+        }
+        if !request.method().is_safe() {
+            return Redirect::to("/console/login?unsent=true").into_response();
         }
         let Ok(target) = askama::filters::urlencode_strict(request.uri());
         return Redirect::to(&format!("/console/login?next={}", target.0)).into_response();
@@ -161,6 +177,8 @@ pub(super) async fn require_session(
     request
         .extensions_mut()
         .insert(SessionId::new(&cookie, &operator));
+    let key = ContentId::of(format!("forms {cookie} {}", operator.token_hash).as_bytes());
+    request.extensions_mut().insert(SessionKey(key));
     let admin = authenticator.admin(operator);
     let layout = Layout {
         host_name: admin.host_name.clone(),
@@ -172,6 +190,8 @@ pub(super) async fn require_session(
             .service
             .as_ref()
             .is_some_and(|service| service.chain().is_some()),
+        report: None,
+        banner: None,
     };
     request.extensions_mut().insert(Caller(admin));
 
@@ -189,8 +209,7 @@ pub(super) async fn require_session(
 async fn verify_form(request: Request, csrf: &str) -> Option<Request> {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, MAX_FORM_BYTES).await.ok()?;
-    let copy = Request::from_parts(parts.clone(), Body::from(body.clone()));
-    let Form(field) = Form::<CsrfField>::from_request(copy, &()).await.ok()?;
+    let field: CsrfField = form::parse(&parts, &body).await.ok()?;
     let is_genuine =
         is_same_origin(&parts.headers) && are_equal(field.csrf.as_bytes(), csrf.as_bytes());
     is_genuine.then(|| Request::from_parts(parts, Body::from(body)))
@@ -234,7 +253,14 @@ impl Authenticator {
 
     fn login_page(&self, status: StatusCode, error: Option<&str>) -> Response {
         let host_name = &self.context.host_name;
-        page(status, &LoginPage { host_name, error })
+        page(
+            status,
+            &LoginPage {
+                host_name,
+                error,
+                is_form_unsent: false,
+            },
+        )
     }
 }
 

@@ -5,13 +5,17 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Redirect, Response};
-use axum::{Extension, Form, Json};
+use axum::response::Response;
+use axum::{Extension, Json};
 use control_plane::web::{FormatNumber, page};
+use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
 use store::SuspensionTarget;
 
-use super::{Admin, AdminError, ConfirmationPage, Layout, paginate};
+use super::form::{self, Context, Step};
+use super::report::Question;
+use super::subject::Subject;
+use super::{Admin, AdminError, Layout, paginate};
 use crate::spaces::parse_space;
 use crate::suspensions::{self, ListSuspensionsQuery};
 use crate::{SpaceView, StalledView, SuspendedKind, SuspendedView, TakedownRequest, space_state};
@@ -34,6 +38,7 @@ struct SpacesPage {
 #[template(path = "console/space.html")]
 struct SpacePage {
     layout: Layout,
+    seen: String,
     space: SpaceView,
     /// The overview that `holdfast explain` prints, or the error that prevented it. `None` if the
     /// space is not hosted.
@@ -79,7 +84,14 @@ pub(super) async fn show(
     Path(id): Path<String>,
 ) -> Result<Response, AdminError> {
     let id = parse_space(&id)?;
-    let space = admin.space(id).await?;
+    let state = Subject::Takedown(id.to_string()).state(&admin).await?;
+    let space = match admin.space(id).await {
+        Ok(space) => space,
+        Err(error) => {
+            let own = SubscriptionId::Space(id);
+            return super::subscriptions::explain_missing(&admin, &own, error).await;
+        }
+    };
     let mut explanation = None;
     if space.is_hosted {
         let text = admin.explain(id, MAX_EXPLAINED_BYTES).await;
@@ -89,55 +101,42 @@ pub(super) async fn show(
         StatusCode::OK,
         &SpacePage {
             layout,
+            seen: state.fingerprint,
             space,
             explanation,
         },
     ))
 }
 
-pub(super) async fn submit(
-    admin: Extension<Arc<Admin>>,
-    Extension(layout): Extension<Layout>,
-    path: Path<String>,
-    Form(ActionForm {
-        action,
-        reason,
-        erase,
-    }): Form<ActionForm>,
-) -> Result<Response, AdminError> {
-    let id = parse_space(&path)?;
-    let back = format!("/console/spaces/{id}");
-    match action {
-        Action::Takedown if erase => {
-            let confirmation = ConfirmationPage {
-                layout,
-                title: "Take down and erase this space?",
-                effects: vec![admin.space(id).await?.erasure_warning()],
-                warnings: vec![
-                    "If the content may be evidence, take the space down without erasing it."
-                        .to_owned(),
-                ],
-                fields: vec![("action", "erase".to_owned()), ("reason", reason)],
-                button: "Erase for good",
-                back,
-            };
-            return Ok(page(StatusCode::OK, &confirmation));
-        }
-        Action::Takedown | Action::Erase => {
-            let erase = matches!(action, Action::Erase);
-            drop(
-                suspensions::take_down(admin, path, Json(TakedownRequest { reason, erase }))
-                    .await?,
-            );
-        }
-        Action::Lift => {
-            admin.resume(SuspensionTarget::Space(id)).await?;
-            // If the host knew the space only through the takedown, the space's page no longer
-            // exists. Redirect to the list of spaces instead.
-            if admin.store.references(&id).await?.is_none() {
-                return Ok(Redirect::to("/console/spaces").into_response());
-            }
-        }
+impl form::Action for ActionForm {
+    async fn subject(&self, context: &Context) -> Result<Subject, AdminError> {
+        Ok(Subject::Takedown(parse_space(&context.id)?.to_string()))
     }
-    Ok(Redirect::to(&back).into_response())
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = Extension(Arc::clone(&context.admin));
+        let id = parse_space(&context.id)?;
+        match self.action {
+            Action::Takedown if self.erase => {
+                let fields = [("action", "erase"), ("reason", &self.reason)];
+                return Ok(Step::Ask(Question {
+                    effects: vec![admin.space(id).await?.erasure_warning()],
+                    warnings: vec![
+                        "If the content may be evidence, take the space down without erasing it."
+                            .to_owned(),
+                    ],
+                    ..Question::new("Take down and erase this space?", "Erase for good", &fields)
+                }));
+            }
+            Action::Takedown | Action::Erase => {
+                let request = TakedownRequest {
+                    reason: self.reason,
+                    erase: matches!(self.action, Action::Erase),
+                };
+                drop(suspensions::take_down(admin, Path(id.to_string()), Json(request)).await?);
+            }
+            Action::Lift => drop(admin.resume(SuspensionTarget::Space(id)).await?),
+        }
+        Ok(Step::Applied)
+    }
 }

@@ -6,13 +6,15 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Redirect, Response};
 use control_plane::web::{FormatMoney, FormatNumber, page};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde::Deserialize;
 use store::SuspensionTarget;
 
-use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate, random_id};
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
+use crate::identifiers::identifiers;
 use crate::subscription_list::{Filter, Selection, subscription_filters};
 use crate::subscriptions::parse_id;
 use crate::{FindingView, SearchView};
@@ -23,8 +25,6 @@ pub(super) struct SearchQuery {
     q: String,
     state: String,
     after: Option<String>,
-    /// Whether the page reports a successful erasure. The redirect after an erasure sets this.
-    erased: bool,
 }
 
 #[derive(Template)]
@@ -38,16 +38,17 @@ struct SubscriptionsPage {
     found: SearchView,
     /// Why the one subscription or account that was found does not sync.
     findings: Vec<FindingView>,
-    /// `None` unless the search is for a DID that a credit would turn into a new subscription.
-    first_credit: Option<FirstCredit>,
+    former: Vec<FormerSubscription>,
+    /// The DID that was searched for, if a credit would turn it into a new subscription. The host
+    /// stores none before its first payment.
+    first_credit: Option<Did>,
 }
 
-/// The form that credits a subscription which the host has not stored, because nobody has paid for
-/// it.
-struct FirstCredit {
-    subscription: Did,
-    /// The credit's idempotency key.
-    key: String,
+/// What remains of a deleted subscription.
+struct FormerSubscription {
+    id: String,
+    has_ledger: bool,
+    can_be_erased: bool,
 }
 
 pub(super) async fn show(
@@ -69,23 +70,59 @@ pub(super) async fn show(
     let is_unfiltered = query.state.is_empty() && query.after.is_none();
     let is_unknown =
         found.subscriptions.is_empty() && found.account.is_none() && findings.is_empty();
-    let first_credit = match Did::parse(search.text) {
-        Ok(subscription) if has_prices && is_unfiltered && is_unknown => Some(FirstCredit {
-            subscription,
-            key: random_id()?,
-        }),
-        _ => None,
-    };
+    let mut first_credit = None;
+    if has_prices
+        && is_unfiltered
+        && is_unknown
+        && let Some(did) = first_did(search.text)
+        && !admin.is_host(&SubscriptionId::Account(did)).await
+    {
+        first_credit = Some(did);
+    }
+
+    let mut former = Vec::new();
+    for text in &found.former_subscriptions {
+        let id = parse_id(text)?;
+        let plan = admin.store.plan_erasure(&[id]).await?;
+        former.push(FormerSubscription {
+            id: text.clone(),
+            has_ledger: !admin.store.ledger_entries(&id).await?.is_empty(),
+            can_be_erased: !plan.recipients.is_empty() || !plan.spaces.is_empty(),
+        });
+    }
     let list = SubscriptionsPage {
         layout,
         query,
         has_prices,
+        former,
         first_credit,
         next: paginate(&mut found.subscriptions).and_then(|last| last.cursor.clone()),
         found,
         findings,
     };
     Ok(page(StatusCode::OK, &list))
+}
+
+/// Returns the DID that `text` consists of, with or without a prefix or punctuation.
+fn first_did(text: &str) -> Option<Did> {
+    let is_one_word = !text.contains(char::is_whitespace);
+    let found = identifiers(text).into_iter().next().filter(|_| is_one_word);
+    Did::parse(&found?).ok()
+}
+
+/// Answers a request for a page about `id` that failed with `error`. If `id` was deleted, redirects
+/// to the search, which says so and links to what remains.
+pub(super) async fn explain_missing(
+    admin: &Admin,
+    id: &SubscriptionId,
+    error: AdminError,
+) -> Result<Response, AdminError> {
+    if error.status == StatusCode::NOT_FOUND
+        && admin.store.deleted_at(id, (admin.clock)()).await?.is_some()
+    {
+        return Ok(Redirect::to(&format!("/console/subscriptions?q={id}")).into_response());
+    }
+    Err(error)
 }
 
 /// Diagnoses the result of a search for `text`, if the result is one subscription, or an account
@@ -98,12 +135,12 @@ async fn diagnose(
     if text.is_empty() || found.space.is_some() {
         return Ok(Vec::new());
     }
-    match (found.subscriptions.as_slice(), Did::parse(text)) {
+    match (found.subscriptions.as_slice(), first_did(text)) {
         ([only], _) => {
             let details = admin.details_for_support(&parse_id(&only.id)?).await?;
             Ok(details.diagnosis.unwrap_or_default().findings)
         }
-        ([], Ok(account)) => {
+        ([], Some(account)) => {
             let target = SuspensionTarget::Account(account);
             let finding = admin.suspension_finding(&target).await?;
             Ok(finding.into_iter().collect())

@@ -5,18 +5,22 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Redirect, Response};
-use axum::{Extension, Form, Json};
+use axum::response::Response;
+use axum::{Extension, Json};
 use control_plane::hosting::ScanStatus;
 use control_plane::web::{FormatMoney, FormatNumber, page};
 use minca_hosting::billing::Money;
 use serde::Deserialize;
 use store::WalletCategory;
 
-use super::{Admin, AdminError, ConfirmationPage, Layout, PAGE_ROWS, paginate};
+use super::form::{self, Context, Step};
+use super::report::Question;
+use super::subject::{State, Subject};
+use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};
 use crate::transfers::{self, AssignRequest, TransferQuery, TransferView, parse_transfer_id};
 
-const PATH: &str = "/console/transfers";
+/// The question before an assignment lists this many invoices, which must fit in its URL.
+const LISTED_INVOICES: usize = 10;
 
 #[derive(Template)]
 #[template(path = "console/transfers.html")]
@@ -33,7 +37,7 @@ struct TransfersPage {
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
-    /// Shows a page that asks the operator to confirm `Assign`.
+    /// Asks the operator to confirm `Assign`.
     Review,
     Assign,
     Dismiss,
@@ -68,27 +72,31 @@ pub(super) async fn show(
     Ok(page(StatusCode::OK, &shown))
 }
 
-pub(super) async fn submit(
-    admin: Extension<Arc<Admin>>,
-    Extension(layout): Extension<Layout>,
-    Form(form): Form<ActionForm>,
-) -> Result<Response, AdminError> {
-    match form.action {
-        Action::Review => return review(&admin, layout, &form).await,
-        Action::Assign => {
-            let request = AssignRequest {
-                subscription: form.subscription,
-            };
-            drop(transfers::assign_transfer(admin, Path(form.transfer), Json(request)).await?);
-        }
-        Action::Dismiss => drop(transfers::dismiss_transfer(admin, Path(form.transfer)).await?),
+impl form::Action for ActionForm {
+    async fn subject(&self, _: &Context) -> Result<Subject, AdminError> {
+        let id = parse_transfer_id(&self.transfer)?;
+        Ok(Subject::Transfer(id.to_string()))
     }
-    Ok(Redirect::to(PATH).into_response())
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = Extension(Arc::clone(&context.admin));
+        match self.action {
+            Action::Review => return review(&admin, &self).await.map(Step::Ask),
+            Action::Assign => {
+                let request = AssignRequest {
+                    subscription: self.subscription,
+                };
+                drop(transfers::assign_transfer(admin, Path(self.transfer), Json(request)).await?);
+            }
+            Action::Dismiss => drop(transfers::dismiss_transfer(admin, Path(self.transfer)).await?),
+        }
+        Ok(Step::Applied)
+    }
 }
 
 /// Shows the subscription's earlier invoices, which are the evidence that the transfer is its
 /// payment.
-async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Response, AdminError> {
+async fn review(admin: &Admin, form: &ActionForm) -> Result<Question, AdminError> {
     let transfer = admin.transfer(parse_transfer_id(&form.transfer)?).await?;
     let id = admin.resolve_payee(&transfer, &form.subscription).await?;
 
@@ -106,9 +114,11 @@ async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Resp
     let invoices = records
         .iter()
         .filter_map(|record| record.content.as_invoice());
-    let earlier: Vec<_> = invoices
+    let mut earlier: Vec<_> = invoices
         .filter(|invoice| invoice.created_at <= transfer.at)
         .collect();
+    earlier.sort_by_key(|invoice| transfer.at - invoice.created_at);
+    earlier.truncate(LISTED_INVOICES);
     for invoice in &earlier {
         let time = invoice.created_at.time();
         effects.push(format!(
@@ -124,18 +134,14 @@ async fn review(admin: &Admin, layout: Layout, form: &ActionForm) -> Result<Resp
         );
     }
 
-    let confirmation = ConfirmationPage {
-        layout,
-        title: "Assign this transfer?",
+    let fields = [
+        ("action", "assign"),
+        ("transfer", &transfer.id),
+        ("subscription", &id.to_string()),
+    ];
+    Ok(Question {
         effects,
         warnings,
-        fields: vec![
-            ("action", "assign".to_owned()),
-            ("transfer", transfer.id),
-            ("subscription", id.to_string()),
-        ],
-        button: "Assign",
-        back: PATH.to_owned(),
-    };
-    Ok(page(StatusCode::OK, &confirmation))
+        ..Question::new("Assign this transfer?", "Assign", &fields)
+    })
 }

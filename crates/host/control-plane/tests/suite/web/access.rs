@@ -143,7 +143,7 @@ async fn every_route_of_the_console_needs_its_role() {
             ("/reminder-addresses.csv", 2),
             ("/logout", 0),
         ]) {
-            let status = session.submit(&format!("/console{path}"), &[]).await.status;
+            let status = session.post(&format!("/console{path}"), &[]).await.status;
             assert_eq!(
                 status == 403,
                 rank < required,
@@ -198,7 +198,7 @@ async fn the_audit_log_names_the_actor_and_failed_logins_are_limited() {
     let session = port.log_in_with(&ann).await;
     port.status_for(Method::PUT, &format!("/admin/suspensions/{}", did(1)), &ann)
         .await;
-    session.submit("/console/logout", &[]).await;
+    session.post("/console/logout", &[]).await;
     let mut statuses = Vec::new();
     for _ in 0..15 {
         statuses.push(port.submit_token("", "ann.wrong").await.status);

@@ -214,3 +214,43 @@ async fn the_pages_work_in_chromium() {
         ]
     );
 }
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn the_forms_are_safe_in_chromium_with_and_without_the_back_forward_cache() {
+    testkit::services::require("chromium");
+    for cache in ["off", "on"] {
+        let port = AdminPort::start(super::forms::private(), || NOW).await;
+        let id = port.subscribe(1, NOW).await;
+        add_spaces(&port, &[1]).await;
+        let lose_file = "UPDATE spaces SET files_to_fetch_since = 1 WHERE id = ?";
+        port.change_space(lose_file, &new_space("1").space).await;
+        port.add_applicant(9).await;
+
+        let script = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../tests/browser/forms.js"
+        );
+        let status = Command::new("node")
+            .arg(script)
+            .env("BACK_FORWARD_CACHE", cache)
+            .args([&port.origin, TOKEN, &id.to_string()])
+            .args([did(254), did(super::HOST)].map(|did| did.to_string()))
+            .status();
+        assert!(status.await.unwrap().success(), "the cache is {cache}");
+
+        let entries = port.host.store.ledger_entries(&id).await.unwrap();
+        let credits = entries.iter().filter_map(|entry| match entry.event {
+            Event::Credit(amount) => Some(amount.micros() / 1_000_000),
+            _ => None,
+        });
+        let mut dollars: Vec<_> = credits.collect();
+        dollars.sort_unstable();
+        assert_eq!(dollars, [7, 10, 10, 25]);
+        assert_eq!(
+            port.operations().await.join(", "),
+            "credit, credit, credit, credit, repeat, suspend, resume, operator add, repeat, allow, allow"
+        );
+        assert_eq!(port.api("accounts").await.json()[0]["admitted_by"], "sam");
+    }
+}

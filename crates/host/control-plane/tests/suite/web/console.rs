@@ -1,5 +1,6 @@
 //! The console's login, CSRF protection and pages.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use reqwest::RequestBuilder;
@@ -27,7 +28,7 @@ impl AdminPort {
         .await
     }
 
-    async fn log_in(&self) -> Session<'_> {
+    pub(super) async fn log_in(&self) -> Session<'_> {
         self.log_in_with(TOKEN).await
     }
 
@@ -59,9 +60,46 @@ impl Session<'_> {
         request.form(&[fields, &[("csrf", csrf)]].concat())
     }
 
-    pub(super) async fn submit(&self, path: &str, fields: &[(&str, &str)]) -> Reply {
+    /// Posts exactly `fields`, and follows no redirect.
+    pub(super) async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Reply {
         let request = self.form(path, &self.csrf, fields);
         Reply::to(request.header("sec-fetch-site", "same-origin")).await
+    }
+
+    /// Submits the first form of `page` that has the action in `fields`, with its hidden fields.
+    /// Returns the redirect.
+    pub(super) async fn send(&self, page: &Reply, path: &str, fields: &[(&str, &str)]) -> Reply {
+        let action = fields.iter().find(|(name, _)| *name == "action");
+        let marker = action.map_or("name=\"seen\"".to_owned(), |(_, action)| {
+            format!("name=\"action\" value=\"{action}\"")
+        });
+        let form = page.text.split("<form").find(|form| form.contains(&marker));
+        let form = form.unwrap_or_else(|| panic!("{marker} is not in {}", page.text));
+        let hidden = form.split("type=\"hidden\" name=\"").skip(1).map(|input| {
+            let parts: Vec<_> = input.split('"').collect();
+            (parts[0], parts[2])
+        });
+        let mut all: BTreeMap<_, _> = hidden.chain(fields.iter().copied()).collect();
+        all.remove("csrf");
+        let redirect = self.post(path, &Vec::from_iter(all)).await;
+        assert_eq!(redirect.status, 303, "{}", redirect.text);
+        redirect
+    }
+
+    /// Like [`Session::send`], and returns the page to which the form leads.
+    pub(super) async fn submit_from(
+        &self,
+        page: &Reply,
+        path: &str,
+        fields: &[(&str, &str)],
+    ) -> Reply {
+        let redirect = self.send(page, path, fields).await;
+        self.get(redirect.header("location")).await
+    }
+
+    /// Opens the page at `path`, and submits one of its forms.
+    pub(super) async fn submit(&self, path: &str, fields: &[(&str, &str)]) -> Reply {
+        self.submit_from(&self.get(path).await, path, fields).await
     }
 }
 
@@ -73,9 +111,11 @@ async fn a_search_for_an_unpaid_subscription_offers_its_first_credit() {
     let target = format!("/console/subscriptions/{}", did(1));
     let unpaid = session.get(&search).await;
     unpaid.assert_page(200, &["HTTP 402", &format!("action=\"{target}\"")]);
-    let key = unpaid.after("name=\"key\" value=\"")[0];
-    let fields = [("action", "credit"), ("amount", "5"), ("key", key)];
-    assert_eq!(session.submit(&target, &fields).await.status, 303);
+    let credit = |amount| [("action", "credit"), ("amount", amount)];
+    let mistyped = session.submit_from(&unpaid, &target, &credit("five")).await;
+    mistyped.assert_page(422, &["invalid amount", "value=\"five\""]);
+    let done = session.submit_from(&mistyped, &target, &credit("5")).await;
+    done.assert_page(200, &["The balance is $5.00"]);
     session.get(&search).await.assert_page(200, &["$5.00"]);
     for path in [search.clone(), format!("{search}&state=lapsed")] {
         assert!(!session.get(&path).await.text.contains("First credit"));
@@ -137,7 +177,7 @@ async fn a_session_works_on_any_process_until_it_expires_but_never_in_the_api() 
     assert_eq!(session.get("/admin/cluster").await.status, 401);
 
     let other = port.log_in().await;
-    let logout = session.submit("/console/logout", &[]).await;
+    let logout = session.post("/console/logout", &[]).await;
     assert!(
         logout
             .header("set-cookie")
@@ -155,10 +195,14 @@ async fn a_form_needs_its_sessions_token_and_the_same_origin() {
     let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
     let session = port.log_in().await;
     let other = port.log_in().await;
+    let page = session.get(&path).await;
+    let form = page.text.split("<h2>Suspension").nth(1).unwrap();
+    let seen = form.split("name=\"seen\" value=\"").nth(1).unwrap();
+    let seen = seen.split('"').next().unwrap();
     let suspend = |csrf: &str, (name, value): (&str, &str)| {
         Reply::to(
             session
-                .form(&path, csrf, &[("action", "suspend")])
+                .form(&path, csrf, &[("action", "suspend"), ("seen", seen)])
                 .header(name, value),
         )
     };
@@ -192,7 +236,9 @@ async fn a_subscriptions_page_does_not_lift_the_suspension_of_its_account() {
     let store = &port.host.store;
     store.decide(&suspension, "sam", NOW).await.unwrap();
     let session = port.log_in().await;
-    session.submit(&path, &[("action", "resume")]).await;
+    session.submit(&path, &[("action", "suspend")]).await;
+    let lifted = session.submit(&path, &[("action", "resume")]).await;
+    lifted.assert_page(200, &["its account is still suspended"]);
     assert!(store.is_suspended(&target).await.unwrap());
     let page = session.get(&path).await;
     page.assert_page(200, &["The account is suspended", "Suspend subscription"]);
@@ -204,23 +250,14 @@ async fn forms_are_idempotent_audited_and_escaped() {
     let path = format!("/console/subscriptions/{}", port.subscribe(1, NOW).await);
     let session = port.log_in().await;
     let page = session.get(&path).await;
-    let key = page.after("name=\"key\" value=\"")[0];
-    let credit = |amount| {
-        [
-            ("action", "credit"),
-            ("amount", amount),
-            ("key", key),
-            ("note", HOSTILE),
-        ]
-    };
+    let credit = |amount| [("action", "credit"), ("amount", amount), ("note", HOSTILE)];
 
     let invalid = session.submit(&path, &credit("five")).await;
     invalid.assert_page(422, &["invalid amount", "value=\"five\""]);
     for _ in 0..2 {
-        let done = session.submit(&path, &credit("5")).await;
-        let page = session.get(done.header("location")).await;
-        page.assert_page(200, &["The credit is in the ledger", "<dd>$5.00</dd>"]);
-        assert_ne!(page.after("name=\"key\" value=\"")[0], key);
+        let done = session.submit_from(&page, &path, &credit("5")).await;
+        let author = "by bootstrap: &#60;script&#62;";
+        done.assert_page(200, &["The balance is $5.00", "<dd>$5.00</dd>", author]);
     }
 
     for (action, button) in [
@@ -239,13 +276,12 @@ async fn forms_are_idempotent_audited_and_escaped() {
         .map(|entry| &entry["operation"]);
     assert_eq!(
         operations.collect::<Vec<_>>(),
-        ["resume", "suspend", "credit", "credit", "login"]
+        ["resume", "suspend", "repeat", "credit", "login"]
     );
-    let detail = format!("5 (key {key}) &#60;script&#62;");
     session
         .get("/console/audit")
         .await
-        .assert_page(200, &[&detail]);
+        .assert_page(200, &[") &#60;script&#62;"]);
 
     let search = session
         .get("/console/subscriptions?q=%22%3E%3Cscript%3E")
@@ -259,6 +295,8 @@ async fn forms_are_idempotent_audited_and_escaped() {
         .get("/console/audit?before=x")
         .await
         .assert_page(400, &[]);
+    let mistyped = session.get("/console/subscription").await;
+    mistyped.assert_page(404, &["no page at this address", "role=\"search\""]);
 }
 
 #[tokio::test]
@@ -352,6 +390,8 @@ async fn a_suspension_is_shown_as_pending_until_the_passes_are_restored() {
     port.host.store.reset_reviews().await.unwrap();
     let session = port.log_in().await;
     let path = format!("/console/subscriptions/{id}");
+    let page = session.get(&path).await;
+    let mut done = None;
 
     for (sql, is_pending) in [
         ("UPDATE spaces SET restore_priority = 1 WHERE id = ?", true),
@@ -361,6 +401,9 @@ async fn a_suspension_is_shown_as_pending_until_the_passes_are_restored() {
         ),
     ] {
         port.change_space(sql, &carry_space).await;
+        if done.is_none() {
+            done = Some(session.send(&page, &path, &[("action", "suspend")]).await);
+        }
         let url = format!("{}/admin/suspensions/subscription:{id}", port.origin);
         let suspended = Reply::to(client().put(url).bearer_auth(TOKEN)).await;
         assert_eq!(suspended.json()["is_pending"], is_pending);
@@ -371,7 +414,8 @@ async fn a_suspension_is_shown_as_pending_until_the_passes_are_restored() {
         let details = port.api(&format!("subscriptions/{id}")).await.json();
         assert_eq!(details["usage"]["is_suspension_pending"], is_pending);
 
-        let page = session.get(&format!("{path}?done=suspend")).await.text;
+        let link = done.as_ref().unwrap().header("location");
+        let page = session.get(link).await.text;
         assert_eq!(page.contains("The suspension is in effect."), !is_pending);
         assert_eq!(page.contains("The suspension is pending:"), is_pending);
         let list = session.get("/console/spaces").await.text;

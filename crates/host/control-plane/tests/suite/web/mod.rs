@@ -4,7 +4,9 @@ mod access;
 mod billing;
 mod browser;
 mod console;
+mod forms;
 mod public;
+mod search;
 mod support;
 mod transfers;
 
@@ -28,6 +30,9 @@ use super::{Host, settings};
 
 const TOKEN: &str = "an-admin-token-for-tests";
 const HOSTILE: &str = "<script>alert(\"x\")</script>";
+
+/// The admin port reports `did(HOST)` as the host's DID.
+const HOST: u8 = 128;
 
 fn priced() -> Policy {
     Policy {
@@ -197,5 +202,10 @@ async fn serve_admin(host: &Host, name: &str, token: &str, clock: fn() -> u64) -
     let data = host.folder.path().join("data");
     let mut admin = crate::admin_context(&host.store, &host.service, data, clock).await;
     admin.host_name = name.to_owned();
+    let status = admin::HostStatus {
+        did: Some(did(HOST).to_string()),
+        ..admin::HostStatus::default()
+    };
+    admin.check_status = Box::new(move || Box::pin(std::future::ready(status.clone())));
     serve(admin::routes(admin, AdminToken::new(token))).await
 }

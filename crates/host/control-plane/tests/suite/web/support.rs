@@ -151,7 +151,7 @@ async fn a_subscriptions_page_and_its_search_result_say_why_spaces_do_not_sync()
 }
 
 #[tokio::test]
-async fn no_page_reports_health_during_an_outage() {
+async fn no_page_reports_health_during_an_outage_or_with_missing_data() {
     const CAUSE: &str = "requests to the bucket time out";
     const OUTAGE: &str = "The host has an outage. The bucket is unavailable";
     let port = AdminPort::start(with_free_tier(), || NOW).await;
@@ -187,7 +187,32 @@ async fn no_page_reports_health_during_an_outage() {
     session
         .get("/console")
         .await
-        .assert_page(200, &["<dd>Running</dd>"]);
+        .assert_page(200, &["<dd>Running</dd>", "<h2>Server</h2>"]);
+    let overview = session.get("/console").await.text;
+    for of_a_cluster in ["Cluster", "Workers", "Shards", "Leader"] {
+        assert!(!overview.contains(of_a_cluster), "{overview}");
+    }
+
+    for (sql, undo, finding) in [
+        (
+            "UPDATE spaces SET files_to_fetch_since = 1 WHERE id = ?",
+            "UPDATE spaces SET files_to_fetch_since = NULL WHERE id = ?",
+            "Some files have not arrived",
+        ),
+        (
+            "UPDATE spaces SET scrub_result = '{}' WHERE id = ?",
+            "UPDATE spaces SET scrub_result = NULL WHERE id = ?",
+            "The last scrub found a difference",
+        ),
+    ] {
+        port.change_space(sql, &space).await;
+        for (path, _) in &pages[1..] {
+            let page = session.get(path).await;
+            page.assert_page(200, &[finding]);
+            assert!(!page.text.contains("No problem"));
+        }
+        port.change_space(undo, &space).await;
+    }
 
     let failing = BucketHealth::Failing(CAUSE.to_owned());
     port.report(WORKER, failing.clone()).await;
@@ -239,7 +264,7 @@ async fn support_sets_and_resets_the_quota_and_the_allowances() {
             let done = session
                 .submit(&path, &[("action", action), ("size", size)])
                 .await;
-            assert_eq!(done.status, 303, "{}", done.text);
+            done.assert_page(200, &[&format!("role=\"status\">The {action}")]);
             let audit = port.api("audit").await.json();
             assert_eq!(audit[0]["operation"], action);
             assert_eq!(audit[0]["detail"], detail);
@@ -261,22 +286,19 @@ async fn an_admissions_note_is_shown_kept_edited_and_audited() {
         session.submit("/console/accounts", &fields).await
     };
     let stored_note = async || port.api("accounts").await.json()[0]["note"].clone();
-    submit("note", "Ann")
-        .await
-        .assert_page(409, &["no longer admitted"]);
-    submit("allow", "two\nlines")
+    submit("admit", "two\nlines")
         .await
         .assert_page(422, &["expected a note of one line"]);
     assert_eq!(port.api("accounts").await.json(), json!([]));
 
-    submit("allow", HOSTILE).await;
+    submit("admit", HOSTILE).await;
     assert_eq!(port.api("audit").await.json()[0]["detail"], HOSTILE);
     let shown = format!("<div>{ESCAPED}");
     session
         .get("/console/accounts")
         .await
         .assert_page(200, &[&shown]);
-    submit("allow", "").await;
+    submit("admit", "").await.assert_page(409, &["is admitted"]);
     assert_eq!(stored_note().await, HOSTILE);
     submit("note", "Ann").await;
     submit("remove", "")

@@ -62,7 +62,14 @@ async fn an_operator_sees_an_unmatched_transfer_and_assigns_it_after_a_confirmat
     let review = session.submit("/console/transfers", &form("review")).await;
     assert!(review.text.contains("has no invoice"), "{}", review.text);
     assert_eq!(balance().await, Money::ZERO);
-    session.submit("/console/transfers", &form("assign")).await;
+    let assigned = session
+        .submit_from(&review, "/console/transfers", &form("assign"))
+        .await;
+    assigned.assert_page(200, &[&format!("is credited to {payee}")]);
+    let outdated = session
+        .submit_from(&listed, "/console/transfers", &form("dismiss"))
+        .await;
+    outdated.assert_page(409, &["out of date", "is credited"]);
     assert_eq!(balance().await, transfer.amount);
     assert!(
         !session

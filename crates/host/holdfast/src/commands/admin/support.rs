@@ -28,7 +28,7 @@ pub(super) enum SupportCommand {
     /// Find subscriptions, spaces and accounts by any identifier
     Search {
         /// An account's DID or approval code, a subscription id or its start, a space id, a payment
-        /// id or a reminder address
+        /// id or a reminder address, alone or within a message. Or part of an admission's note
         text: String,
         #[command(flatten)]
         config: ConfigArgs,
@@ -343,7 +343,9 @@ impl Render for SearchView {
             .map(|id| format!("{id}  a space; see `holdfast admin space`"));
         let former = self.former_subscriptions.iter();
         let lines = space
+            .chain(self.remarks.iter().cloned())
             .chain(self.account.iter().map(Render::render))
+            .chain(self.admitted_accounts.iter().map(Render::render))
             .chain(self.subscriptions.iter().map(Render::render))
             .chain(former.map(|id| format!("{id}  deleted; see `holdfast admin ledger`")));
         lines.collect::<Vec<_>>().join("\n")

@@ -1,0 +1,231 @@
+//! The forms on a subscription's page.
+
+use std::sync::Arc;
+
+use axum::extract::Path;
+use axum::{Extension, Json};
+use control_plane::web::{FormatMoney, FormatNumber};
+use minca_hosting::billing::{Event, Money};
+use minca_hosting::subscription::SubscriptionId;
+use serde::Deserialize;
+use store::SuspensionTarget;
+
+use super::form::{self, Context, Step};
+use super::report::Question;
+use super::subject::{Part, Subject};
+use super::{Admin, AdminError};
+use crate::subscriptions::{safe_integer, set_paid_until};
+use crate::{CreditRequest, PaidUntilRequest};
+
+/// A credit needs a confirmation if one of the same amount is younger than this.
+const RECENT_CREDIT_SECONDS: u64 = units::DAY;
+
+/// An action that ends in `Confirmed` answers the question that its namesake asks.
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Action {
+    Credit,
+    CreditConfirmed,
+    Suspend,
+    Resume,
+    Quota,
+    Allowances,
+    PaidUntil,
+    PaidUntilConfirmed,
+    /// Cancels a monthly payment.
+    Cancel,
+    CancelConfirmed,
+}
+
+#[derive(Deserialize)]
+pub(super) struct ActionForm {
+    action: Action,
+    #[serde(default)]
+    amount: String,
+    #[serde(default)]
+    note: String,
+    #[serde(default)]
+    reason: String,
+    #[serde(default)]
+    size: String,
+    #[serde(default)]
+    date: String,
+    #[serde(default)]
+    payment: String,
+}
+
+impl form::Action for ActionForm {
+    async fn subject(&self, context: &Context) -> Result<Subject, AdminError> {
+        let part = match self.action {
+            Action::Credit | Action::CreditConfirmed => Part::Balance,
+            Action::Suspend | Action::Resume => Part::Suspension,
+            Action::Quota => Part::Quota,
+            Action::Allowances => Part::Allowances,
+            Action::PaidUntil | Action::PaidUntilConfirmed => Part::PaidUntil,
+            Action::Cancel | Action::CancelConfirmed => Part::MonthlyPayments,
+        };
+        let id = context.admin.resolve(&context.id).await?;
+        Ok(Subject::Subscription(id.to_string(), part))
+    }
+
+    async fn apply(self, context: &Context) -> Result<Step, AdminError> {
+        let admin = Arc::clone(&context.admin);
+        let id = admin.resolve(&context.id).await?;
+        let question = match self.action {
+            Action::Credit => self.question_for_credit(&admin, &id).await?,
+            Action::PaidUntil => self.question_for_date(&admin, &id).await?,
+            Action::Cancel => self.question_for_payment(&admin, &id).await?,
+            _ => None,
+        };
+        if let Some(question) = question {
+            return Ok(Step::Ask(question));
+        }
+
+        let target = suspension_target(id);
+        match self.action {
+            Action::Credit | Action::CreditConfirmed => {
+                // With this key, a repeat adds nothing even if it reaches another process.
+                let credit = CreditRequest {
+                    amount: self.amount,
+                    key: minca_record::hex::encode(&context.digest.digest()[..8]),
+                    note: self.note,
+                };
+                admin.credit(id, &credit).await?;
+            }
+            Action::Suspend => {
+                let reason = Some(self.reason.trim()).filter(|reason| !reason.is_empty());
+                admin.suspend(target, reason).await?;
+            }
+            Action::Resume => drop(admin.resume(target).await?),
+            Action::Quota => {
+                let size = parse_size(&self.size)?;
+                drop(admin.update_quota(&id.to_string(), size).await?);
+            }
+            Action::Allowances => {
+                let size = parse_size(&self.size)?;
+                drop(admin.update_allowances(&id.to_string(), size).await?);
+            }
+            Action::PaidUntil | Action::PaidUntilConfirmed => {
+                let paid_until = self.paid_until()?;
+                let request = Json(PaidUntilRequest { paid_until });
+                drop(set_paid_until(Extension(admin), Path(id.to_string()), request).await?);
+            }
+            Action::Cancel | Action::CancelConfirmed => {
+                admin.cancel_monthly_payment(id, self.payment).await?;
+            }
+        }
+        Ok(Step::Applied)
+    }
+}
+
+impl ActionForm {
+    /// After Back, a browser refills the form on a page that is up to date. Only the ledger shows
+    /// that the credit is not new.
+    async fn question_for_credit(
+        &self,
+        admin: &Admin,
+        id: &SubscriptionId,
+    ) -> Result<Option<Question>, AdminError> {
+        let Ok(amount) = Money::parse_typed(&self.amount) else {
+            return Ok(None);
+        };
+        let entries = admin.store.ledger_entries(id).await?;
+        let same = entries
+            .iter()
+            .filter(|entry| entry.event == Event::Credit(amount));
+        let latest = same.map(|entry| entry.at).max();
+        let recent = latest.filter(|at| (admin.clock)().abs_diff(*at) < RECENT_CREDIT_SECONDS);
+
+        let amount = amount.micros().dollars(2);
+        let fields = [
+            ("action", "credit-confirmed"),
+            ("amount", &self.amount),
+            ("note", &self.note),
+        ];
+        Ok(recent.map(|at| Question {
+            effects: vec![format!("Credits another {amount} to {id}.")],
+            warnings: vec![format!(
+                "A credit of {amount} was already added at {} UTC.",
+                at.time()
+            )],
+            ..Question::new("Add the same credit again?", "Add it again", &fields)
+        }))
+    }
+
+    /// Asks before a date takes granted time away, or has no effect.
+    async fn question_for_date(
+        &self,
+        admin: &Admin,
+        id: &SubscriptionId,
+    ) -> Result<Option<Question>, AdminError> {
+        let until = self.paid_until()?;
+        let granted = admin.require_subscription(id).await?.paid_until;
+        let warning = if until < (admin.clock)() {
+            "This date has passed. Unless a balance pays for it, the service may end at once."
+                .to_owned()
+        } else if until < granted {
+            format!("The granted period now ends on {}.", granted.date())
+        } else {
+            return Ok(None);
+        };
+        let fields = [("action", "paid-until-confirmed"), ("date", &self.date)];
+        Ok(Some(Question {
+            effects: vec![format!(
+                "Ends the granted period of {id} on {}.",
+                until.date()
+            )],
+            warnings: vec![warning],
+            ..Question::new("Set an earlier date?", "Set the date", &fields)
+        }))
+    }
+
+    async fn question_for_payment(
+        &self,
+        admin: &Admin,
+        id: &SubscriptionId,
+    ) -> Result<Option<Question>, AdminError> {
+        let renewals = admin.require_subscription(id).await?.lifecycle.renewals;
+        let found = renewals.iter().find(|renewal| renewal.id == self.payment);
+        let fields = [("action", "cancel-confirmed"), ("payment", &self.payment)];
+        Ok(found.map(|renewal| Question {
+            effects: vec![format!(
+                "Cancels the payment {} of {} a month. The balance stays.",
+                renewal.id,
+                renewal.amount.micros().dollars(2)
+            )],
+            warnings: vec!["Only the payer can start a new payment.".to_owned()],
+            ..Question::new("Cancel this monthly payment?", "Cancel payment", &fields)
+        }))
+    }
+
+    fn paid_until(&self) -> Result<u64, AdminError> {
+        units::parse_timestamp(self.date.trim()).map_err(AdminError::invalid)
+    }
+}
+
+/// Parses a size in a form, and returns bytes, or `None` for `default`. The unit is required,
+/// because an operator who enters `20` does not mean 20 bytes.
+fn parse_size(text: &str) -> Result<Option<u64>, AdminError> {
+    let text = text.trim();
+    if text.eq_ignore_ascii_case("default") {
+        return Ok(None);
+    }
+    let has_unit = text.ends_with(char::is_alphabetic);
+    let bytes = units::parse_size(text)
+        .filter(|_| has_unit)
+        .ok_or_else(|| {
+            AdminError::invalid("expected a size with its unit, such as 20 GB, or the word default")
+        })?;
+    safe_integer(bytes).map(Some)
+}
+
+/// Returns what the suspend and resume buttons act on: the subscription `id` itself or, if it is a
+/// space's own subscription, the space. The buttons never act on the subscription's account. Other
+/// people's subscriptions may name the same account, and suspending the account would suspend those
+/// too.
+pub(super) fn suspension_target(id: SubscriptionId) -> SuspensionTarget {
+    match id {
+        SubscriptionId::Account(key) => SuspensionTarget::Subscription(key),
+        SubscriptionId::Space(space) => SuspensionTarget::Space(space),
+    }
+}
