@@ -121,7 +121,11 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     {
         0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
         0 => Ok(()),
-        failed => bail!("{failed} of {} syncs failed", outcomes.len()),
+        failed => bail!(
+            "{failed} of {} syncs failed. A host's support finds this account as {}",
+            outcomes.len(),
+            client.account().did()
+        ),
     }
 }
 

@@ -224,7 +224,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
         group
             .run_err(removed, &["sync"])
             .await
-            .contains("1 of 1 syncs failed")
+            .contains("1 of 1 syncs failed. A host's support finds this account as did:key:")
     );
     assert!(!group.notes(removed).await.contains(&Some("new".to_owned())));
     // A member that was offline is also locked out, until another member's invite provides the key.
@@ -232,7 +232,7 @@ async fn removal_keeps_covered_records_and_key_change_locks_the_member_out() {
         group
             .run_err(remaining, &["sync"])
             .await
-            .contains("1 of 1 syncs failed")
+            .contains("1 of 1 syncs failed. A host's support finds this account as did:key:")
     );
     let view = json_lines(&group.run(0, &["invite", "view", "--json"]).await).remove(0);
     let output = group
