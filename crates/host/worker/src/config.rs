@@ -1,6 +1,6 @@
 //! Worker configuration.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use backup::FlushPolicy;
@@ -102,10 +102,13 @@ impl WorkerConfig {
 
 impl Default for WorkerConfig {
     fn default() -> WorkerConfig {
+        // Each call reads the cgroup's files, and every setting's default comes from here.
+        static CORES: LazyLock<usize> =
+            LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
         WorkerConfig {
             name: "worker".to_owned(),
             link_address: None,
-            verify_threads: std::thread::available_parallelism().map_or(1, usize::from),
+            verify_threads: *CORES,
             idle_timeout: Duration::from_secs(60),
             space_memory: 512 << 20,
             file_memory: 128 << 20,

@@ -65,6 +65,13 @@ pub(crate) struct Cli {
 pub(crate) fn parse(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<ArgMatches, clap::Error> {
+    let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
+    // Laying out the help of all commands is slow, and only help and errors show it.
+    match Cli::command().try_get_matches_from(&arguments) {
+        Err(error) if error.kind() != clap::error::ErrorKind::DisplayVersion => {}
+        parsed => return parsed,
+    }
+
     command()
         .try_get_matches_from(arguments)
         .map_err(|mut error| {

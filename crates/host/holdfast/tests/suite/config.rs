@@ -231,7 +231,7 @@ fn config_check_lists_every_setting_with_its_source() {
         );
     }
     assert!(!text.contains("10.0.0.1"));
-    let flags = ConfigArgs::augment_args(clap::Command::new("holdfast"));
+    let flags = ConfigArgs::add_flags(ConfigArgs::augment_args(clap::Command::new("holdfast")));
     // `--config` is not a setting.
     assert_eq!(
         text.matches(" = ").count(),

@@ -82,7 +82,8 @@ bytes. Defaults for memory, connections and threads are lowered to fit the limit
 
 /// Lays out a command that has [`ConfigArgs`](super::ConfigArgs): `-h` summarizes the essential
 /// settings, and `--help` all but those for tuning.
-pub fn list_settings(mut command: Command) -> Command {
+pub fn list_settings(command: Command) -> Command {
+    let mut command = super::ConfigArgs::add_flags(command);
     let summary = summary(&command);
     let mut keys = keys::all();
     keys.insert(0, "config".to_owned());
@@ -111,7 +112,7 @@ pub fn hide_settings(command: Command, shown: &[&str]) -> Command {
         return command;
     }
     let keys = keys::all();
-    command
+    super::ConfigArgs::add_flags(command)
         .mut_args(|argument| match argument.get_id().as_str() {
             id if id == "config" || shown.contains(&id) => argument.help_heading("Settings"),
             id if keys.iter().any(|key| key == id) => argument.hide(true),

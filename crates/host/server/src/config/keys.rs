@@ -1,5 +1,7 @@
 //! The keys of the settings, and their flag and variable names.
 
+use std::sync::LazyLock;
+
 use clap::{Args, Command};
 
 use super::settings::Config;
@@ -9,7 +11,9 @@ pub(super) const PREFIX: &str = "HOLDFAST_";
 
 /// A command with one argument per setting, whose id is the key.
 pub(super) fn command() -> Command {
-    Config::augment_args(Command::new("settings").no_binary_name(true))
+    static COMMAND: LazyLock<Command> =
+        LazyLock::new(|| Config::augment_args(Command::new("settings").no_binary_name(true)));
+    COMMAND.clone()
 }
 
 /// All keys, in field order.

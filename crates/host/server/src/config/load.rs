@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, FromArgMatches};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use store::postgres::has_password;
 
 use super::environment::Environment;
@@ -23,14 +23,44 @@ const PLACEHOLDERS: [&str; 5] = ["$(", "${", "{{", "<no value>", "<nil>"];
 const EMPTY: &str = "the value is empty; set one, or remove the setting";
 
 /// Declares the settings' flags on a command. Read the values with [`LoadedConfig::load`].
-#[derive(Clone, Debug, Args)]
-pub struct ConfigArgs {
-    /// Configuration file in TOML [env: HOLDFAST_CONFIG]
-    #[arg(id = "config", long = "config", value_name = "FILE")]
-    config: Option<PathBuf>,
+///
+/// The flags are added only when the command is parsed, because a program has dozens of such commands.
+#[derive(Clone, Debug)]
+pub struct ConfigArgs;
 
-    #[command(flatten)]
-    settings: Config,
+impl ConfigArgs {
+    /// Adds the flags to a command that has these arguments now, so that its help can be laid out.
+    pub fn add_flags(command: Command) -> Command {
+        // The derived code would replace the command's description with that of `Config`.
+        let flags = keys::command();
+        let flags = flags.get_arguments().map(|flag| flag.clone().display_order(None));
+        command.args(flags).defer(std::convert::identity)
+    }
+}
+
+impl Args for ConfigArgs {
+    fn augment_args(command: Command) -> Command {
+        let file = Arg::new("config")
+            .long("config")
+            .value_name("FILE")
+            .value_parser(clap::value_parser!(PathBuf))
+            .help("Configuration file in TOML [env: HOLDFAST_CONFIG]");
+        command.arg(file).defer(ConfigArgs::add_flags)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        ConfigArgs::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ConfigArgs {
+    fn from_arg_matches(_: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(ConfigArgs)
+    }
+
+    fn update_from_arg_matches(&mut self, _: &ArgMatches) -> Result<(), clap::Error> {
+        Ok(())
+    }
 }
 
 /// The effective settings and their sources.

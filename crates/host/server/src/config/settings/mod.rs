@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::HeaderName;
-use clap::{Args, FromArgMatches};
+use clap::FromArgMatches;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 use units::{format_duration, format_size};
@@ -192,7 +192,7 @@ pub enum LogFormat {
 
 impl Default for Config {
     fn default() -> Config {
-        let matches = Config::augment_args(clap::Command::new("")).get_matches_from([""]);
+        let matches = super::keys::command().get_matches_from([""; 0]);
         // Cannot fail: every setting has a default or is optional.
         Config::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
