@@ -173,10 +173,22 @@ pub(super) async fn diff(
         .collect();
     require_contents(repository, blobs).await?;
 
+    // One reader for all files, because many small ones share a chunk that it has decrypted.
+    let root = repository.location().root().to_owned();
+    let store = &repository.store;
+    let mut reader = store.reader(&mut repository.replica);
+    let mut read = |side: &Option<Side>| match side {
+        None => Ok(Some(Vec::new())),
+        Some(Side {
+            blob: Some(blob), ..
+        }) => Ok(read_small(store, &mut reader, blob)),
+        Some(Side { path, .. }) => read_from_disk(&root, path),
+    };
+
     let mut files = Vec::new();
     for sides in &pairs {
         let hunks = if is_changed(&sides) {
-            let contents = read(repository, &sides[0])?.zip(read(repository, &sides[1])?);
+            let contents = read(&sides[0])?.zip(read(&sides[1])?);
             contents.and_then(|(old, new)| unified_hunks(&old, &new))
         } else {
             Some(String::new())
@@ -231,17 +243,9 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     replaced
 }
 
-/// Returns the content of the file on one side of a comparison, or `None` if it exceeds
-/// `MAX_TEXT_BYTES` or its recorded content is unreadable. If `side` is `None`, the content is
-/// empty.
-fn read(repository: &mut Repository, side: &Option<Side>) -> Result<Option<Vec<u8>>> {
-    let Some(Side { path, blob, .. }) = side else {
-        return Ok(Some(Vec::new()));
-    };
-    if let Some(blob) = blob {
-        return Ok(read_small(repository, blob));
-    }
-    match read_regular(&repository.location().root().join(path), MAX_TEXT_BYTES) {
+/// Returns the content of a file, or `None` if it exceeds `MAX_TEXT_BYTES`.
+fn read_from_disk(root: &Path, path: &str) -> Result<Option<Vec<u8>>> {
+    match read_regular(&root.join(path), MAX_TEXT_BYTES) {
         Err(error) if error.kind() == ErrorKind::FileTooLarge => Ok(None),
         read => read
             .map(Some)
