@@ -33,7 +33,9 @@ impl ConfigArgs {
     pub fn add_flags(command: Command) -> Command {
         // The derived code would replace the command's description with that of `Config`.
         let flags = keys::command();
-        let flags = flags.get_arguments().map(|flag| flag.clone().display_order(None));
+        let flags = flags
+            .get_arguments()
+            .map(|flag| flag.clone().display_order(None));
         command.args(flags).defer(std::convert::identity)
     }
 }

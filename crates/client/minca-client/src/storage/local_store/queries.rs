@@ -130,12 +130,22 @@ impl LocalStore {
     ) -> impl Iterator<Item = Arc<Version>> + use<'_> {
         let collection = self.collections.get(version.collection());
         let row = collection.map(|collection| collection.row);
-        let query = "SELECT id FROM versions INDEXED BY versions_by_time
-                     WHERE collection = ?1 AND timestamp = ?2 AND key = ?3";
-        let ids = self.database.read(|sql, _| {
-            let parameters = params![row, version.item().0, version.key()];
-            sql.all(query, parameters, |row| id_column(row, 0))
-        });
+        // An import has many records in one second, and a long history many seconds in one record.
+        let has_long_history = self.database.exists(
+            "SELECT 1 FROM versions INDEXED BY versions_by_key WHERE space = ?1 AND key = ?2 LIMIT 1 OFFSET 64",
+            params![version.key()],
+        );
+        let query = if has_long_history {
+            "SELECT id FROM versions INDEXED BY versions_by_time
+             WHERE space = ?1 AND collection = ?2 AND timestamp = ?3 AND key = ?4 ORDER BY id"
+        } else {
+            "SELECT id FROM versions INDEXED BY versions_by_key
+             WHERE space = ?1 AND collection = ?2 AND timestamp = ?3 AND key = ?4 ORDER BY id"
+        };
+        let parameters = params![row, version.item().0, version.key()];
+        let ids: Vec<_> = self
+            .database
+            .all(query, parameters, |row| id_column(row, 0));
         ids.into_iter().filter_map(|id| self.get(&id))
     }
 
