@@ -34,7 +34,8 @@ pub fn link_override() -> Option<String> {
 }
 
 pub fn is_warning_or_error(line: &str) -> bool {
-    line.contains(" WARN ") || line.contains(" ERROR ")
+    // The machine that runs the tests may well have a full disk.
+    (line.contains(" WARN ") || line.contains(" ERROR ")) && !line.contains("is nearly full")
 }
 
 /// A host process that may not be ready yet. Dropping it kills the process.
