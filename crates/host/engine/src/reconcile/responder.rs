@@ -160,7 +160,9 @@ impl PeerSync {
         if is_open {
             versions_message::send_unsolicited(&selected, io);
         } else {
-            versions_message::send_answer(want, versions, selected, io);
+            // Holdfast's client would request again what the answer's last message lacks.
+            let may_split = !self.interests().checks_files;
+            versions_message::send_answer(want, versions, selected, may_split, io);
         }
         self.first_downloads.note_activity(io.now());
         io.wake();

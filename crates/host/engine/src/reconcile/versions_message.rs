@@ -28,16 +28,21 @@ pub(super) fn send_unsolicited(versions: &[&StoredVersion], io: &mut PeerIo<'_>)
 ///
 /// The peer asks again for the ids after an answer's last version, unless the answer is empty
 /// (05 §6.4). Versions in another order than the request's therefore travel in a message of their
-/// own.
+/// own. Only if `may_split` does a long answer begin in messages that name no request.
 pub(super) fn send_answer(
     want: &Want,
     found: &[StoredVersion],
     mut selected: Vec<&StoredVersion>,
+    may_split: bool,
     io: &mut PeerIo<'_>,
 ) {
     let selected_ids = selected.iter().map(|version| version.id);
     if selected_ids.eq(found.iter().map(|version| version.id)) {
-        return send(Some(want.id), &selected, io);
+        return if may_split {
+            send(Some(want.id), &selected, io)
+        } else {
+            io.send(|buffer| write(buffer, Some(want.id), &selected))
+        };
     }
     match found.last() {
         Some(last) if want.ids.last() != Some(&last.id) => {
