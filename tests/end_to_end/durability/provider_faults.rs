@@ -21,7 +21,7 @@ use testkit::{eventually, eventually_eq};
 
 use crate::support::{
     LOG, RunningHost, Tenant, add_space, assert_not_a_reader, body, expect_failure, expect_success,
-    holdfast, member, new_account_with_space, new_device, now, try_member, try_sync,
+    holdfast, member, new_account_with_space, new_device, now, output_text, try_member, try_sync,
 };
 
 struct Deployment {
@@ -567,4 +567,50 @@ async fn no_restore_reads_what_an_erasure_has_left_of_an_unknown_writer() {
         records.contains("new") && !records.contains("erased"),
         "{records}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_fails_after_a_restore_that_lost_a_segment_and_a_pause_is_reported() {
+    let deployment = Deployment::new();
+    let host = deployment.start();
+    let id = deployment.subscribe(&host, "device").await;
+    let device = deployment.folder.path().join("device");
+    member(&device, &["write", "app.note", "1"]).await;
+    member(&device, &["sync"]).await;
+    let space: serde_json::Value =
+        serde_json::from_str(&member(&device, &["space"]).await).unwrap();
+    let space = space["id"].as_str().unwrap();
+    assert!(host.stop());
+    for key in deployment.keys(&format!("{space}/")).await {
+        if key.ends_with(".seg") {
+            deployment
+                .bucket
+                .objects()
+                .put(&key, "damaged")
+                .await
+                .unwrap();
+        }
+    }
+    deployment.lose_database();
+    expect_success(&mut deployment.command("bucket take-over"));
+    expect_success(&mut deployment.command("restore"));
+
+    let _host = deployment.start();
+    let archive = deployment.folder.path().join("archive.tar");
+    for command in [format!("admin export {id}"), format!("export {space}")] {
+        let names_the_loss = async || {
+            let _ = std::fs::remove_file(&archive);
+            let mut export = deployment.command(&format!("{command} --to {}", archive.display()));
+            let output = export
+                .stderr(std::process::Stdio::piped())
+                .output()
+                .unwrap();
+            !output.status.success() && output_text(&output).contains("only devices may have")
+        };
+        until(names_the_loss, RETRIES).await;
+    }
+
+    expect_success(&mut deployment.command("bucket pause"));
+    let doctor = expect_success(&mut deployment.command("doctor"));
+    assert!(doctor.contains("`holdfast bucket resume`"), "{doctor}");
 }

@@ -203,6 +203,13 @@ impl Admin {
     ) -> Result<Vec<String>, AdminError> {
         let service = self.service()?;
         let mut warnings = Vec::new();
+        if self.store.pause_state().await?.is_paused {
+            warnings.push(
+                "The bucket is paused, so the data stays until `holdfast bucket resume`."
+                    .to_owned(),
+            );
+        }
+
         let is_other = |id: &SubscriptionId| !plan.ids.contains(id);
         for subscription in &plan.subscriptions {
             let balance = subscription

@@ -311,7 +311,8 @@ impl Admin {
             };
             let bucket = self.records.bucket().for_bulk_jobs();
             let files = archive.add_files(&bucket, &space, writer).await?;
-            gaps += ExportGaps::new(&versions, &files);
+            let lost_segments = ExportGaps::count_lost_segments(&self.store, space).await?;
+            gaps += ExportGaps::new(&versions, &files, lost_segments);
 
             summaries.push(json!({
                 "space": space.to_string(),
@@ -320,6 +321,7 @@ impl Admin {
                 "damaged_versions": versions.damaged,
                 "damaged_files": files.corrupt,
                 "missing_files": files.missing,
+                "lost_segments": lost_segments,
             }));
         }
 

@@ -5,11 +5,14 @@ use std::fmt;
 use std::io::{self, Write};
 use std::ops::AddAssign;
 
+use minca_record::content_id::ContentId;
 use serde::Deserialize;
+use store::{Store, StoreError};
 use tar::Header;
 
 use super::files::TAR_BLOCK_BYTES;
 use super::{ArchiveError, ExportStats, FileExportStats};
+use crate::ScrubResult;
 use crate::keys::ARCHIVE_ACCOUNT;
 
 /// Counts of the versions and files that an export could not include. Each space in an archive's
@@ -22,17 +25,42 @@ pub struct ExportGaps {
     pub damaged_files: u64,
     /// Referenced files that are not in the bucket.
     pub missing_files: u64,
+    /// The backup's segments that the last scrub could neither read nor rebuild.
+    #[serde(default)]
+    pub lost_segments: u64,
 }
 
 impl ExportGaps {
     /// Collects the counts of damaged and missing data from the results of exporting one space's
     /// versions and files.
-    pub fn new(versions: &ExportStats, files: &FileExportStats) -> ExportGaps {
+    pub fn new(versions: &ExportStats, files: &FileExportStats, lost_segments: u64) -> ExportGaps {
         ExportGaps {
             damaged_versions: versions.damaged,
             damaged_files: files.corrupt,
             missing_files: files.missing,
+            lost_segments,
         }
+    }
+
+    /// Counts the space's lost segments. A restore goes on without them, so the database may lack
+    /// their versions without a trace.
+    ///
+    /// # Errors
+    /// The database failed.
+    pub async fn count_lost_segments(store: &Store, space: ContentId) -> Result<u64, StoreError> {
+        let results = store.scrub_status(0, &[space]).await?.results;
+        let parse = |(_, text): (String, String)| serde_json::from_str::<ScrubResult>(&text).ok();
+        let counts = results
+            .into_iter()
+            .filter_map(parse)
+            .flat_map(|result| result.remaining.counts);
+        let segments =
+            counts.filter(|(kind, _)| kind.starts_with("segment") || kind == "lost-versions");
+        let by_source = segments.flat_map(|(_, by_source)| by_source);
+        Ok(by_source
+            .filter(|(source, _)| source != "store")
+            .map(|(_, count)| count)
+            .sum())
     }
 
     /// Whether the export is complete.
@@ -46,6 +74,7 @@ impl AddAssign for ExportGaps {
         self.damaged_versions += other.damaged_versions;
         self.damaged_files += other.damaged_files;
         self.missing_files += other.missing_files;
+        self.lost_segments += other.lost_segments;
     }
 }
 
@@ -63,6 +92,11 @@ impl fmt::Display for ExportGaps {
                 self.missing_files,
                 "file",
                 "missing from the bucket (lost, or not uploaded yet)",
+            ),
+            (
+                self.lost_segments,
+                "segment",
+                "lost, with versions that only devices may have",
             ),
         ] {
             if count > 0 {

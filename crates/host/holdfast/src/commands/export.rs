@@ -14,7 +14,7 @@ use super::output::{eprint_line, print_line};
 use server::config::{Config, ConfigArgs};
 use server::random::random;
 use server::storage::bucket::CommandBucket;
-use server::storage::database::open_reader;
+use server::storage::database::{Database, open_reader};
 use units::plural;
 
 /// Only the owner may read or write the archive.
@@ -47,6 +47,7 @@ struct Exported {
     space: ContentId,
     versions: ExportStats,
     files: FileExportStats,
+    lost_segments: u64,
 }
 
 /// Exports the spaces and prints a summary of each. Returns false if a version or a file is
@@ -70,7 +71,7 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
         if files.files > 0 {
             summary += &format!("; {}, {} bytes", plural(files.files, "file"), files.bytes);
         }
-        let gaps = ExportGaps::new(&versions, &files);
+        let gaps = ExportGaps::new(&versions, &files, exported.lost_segments);
         if !gaps.is_empty() {
             summary += &format!("; {gaps}");
             is_intact = false;
@@ -135,7 +136,10 @@ async fn write_archive<W: Write>(
 ) -> Result<(Vec<Exported>, W)> {
     let mut archive = ArchiveWriter::new(out, unix_seconds());
     let mut exported = Vec::with_capacity(spaces.len());
-    for space in spaces {
+    for (space, lost_segments) in spaces
+        .iter()
+        .zip(count_lost_segments(spaces, config).await?)
+    {
         // Reopened for each space, so that no database snapshot is held for the whole export.
         let readers = [open_reader(config).await?, open_reader(config).await?];
         let writer = random()?;
@@ -156,7 +160,18 @@ async fn write_archive<W: Write>(
             space: *space,
             versions,
             files,
+            lost_segments,
         });
     }
     Ok((exported, archive.finish()?))
+}
+
+async fn count_lost_segments(spaces: &[ContentId], config: &Config) -> Result<Vec<u64>> {
+    let database = Database::open_unlocked(config).await?;
+    let mut counts = Vec::new();
+    for space in spaces {
+        counts.push(ExportGaps::count_lost_segments(database.store(), *space).await?);
+    }
+    database.close().await;
+    Ok(counts)
 }

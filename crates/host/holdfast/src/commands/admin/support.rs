@@ -370,7 +370,10 @@ impl Render for ErasureView {
             .iter()
             .filter(|space| space.kept_because.is_none());
         let spaces = plural(deleted.count() as u64, "space");
-        format!("The subscription is erased. The host is deleting {spaces}.")
+        format!(
+            "The subscription is erased. The host is deleting {spaces}. Until that has finished, \
+             `holdfast doctor` has the line `deletions`."
+        )
     }
 }
 

@@ -195,11 +195,18 @@ impl Storage {
         Ok(ages.as_ref().map(check_ages))
     }
 
-    /// Returns `None` unless a space is being erased or deleted.
+    /// Returns `None` unless deletions are paused, or a space is being erased or deleted.
     pub(super) async fn deletions(self: Arc<Self>) -> Result<Option<Finding>> {
         let Some(database) = &self.database else {
             return Ok(None);
         };
+        if database.store().pause_state().await?.is_paused {
+            return Ok(Some(Finding::Warn(
+                "the bucket is paused, so nothing is erased, deleted or scrubbed: unless you are \
+                 copying it, run `holdfast bucket resume`"
+                    .to_owned(),
+            )));
+        }
         let Some(stall) = database.store().longest_deletion_stall().await? else {
             return Ok(None);
         };
