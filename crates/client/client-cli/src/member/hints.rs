@@ -254,8 +254,8 @@ fn hint(error: &ClientError) -> Option<String> {
         ClientError::LinkTooLarge(_) => "Omit `--link` for a long invite".to_owned(),
         ClientError::NoMailbox(_) => "Check the address in the link. If it is right, try again later or use a long invite".to_owned(),
         ClientError::UndeliveredWrites { space, .. } => format!(
-            "They stay on this device, and a sync delivers them after you join with a new invite. To stop this \
-             error without deleting them, run `holdfast member lost acknowledge --space {space}`"
+            "They stay on this device. After you join with a new invite, a sync delivers them, or `holdfast member \
+             lost restore` if a removal has withdrawn them. To stop this error without deleting them, run `holdfast member lost acknowledge --space {space}`"
         ),
         error if error.is_host_restoring() => "Try again once the host has finished".to_owned(),
         error if error.is_former_member() => {
@@ -364,7 +364,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
     };
     Some(match status {
         300..=399 => "Redirects are not followed: use the host's final URL".to_owned(),
-        401 if text.contains("timestamp") => {
+        401 if !text.contains("proxy") => {
             "Check this device's clock: it must be within 5 minutes of the host's. If it is right, \
              tell the host's operator"
                 .to_owned()

@@ -203,6 +203,7 @@ MEMBER: list[Step] = [
     Row(f"member lost show --all {SPACE}"),
     Row(f"member lost restore --all {SPACE}"),
     Row(f"member lost dismiss --all {SPACE}"),
+    Row(f"member lost acknowledge {SPACE}"),
     Row(f"member role define steward --grant / {SPACE}"),
     Row(f"member invite view {SPACE}"),
     Row(f"member invite open editor {SPACE} --json > invite=invite"),

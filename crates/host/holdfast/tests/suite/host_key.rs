@@ -67,7 +67,7 @@ fn the_file_is_one_line_that_only_its_owner_may_read() {
         std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777,
         0o600
     );
-    assert_eq!(file_names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), [".gitignore", "host.key"]);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_partly_written_key_is_replaced_after_a_crash() {
         (key.did(), origin),
         (derive::identity_key(&SEED).did(), KeyOrigin::Created)
     );
-    assert_eq!(file_names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), [".gitignore", "host.key"]);
     assert_eq!(
         std::fs::metadata(&path).unwrap().permissions().mode() & 0o7777,
         0o600
@@ -196,7 +196,7 @@ fn a_symlink_is_followed_and_a_dangling_one_is_an_error() {
     symlink(&mounted, &path).unwrap();
     let error = open_or_create(&path, &no_data(), &SEED).unwrap_err();
     assert!(matches!(error, HostKeyError::Io { .. }), "{error}");
-    assert_eq!(file_names(folder.path()), ["host.key"]);
+    assert_eq!(file_names(folder.path()), [".gitignore", "host.key"]);
 
     write(
         &mounted,

@@ -476,7 +476,7 @@ async fn the_address_check_has_a_gauge_and_affects_neither_readiness_nor_other_m
             counters.into_iter().any(is_series) && !line.ends_with(" 0")
         };
         let counted: Vec<_> = text.lines().filter(is_counted).collect();
-        assert_eq!(counted.len(), 2, "{counted:?}");
+        assert_eq!(counted.len(), 3, "{counted:?}");
         assert!(counted.iter().all(|line| line.contains("address_check")));
     }
 }
