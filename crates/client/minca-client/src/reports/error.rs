@@ -262,7 +262,8 @@ pub enum ClientError {
     #[error(
         "the host at {0} has no data for this account: check the recovery code, in which a typo \
          gives another account, and the host's address. An account that never subscribed here is \
-         not stored, and needs new invites to its spaces"
+         not stored, and needs new invites to its spaces. If the host has just had an outage, it may \
+         still be restoring the account: try again later"
     )]
     AccountNotFound(String),
     /// This directory has neither the account's registry nor a space that the account can open.
