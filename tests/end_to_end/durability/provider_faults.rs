@@ -516,7 +516,7 @@ async fn a_throttled_prefix_is_waited_for_and_not_deferred() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_restore_reads_what_an_erasure_has_left_of_an_unknown_writer() {
     let deployment = Deployment::new();
-    let mut host = deployment.start();
+    let host = deployment.start();
     let id = deployment.subscribe(&host, "device").await;
     let [device, spare] = ["device", "spare"].map(|name| deployment.folder.path().join(name));
     let card = deployment.folder.path().join("card");
@@ -527,11 +527,8 @@ async fn no_restore_reads_what_an_erasure_has_left_of_an_unknown_writer() {
     let space: serde_json::Value =
         serde_json::from_str(&member(&device, &["space"]).await).unwrap();
     let space = space["id"].as_str().unwrap();
-    let stop_and_start = |host: RunningHost| {
-        assert!(host.stop());
-        deployment.start()
-    };
-    host = stop_and_start(host);
+    assert!(host.stop());
+    let host = deployment.start();
 
     let unknown = format!("{space}/{}", "ab".repeat(16));
     for key in deployment.keys(&format!("{space}/")).await {
