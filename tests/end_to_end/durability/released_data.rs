@@ -177,6 +177,7 @@ impl Site {
         self.populate_replaced_edit();
         self.populate_hub_state();
         self.populate_git_rules();
+        self.populate_links();
 
         self.run(
             "host",
@@ -401,6 +402,9 @@ impl Site {
         }
         if self.root.join("project").exists() {
             self.check_git_rules();
+        }
+        if self.root.join("linked").exists() {
+            self.check_links();
         }
         if self.root.join(devices::REPLACED_KEY).exists() {
             self.check_replaced_edit();

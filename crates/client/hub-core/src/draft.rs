@@ -150,7 +150,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Creates the [sibling](ConflictKind::Sibling) that keeps `blob`, the content of the edit
-    /// `loser` of `file`. The sibling gets the directory and the executable bit that `file` has in
+    /// `loser` of `file`. The sibling gets the kind, the directory and the executable bit that `file` has in
     /// the base.
     pub fn create_sibling(
         &mut self,
@@ -162,7 +162,7 @@ impl<'a> Draft<'a> {
         let original = self.base.node(file).ok_or(InvalidOp::UnknownNode)?;
         let parent = original.parent.ok_or(InvalidOp::ReservedNode)?;
         // `sibling::find` relies on the order of the first three ops.
-        let node = self.create(parent, name, Kind::File)?;
+        let node = self.create(parent, name, original.kind)?;
         self.push(Payload::Resolve { node, loser });
         self.set_content(node, blob)?;
         if original.executable {
@@ -203,7 +203,7 @@ impl<'a> Draft<'a> {
 
     fn check_file(&self, node: NodeId) -> Result<(), InvalidOp> {
         match self.target(node)?.0 {
-            Kind::File => Ok(()),
+            Kind::File | Kind::Symlink => Ok(()),
             Kind::Directory => Err(InvalidOp::NotAFile),
         }
     }

@@ -104,7 +104,9 @@ fn includes(history: &History, steps: &[Step], shown: &Slot, other: &Slot) -> bo
     let mut past_blobs =
         edit_steps(steps, shown).filter_map(|at| history.get(steps[at].op)?.content());
     match (shown.kind, other.kind) {
-        (Kind::File, Kind::File) if shown.blob == other.blob => true,
+        (Kind::File, Kind::File) | (Kind::Symlink, Kind::Symlink) if shown.blob == other.blob => {
+            true
+        }
         _ if shown.kind != other.kind || first_name(shown) != first_name(other) => false,
         _ => other.edited.is_none() || past_blobs.any(|blob| blob == other.blob),
     }

@@ -268,7 +268,7 @@ impl Fold {
     fn file(&self, node: NodeId) -> Result<usize, InvalidOp> {
         let slot = self.target(node)?;
         match self.slots[slot].kind {
-            Kind::File => Ok(slot),
+            Kind::File | Kind::Symlink => Ok(slot),
             Kind::Directory => Err(InvalidOp::NotAFile),
         }
     }

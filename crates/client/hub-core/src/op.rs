@@ -17,6 +17,15 @@ pub enum Kind {
     Directory,
     /// Has content and no children.
     File,
+    /// Like a file, whose content is the link's target.
+    Symlink,
+}
+
+impl Kind {
+    /// Whether the node is a file or a symlink.
+    pub fn has_content(self) -> bool {
+        self != Kind::Directory
+    }
 }
 
 /// The change that an op makes (hub §2.2).
@@ -145,7 +154,7 @@ fn is_valid_name(name: &str) -> bool {
 pub(crate) fn check_destination(parent: Option<Kind>, name: &str) -> Result<(), InvalidOp> {
     match parent {
         None => Err(InvalidOp::UnknownParent),
-        Some(Kind::File) => Err(InvalidOp::ParentIsFile),
+        Some(Kind::File | Kind::Symlink) => Err(InvalidOp::ParentIsFile),
         Some(Kind::Directory) if is_valid_name(name) => Ok(()),
         Some(Kind::Directory) => Err(InvalidOp::InvalidName),
     }

@@ -141,7 +141,7 @@ impl Projection {
 /// Splits a name into its stem and its extension, which includes the dot. Only files have an
 /// extension.
 pub(crate) fn split_extension(name: &str, kind: Kind) -> (&str, &str) {
-    let dot = name.rfind('.').filter(|&at| at > 0 && kind == Kind::File);
+    let dot = name.rfind('.').filter(|&at| at > 0 && kind.has_content());
     let stem = dot.map_or(name, |at| {
         name[..at].strip_suffix(".tar").unwrap_or(&name[..at])
     });

@@ -144,7 +144,7 @@ pub(crate) fn report_unseen(
                 .any(|&delete| history.precedes(placed, delete))
             {
                 queue.extend(below.into_iter().flatten());
-            } else if slots[slot].kind == Kind::File || below.is_some() {
+            } else if slots[slot].kind.has_content() || below.is_some() {
                 let kind = ConflictKind::DeletedUnseen { placed, delete };
                 conflicts.push((slots[slot].id, kind));
             }

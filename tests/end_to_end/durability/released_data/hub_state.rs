@@ -1,6 +1,7 @@
 //! What a hub folder keeps in `.hub` and cannot rebuild: exclusions, private labels, and the
 //! journals of an interrupted adoption, checkout and prune.
 
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use super::Site;
@@ -51,6 +52,32 @@ impl Site {
         self.write("project/dist/site.txt", "site\n");
         nora("-C project sync");
         assert_eq!(nora("-C project ls"), ".gitignore\ndist/\ndist/site.txt\n");
+    }
+
+    /// A batch with symlinks, an index with the user's links, and one with a written link.
+    pub(super) fn populate_links(&self) {
+        self.run("nora", &format!("hub init linked --host {}", self.url()));
+        self.write("linked/target.txt", "target\n");
+        symlink("target.txt", self.root.join("linked/inner")).unwrap();
+        symlink("../outside", self.root.join("linked/outer")).unwrap();
+        self.share("nora", "linked", "nora", "linked-copy");
+    }
+
+    pub(super) fn check_links(&self) {
+        self.share("nora", "linked", "otto", "linked-clone");
+        assert_eq!(self.read("linked-clone/inner"), "target\n");
+        assert_eq!(
+            self.run("otto", "hub -C linked-clone cat outer"),
+            "../outside"
+        );
+
+        self.run("nora", "hub -C linked rm target.txt");
+        for (folder, has_links) in [("linked", true), ("linked-copy", false)] {
+            self.run("nora", &format!("hub -C {folder} sync"));
+            for link in ["inner", "outer"] {
+                assert_eq!(self.root.join(folder).join(link).is_symlink(), has_links);
+            }
+        }
     }
 
     /// Runs hub, and kills it just before it deletes `journal`.

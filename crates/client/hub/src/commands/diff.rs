@@ -1,13 +1,13 @@
 //! The `hub diff` command, which compares two versions of the folder, or one version with the files
 //! on disk.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use hub_core::{BlobId, Frontier, Kind, NodeId};
+use hub_core::{BlobId, Frontier, NodeId};
 use serde::Serialize;
 use terminal::{escape_control, escape_control_except};
 
@@ -15,7 +15,7 @@ use crate::merge::text::unified_hunks;
 use crate::merge::{MAX_TEXT_BYTES, read_small};
 use crate::repository::{Repository, parse_date, resolve_version};
 use crate::sync::require_contents;
-use crate::worktree::read_regular;
+use crate::worktree::{read_link, read_regular};
 
 #[derive(Serialize)]
 pub(super) struct Diff {
@@ -114,12 +114,19 @@ pub(super) async fn diff(
     let new = match versions.get(1) {
         Some(version) => files_of(repository, version)?,
         None => {
-            // An omitted file is not deleted, so it counts with its recorded content.
+            // An omitted or unwritten file is not deleted, so it counts with its recorded content.
             let tree = repository.base_tree()?;
             let omissions = repository.omissions(&tree)?;
             let mut omitted = files_of(repository, tree.version())?;
+            let unwritten: HashSet<_> = repository
+                .index()
+                .unmaterialized()
+                .filter(|(_, reason)| !reason.is_temporary())
+                .map(|(path, _)| path)
+                .collect();
             omitted.retain(|side| {
-                omissions.contains(&side.path) && repository.index().node_at(&side.path).is_none()
+                (omissions.contains(&side.path) || unwritten.contains(&*side.path))
+                    && repository.index().node_at(&side.path).is_none()
             });
             let scan = repository.worktree().scan(repository.index())?;
             let side = |(path, node, blob): (&str, _, _)| Side {
@@ -211,7 +218,7 @@ fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>
     let projection = repository.tree(version)?.projection();
     let files = projection
         .iter()
-        .filter(|(_, entry)| entry.kind == Kind::File);
+        .filter(|(_, entry)| entry.kind.has_content());
     Ok(files
         .map(|(path, entry)| Side {
             path: path.to_owned(),
@@ -243,9 +250,11 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     replaced
 }
 
-/// Returns the content of a file, or `None` if it exceeds `MAX_TEXT_BYTES`.
+/// Returns the content of a file or the target of a symlink, or `None` if it exceeds
+/// `MAX_TEXT_BYTES`.
 fn read_from_disk(root: &Path, path: &str) -> Result<Option<Vec<u8>>> {
-    match read_regular(&root.join(path), MAX_TEXT_BYTES) {
+    let file = root.join(path);
+    match read_link(&file).or_else(|_| read_regular(&file, MAX_TEXT_BYTES)) {
         Err(error) if error.kind() == ErrorKind::FileTooLarge => Ok(None),
         read => read
             .map(Some)

@@ -17,7 +17,9 @@ use crate::repository::{
 };
 use crate::sync::{Hosts, KeepReason, complete_checkout, evict_excluded, exchange_records};
 use crate::text::path_word;
-use crate::worktree::{ChangeKind, Omissions, Scan, ancestors, is_at_or_below, open_if_equal};
+use crate::worktree::{
+    ChangeKind, Omissions, Scan, ancestors, is_at_or_below, open_if_equal, read_link,
+};
 
 const WHOLE_FOLDER: &str = "the whole folder cannot be excluded: name directories in it";
 
@@ -446,6 +448,8 @@ fn ensure_nothing_released(
     let is_in_folder = |path: &str, is_directory: bool| {
         projection.get(path).is_some_and(|entry| match entry.kind {
             Kind::Directory => is_directory,
+            Kind::Symlink => read_link(&worktree.root().join(path))
+                .is_ok_and(|target| BlobId::of(&target) == entry.blob),
             Kind::File => open_if_equal(&worktree.root().join(path), &entry.blob).is_some(),
         })
     };
@@ -518,7 +522,7 @@ pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Res
     }
 
     let (mut repository, failure) = exchange_records(repository, None).await?;
-    if !repository.client.folder().mirrors()?.is_empty() {
+    if !repository.replica.mirror_statuses().is_empty() {
         repository.console().warn(
             "a device with a mirror still stores the encrypted contents of excluded directories",
         );

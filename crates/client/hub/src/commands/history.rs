@@ -66,6 +66,7 @@ pub(super) fn list(repository: &mut Repository, version: Option<&str>) -> Result
     let entries = projection.iter().map(|(path, entry)| {
         let (kind, blob) = match entry.kind {
             Kind::File => ("file", Some(entry.blob.to_string())),
+            Kind::Symlink => ("symlink", Some(entry.blob.to_string())),
             Kind::Directory => ("directory", None),
         };
         let path = path.to_owned();
@@ -127,7 +128,7 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
                 .projection()
                 .get(&path)
             {
-                Some(entry) if entry.kind == Kind::File => entry.blob,
+                Some(entry) if entry.kind.has_content() => entry.blob,
                 _ => bail!("this version has no file {path:?}: `hub ls` lists its paths"),
             }
         }

@@ -68,9 +68,6 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
                 "this working directory belongs to another account: omit --account, or add --folder",
             )
         };
-        if args.mirror_command().is_some() || args.verify_args().is_some() {
-            location.note_account_mirrors(&session.console);
-        }
         if let Some(command) = args.mirror_command() {
             return Box::pin(mirrors::run(session, &own_login()?, command)).await;
         }
@@ -80,7 +77,13 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             // confirmed.
             let verify =
                 async |client: &Client| member::verify(client, command, &mut stdout()).await;
-            return Box::pin(Repository::with_client_only(&own_login()?, verify)).await;
+            let login = own_login()?;
+            for mirror in login.account_mirrors()? {
+                session.console.notify(&format!(
+                    "This command does not cover the account's mirror {mirror:?}. To verify it, run the command outside the working directory."
+                ));
+            }
+            return Box::pin(Repository::with_client_only(&login, verify)).await;
         }
 
         // The embedded client is another device, which does not know the folder's drives.

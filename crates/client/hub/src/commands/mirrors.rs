@@ -29,7 +29,12 @@ impl fmt::Display for MirrorList {
 /// Writes a line for each mirror, which says what the mirror lacks.
 pub(super) fn list_mirrors(f: &mut fmt::Formatter<'_>, mirrors: &[MirrorReport]) -> fmt::Result {
     for mirror in mirrors {
-        write!(f, "The mirror {:?} ", mirror.path)?;
+        let owner = if mirror.is_account_mirror {
+            "account's "
+        } else {
+            ""
+        };
+        write!(f, "The {owner}mirror {:?} ", mirror.path)?;
         if !mirror.connected {
             write!(f, "is not connected, and ")?;
         }
@@ -69,7 +74,8 @@ pub(super) async fn run(
     drop(repository);
     let mut problems = Vec::new();
     if matches!(command, MirrorCommand::Add { .. }) {
-        problems.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
+        let own = mirrors.iter().filter(|mirror| !mirror.is_account_mirror);
+        problems.extend(own.filter_map(|mirror| mirror.failure.clone()));
     }
     session.console.print(&MirrorList { mirrors })?;
     fail_for(&problems)

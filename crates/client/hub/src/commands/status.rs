@@ -184,7 +184,7 @@ impl Display for Status {
         }
 
         list_mirrors(f, &self.mirrors)?;
-        if !self.has_host && self.mirrors.is_empty() {
+        if !self.has_host && self.mirrors.iter().all(|mirror| mirror.is_account_mirror) {
             writeln!(
                 f,
                 "There is no host: add one with `hub sync --host URL`, or use `hub sync --mirror DIR`."
@@ -277,7 +277,6 @@ pub(super) async fn status(
 ) -> Result<Status> {
     let location = Location::discover()?;
     let disks = location.disks(&location.config()?);
-    location.note_account_mirrors(&session.console);
 
     let worktree = location.worktree();
     let mut index = worktree.load_index()?;

@@ -47,9 +47,13 @@ impl fmt::Display for SyncReport {
         let updated = plural(self.updated, "file");
         let version = short(&self.version);
         let is_alone = self.hosts.is_empty() && self.mirrors.is_empty();
+        let is_shared = self.mirrors.iter().any(|mirror| !mirror.is_account_mirror);
         let outcome = if is_alone {
             "Only on this device"
-        } else if self.hosts.is_empty() && !self.mirrors.iter().any(|mirror| mirror.connected) {
+        } else if self.hosts.is_empty()
+            && is_shared
+            && !self.mirrors.iter().any(|mirror| mirror.connected)
+        {
             "Not synced"
         } else if self.synced {
             "Synced"
@@ -74,7 +78,7 @@ impl fmt::Display for SyncReport {
         }
 
         write!(f, "{}", self.problems)?;
-        if is_alone {
+        if self.hosts.is_empty() && !is_shared {
             writeln!(
                 f,
                 "No other device can sync yet: add a host with `hub sync --host URL`, or a directory such as a USB \
@@ -134,7 +138,6 @@ pub(super) async fn sync(
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     repository.client.set_timeout(timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;
-    login.location().note_account_mirrors(&session.console);
 
     let mirrors = repository.mirrors().to_vec();
     let summary = &synced.summary;
@@ -192,7 +195,7 @@ pub(super) async fn invite(
     let has_host = !synced.hosts.is_empty();
     if !has_host {
         ensure!(
-            !repository.mirrors().is_empty(),
+            !repository.shared_mirrors().is_empty(),
             "an invite needs a host or a mirror: add one with `hub sync --host URL` or `hub sync --mirror \
              DIR`. On this device, `hub clone {space} DIR` works without one"
         );
@@ -281,11 +284,12 @@ pub(super) async fn invite(
 
 /// Fails unless a mirror has everything that a clone needs.
 fn require_current_mirror(repository: &Repository) -> Result<()> {
-    let mirrors = repository.mirrors();
-    if mirrors.iter().any(MirrorReport::is_current) {
+    let mirrors = repository.mirrors().iter();
+    let mirrors = mirrors.filter(|mirror| !mirror.is_account_mirror);
+    if mirrors.clone().any(MirrorReport::is_current) {
         return Ok(());
     }
-    let problems: Vec<String> = mirrors.iter().filter_map(MirrorReport::problem).collect();
+    let problems: Vec<String> = mirrors.filter_map(MirrorReport::problem).collect();
     bail!("an invite would not work yet: {}", problems.join(". "))
 }
 

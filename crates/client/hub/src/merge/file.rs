@@ -1,6 +1,6 @@
 //! Computes the merged content of one file, without recording it.
 
-use hub_core::{BlobId, ConflictKind, NodeId, OpId, Tree};
+use hub_core::{BlobId, ConflictKind, Kind, NodeId, OpId, Tree};
 
 use super::text::{self, Merged};
 use crate::worktree::is_ignore_file;
@@ -98,11 +98,22 @@ pub(super) fn merge_file<'a>(
         overlapping: Vec::new(),
     };
 
+    let is_link = tree
+        .node(node)
+        .is_some_and(|node| node.kind == Kind::Symlink);
     for conflict in conflicts {
         // Several losers can include the same edit, which must be applied only once.
         let patches = tree.patches(node, &merge.replaces, conflict.loser);
-        if let Some(merged) = merge_conflict(store, &path, &merge.content, conflict.loser, &patches)
-        {
+        let merged = if is_link {
+            // A mix of two targets would be neither.
+            store.has_content(&conflict.loser).then(|| Merged {
+                content: merge.content.clone(),
+                has_overlap: conflict.loser != winner,
+            })
+        } else {
+            merge_conflict(store, &path, &merge.content, conflict.loser, &patches)
+        };
+        if let Some(merged) = merged {
             merge.content = merged.content;
             merge.replaces.push(conflict.loser);
             if merged.has_overlap {

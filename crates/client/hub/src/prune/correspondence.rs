@@ -104,7 +104,7 @@ impl Correspondence {
     /// Returns the files of `ours` that `theirs` has deleted, each with its last content in
     /// `theirs`.
     pub(super) fn deleted_files(&self, ours: &Tree, theirs: &Tree) -> HashMap<NodeId, BlobId> {
-        let files = ours.nodes().filter(|node| node.kind == Kind::File);
+        let files = ours.nodes().filter(|node| node.kind.has_content());
         files
             .filter_map(|file| {
                 let target = self.target(theirs, &file, &self.origins(ours, file.id))?;

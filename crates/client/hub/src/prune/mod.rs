@@ -185,7 +185,7 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     if check_writable(&mut repository.replica).is_ok() {
         full_mirrors = room::full_mirrors(repository, preview.demand)?;
     }
-    let has_mirror = repository.client.folder().mirrors()?.len() > full_mirrors.len();
+    let has_mirror = repository.replica.mirror_statuses().len() > full_mirrors.len();
     Ok(PruneStep::Confirm(Box::new(PrunePlan {
         role,
         is_founder: account_is_founder(repository),
@@ -294,7 +294,7 @@ async fn download_current_files(
 }
 
 fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
-    let statuses = repository.replica.mirror_statuses().into_iter();
+    let statuses = repository.shared_mirrors().into_iter();
     statuses
         .filter_map(|status| {
             let path = status.path;
@@ -313,7 +313,7 @@ fn describe_unread_mirrors(repository: &Repository) -> Vec<String> {
 /// Names the changes that stay behind on a mirror that was away when this directory switched to the
 /// new space. Reading the old space also gives that mirror the record that names the successor.
 fn warn_of_changes_on_mirrors(repository: &Repository) -> Result<()> {
-    if repository.replica.mirror_statuses().is_empty() {
+    if repository.shared_mirrors().is_empty() {
         return Ok(());
     }
     let console = repository.console();

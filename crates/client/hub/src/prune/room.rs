@@ -81,7 +81,7 @@ pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Ve
     let space = repository.login().space()?;
     let needed = demand.transferred.saturating_add(OVERHEAD_BYTES);
     let mut full = Vec::new();
-    for status in repository.replica.mirror_statuses() {
+    for status in repository.shared_mirrors() {
         let path = status.path;
         if status.failure == Some(MirrorFailure::Absent) {
             continue;
@@ -144,9 +144,9 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
 pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<()> {
     let folder = repository.client.folder();
     let mut directories = vec![folder.discard_contents(id)?];
-    for mirror in folder.mirrors()? {
-        if mirrors::answers(&mirror) {
-            let [_, packs] = mirrors::space_directories(&mirror, id);
+    for mirror in repository.replica.mirror_statuses() {
+        if mirrors::answers(&mirror.path) {
+            let [_, packs] = mirrors::space_directories(&mirror.path, id);
             directories.push(packs);
         }
     }

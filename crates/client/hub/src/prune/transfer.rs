@@ -94,7 +94,7 @@ pub(super) fn hidden_files(tree: &Tree) -> Vec<Node<'_>> {
     }
     let is_below_top = |file: &Node<'_>| tree.ancestors(file.id).any(|id| tops.contains(&id));
     tree.nodes()
-        .filter(|node| !node.live && node.kind == Kind::File && is_below_top(node))
+        .filter(|node| !node.live && node.kind.has_content() && is_below_top(node))
         .collect()
 }
 
@@ -175,7 +175,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         match node.kind {
             Kind::Directory if base.is_none() => self.directory(path).map(drop),
             Kind::Directory => Ok(()),
-            Kind::File => self.transfer_content(path, node, &origins, base, target),
+            Kind::File | Kind::Symlink => self.transfer_content(path, node, &origins, base, target),
         }
     }
 
@@ -298,7 +298,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         let target = target.filter(|target| target.live || !self.parents.contains_key(&target.id));
         let Some(target) = target else {
             self.new.add(content)?;
-            let created = self.create(path, node.id, Kind::File)?;
+            let created = self.create(path, node.id, node.kind)?;
             if blob != BlobId::EMPTY {
                 self.draft.set_content(created, blob)?;
             }
@@ -330,8 +330,10 @@ impl<'a, 'b> Transfer<'a, 'b> {
 
         // The new space's history may lack the base, so a later merge could not use it.
         let merged = match self.old.open(base)? {
-            Some(mut base) => self.new.add_merged(&mut base, &mut content, target.blob)?,
-            None => None,
+            Some(mut base) if node.kind == Kind::File => {
+                self.new.add_merged(&mut base, &mut content, target.blob)?
+            }
+            _ => None,
         };
         if let Some(merged) = merged.as_ref().filter(|merged| !merged.has_overlap) {
             if merged.content != target.blob {
@@ -426,7 +428,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             };
 
             let is_unchanged = match node.kind {
-                Kind::File => {
+                Kind::File | Kind::Symlink => {
                     trees.correspondence.transferred(&origins, node.blob) == Some(target.blob)
                 }
                 Kind::Directory => child_counts.get(&target.id).is_none_or(|count| *count == 0),

@@ -49,6 +49,13 @@ impl Repository {
         &self.mirrors
     }
 
+    /// Returns the statuses of the mirrors through which other devices may sync the folder.
+    pub(crate) fn shared_mirrors(&self) -> Vec<MirrorStatus> {
+        let mut statuses = self.replica.mirror_statuses();
+        statuses.retain(|status| !status.is_account_mirror);
+        statuses
+    }
+
     /// Exchanges data with the mirrors before the replica is closed, so that the next reports
     /// include the result. Ignores an error of the data folder, which the closing of the replica
     /// reports.
@@ -217,6 +224,7 @@ fn report_mirror(repository: &mut Repository, status: &MirrorStatus) -> Result<M
 
     Ok(MirrorReport {
         path: path.clone(),
+        is_account_mirror: status.is_account_mirror,
         connected: is_connected(status),
         failure,
         missing_records: status.missing_versions,

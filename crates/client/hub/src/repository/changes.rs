@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use hub_core::Kind;
 use serde::Serialize;
 use terminal::escape_control;
 
@@ -74,7 +73,7 @@ impl From<hub_core::Change<'_>> for Change {
             kind,
             path: change.path.to_owned(),
             from: from.map(str::to_owned),
-            blob: (entry.kind == Kind::File).then(|| entry.blob.to_string()),
+            blob: entry.kind.has_content().then(|| entry.blob.to_string()),
         }
     }
 }

@@ -3,9 +3,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
+use std::io::Write;
 
 use anyhow::{Context, Result, ensure};
-use hub_core::{BlobId, ConflictKind, Frontier, NodeId, Projection, Tree};
+use hub_core::{BlobId, ConflictKind, Frontier, MAX_PATH_BYTES, NodeId, Projection, Tree};
 
 use super::changes::Change;
 use super::disk::DiskSpace;
@@ -290,6 +291,15 @@ struct Blobs<'a> {
 }
 
 impl Blobs<'_> {
+    fn read(&mut self, blob: BlobId, out: &mut dyn Write) -> Result<(), Reason> {
+        match self.reader.read(&blob, out) {
+            Ok(_) => Ok(()),
+            Err(SpaceError::NotDownloaded) => Err(self.explain_absence(blob)),
+            Err(SpaceError::Io(error)) => Err(error.into()),
+            Err(_) => Err(Reason::InvalidContent),
+        }
+    }
+
     /// Returns why `blob` is unavailable. A content that does not fit on the disk is not
     /// downloaded.
     fn explain_absence(&mut self, blob: BlobId) -> Reason {
@@ -307,12 +317,15 @@ impl BlobSource for Blobs<'_> {
         if self.unmerged.contains(&blob) {
             return Err(self.explain_absence(blob));
         }
-        match self.reader.read(&blob, file) {
-            Ok(_) => Ok(()),
-            Err(SpaceError::NotDownloaded) => Err(self.explain_absence(blob)),
-            Err(SpaceError::Io(error)) => Err(error.into()),
-            Err(_) => Err(Reason::InvalidContent),
+        self.read(blob, file)
+    }
+
+    fn read_target(&mut self, blob: BlobId) -> Result<Vec<u8>, Reason> {
+        if self.store.blob_size(&blob) > Some(MAX_PATH_BYTES as u64) {
+            return Err(Reason::UnsafeLink);
         }
+        let mut target = Vec::new();
+        self.read(blob, &mut target).map(|()| target)
     }
 
     fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {

@@ -42,7 +42,7 @@ pub(super) fn describe_many_siblings(tree: &Tree) -> Option<String> {
     let mut siblings: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for node in tree.nodes() {
         if node.live
-            && node.kind == Kind::File
+            && node.kind.has_content()
             && let Some(original) = sibling_original(node.name)
             && let Some(path) = tree.path(node.id)
         {
@@ -292,7 +292,7 @@ impl Describer<'_> {
 
     fn view(&self, path: &str) -> String {
         match self.paths.get(path).map(|entry| entry.kind) {
-            Some(Kind::File) => format!("hub cat {}", path_word(path)),
+            Some(Kind::File | Kind::Symlink) => format!("hub cat {}", path_word(path)),
             _ => format!("ls -R {}", path_word(path)),
         }
     }

@@ -219,28 +219,6 @@ impl Location {
         Location::check_outside(&path, Some(self.root()))
     }
 
-    /// Returns the directories of the account's mirrors, which belong to another device key.
-    pub(crate) fn account_mirrors(&self) -> Vec<PathBuf> {
-        let list = || {
-            let config = self.read_config().ok()??;
-            let state = config.state.or_else(DataFolder::default_state)?;
-            let data = DataFolder::new(&config.folder, &state).ok()?;
-            data.mirrors(&data.select(Some(&config.account)).ok()?).ok()
-        };
-        let mirrors = list().unwrap_or_default().into_iter();
-        mirrors.map(|mirror| mirror.path).collect()
-    }
-
-    /// Names the account's mirrors, so that `Synced` does not seem to cover them.
-    pub(crate) fn note_account_mirrors(&self, console: &Console) {
-        for mirror in self.account_mirrors() {
-            // The console would rewrite the command to `hub sync` if it were in backticks.
-            console.notify(&format!(
-                "This command does not cover the account's mirror {mirror:?}. To update it, run: hub member sync"
-            ));
-        }
-    }
-
     /// Converts a path argument to a path relative to the root. The root itself becomes the empty
     /// string.
     pub(crate) fn relative(&self, argument: &Path) -> Result<String> {
@@ -434,6 +412,16 @@ impl Login {
         self.config.space = space.to_string();
     }
 
+    /// Returns the directories of the account's mirrors, which another state directory lists.
+    pub(crate) fn account_mirrors(&self) -> Result<Vec<PathBuf>> {
+        let Some(state) = self.config.state.clone().or_else(DataFolder::default_state) else {
+            return Ok(Vec::new());
+        };
+        let data = DataFolder::new(&self.config.folder, &state)?;
+        let mirrors = data.mirrors(&data.select(Some(&self.config.account))?)?;
+        Ok(mirrors.into_iter().map(|mirror| mirror.path).collect())
+    }
+
     /// Opens the account with this working directory's own device key. The caller must hold the
     /// working directory's lock.
     pub(super) fn client(&self) -> Result<Client> {
@@ -443,7 +431,8 @@ impl Login {
             .exclude_from_rescue("hub.")
             .on_warning(move |message| console.warn(console.add_disk_advice(message.to_string())))
             // The space is unknown while `hub init` or `hub clone` creates the working directory.
-            .manage_mirrors(self.space().ok());
+            .manage_mirrors(self.space().ok())
+            .with_account_mirrors(self.account_mirrors()?);
         let summary = data.select(Some(&self.config.account))?;
         Ok(Client::new(data.open(&summary, self.account.clone())?))
     }

@@ -17,13 +17,15 @@ use crate::fs::{StateError, read_cache, update_cache};
 use crate::text::path_word;
 
 const FILE: &str = "mirror-status";
-const FORMAT: &str = "hub/mirror-status/1";
+const FORMAT: &str = "hub/mirror-status/2";
 
 /// What a mirror lacked when a command last used it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MirrorReport {
     pub(crate) path: PathBuf,
+    /// Whether the mirror is a backup of the whole account, through which nobody else syncs.
+    pub(crate) is_account_mirror: bool,
     pub(crate) connected: bool,
     /// A sentence about the failure to read or write the connected mirror.
     pub(crate) failure: Option<String>,
@@ -43,11 +45,14 @@ impl MirrorReport {
         reports
     }
 
-    /// Gives the mirrors' disks time to wake. Call this without the lock, so that other commands
+    /// Gives the disks of the folder's own mirrors time to wake. Call this without the lock, so that other commands
     /// can run meanwhile.
     pub(crate) fn wait_for_all(location: &Location, console: &Console) {
         let reports: Vec<MirrorReport> = read_cache(&location.state_path(FILE), FORMAT);
-        let paths: Vec<PathBuf> = reports.into_iter().map(|report| report.path).collect();
+        let awaited = reports
+            .into_iter()
+            .filter(|report| !report.is_account_mirror);
+        let paths: Vec<PathBuf> = awaited.map(|report| report.path).collect();
         wait_until_awake(&paths, |path| {
             console.notify(&format!(
                 "Waiting up to 30 s for the mirror {path:?} to answer"
@@ -69,6 +74,12 @@ impl MirrorReport {
     pub(crate) fn describe_failure(&self) -> Option<String> {
         if self.connected {
             return self.failure.clone();
+        }
+        if self.is_account_mirror {
+            return Some(format!(
+                "the account's mirror {:?} is not connected: connect its drive, and sync again",
+                self.path
+            ));
         }
         Some(format!(
             "the mirror {:?} is not connected: connect its drive, and sync again. If the drive has a new path or \

@@ -39,13 +39,13 @@ impl Recording {
     /// Returns whether every change was recorded, apart from the kinds of files that hub never
     /// tracks.
     pub(crate) fn is_complete(&self) -> bool {
-        use SkipReason::{NotUtf8, SpecialFile, Symlink};
+        use SkipReason::{NotUtf8, SpecialFile};
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
         self.unconfirmed_deletion.is_none()
             && self.still_ignored.is_empty()
             && !self.ignores_everything
             && self.ignored_deletions.is_empty()
-            && reasons.all(|reason| matches!(reason, Symlink | SpecialFile | NotUtf8))
+            && reasons.all(|reason| matches!(reason, SpecialFile | NotUtf8))
     }
 
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Write;
 
 use anyhow::{Context, Result, bail, ensure};
-use hub_core::{ConflictKind, Draft, DraftError, Kind, NodeId, Tree, sibling_original};
+use hub_core::{ConflictKind, Draft, DraftError, NodeId, Tree, sibling_original};
 use units::{describe_size, plural};
 
 use super::arguments::{added_paths, is_within, refuse_new, select};
@@ -209,7 +209,7 @@ fn excluded_files(
     let excluded = repository.excluded(tree)?;
     let projection = tree.projection();
     let files = projection.iter().filter(|(path, entry)| {
-        entry.kind == Kind::File && excluded.contains(path) && is_within(path, roots)
+        entry.kind.has_content() && excluded.contains(path) && is_within(path, roots)
     });
     Ok(files.map(|(path, _)| path.to_owned()).collect())
 }

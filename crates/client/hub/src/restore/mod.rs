@@ -429,7 +429,7 @@ fn restore_entries(
             .filter(|occupant| occupant.kind == entry.kind)
             .map(|occupant| occupant.node);
         let is_deleted_file =
-            entry.kind == Kind::File && tree.node(entry.node).is_some_and(|node| !node.live);
+            entry.kind.has_content() && tree.node(entry.node).is_some_and(|node| !node.live);
         let node = match occupant {
             Some(node) if node == entry.node => node,
             Some(node) if !movable.contains(&entry.node) && !restored.contains(&node) => node,

@@ -168,14 +168,15 @@ pub(super) fn undelete(
         }
         let (parent, name) = split(path);
         let is_taken = placement.kind_at(path).is_some()
-            || ancestors(parent).any(|above| placement.kind_at(above) == Some(Kind::File));
+            || ancestors(parent)
+                .any(|above| placement.kind_at(above).is_some_and(Kind::has_content));
         if is_back {
             outcome.restored.push(path.clone());
         } else if is_taken {
             let is_equal = current
                 .get(path)
                 .is_some_and(|entry| entry.kind == last.kind && entry.blob == last.blob);
-            if is_in_series && last.kind == Kind::File && !is_equal {
+            if is_in_series && last.kind.has_content() && !is_equal {
                 outcome.taken.insert(path.clone(), batch.base().clone());
             }
         } else if untracked.stays_untracked(Some(last.id), path) {
@@ -187,7 +188,7 @@ pub(super) fn undelete(
             placement.add(path, last.id, last.kind);
             revived.insert(last.id);
             outcome.restored.push(path.clone());
-        } else if last.kind == Kind::File {
+        } else if last.kind.has_content() {
             outcome.earlier += 1;
         }
         if is_back || is_selected {
@@ -201,7 +202,7 @@ pub(super) fn undelete(
                 covered.insert((last.kind, last.blob));
             }
             for Deletion { node, batch, .. } in same_path {
-                if node.kind == Kind::File && covered.insert((node.kind, node.blob)) {
+                if node.kind.has_content() && covered.insert((node.kind, node.blob)) {
                     outcome
                         .superseded
                         .push((path.clone(), batch.base().clone()));

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use anyhow::{Context, Error, Result, ensure};
-use hub_core::{BlobId, Frontier, Kind};
+use hub_core::{BlobId, Frontier};
 
 use super::hosts::Hosts;
 use crate::merge::Merger;
@@ -45,7 +45,7 @@ fn needed_contents(
         let on_disk: HashSet<_> = index.files().collect();
         let files = tree
             .nodes()
-            .filter(|node| node.live && node.kind == Kind::File);
+            .filter(|node| node.live && node.kind.has_content());
         let changed = files.filter(|node| !on_disk.contains(&(node.id, node.blob)));
         let shown =
             changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id && !is_omitted(node.id));

@@ -57,8 +57,7 @@ pub(crate) async fn evict_excluded(repository: &mut Repository) -> Result<Evicti
     }
 
     let nodes = repository.nodes()?;
-    let has_mirror = !repository.client.folder().mirrors()?.is_empty()
-        || !repository.location().account_mirrors().is_empty();
+    let has_mirror = !repository.replica.mirror_statuses().is_empty();
     let written = repository.store.packs_from_device(&repository.replica);
     let own = repository.replica.own_file_copies()?;
     let needed = repository.store.packs_beyond(&excluded);

@@ -105,7 +105,7 @@ pub(crate) async fn exchange(
 /// Returns whether a mirror has supplied the history, or the data folder is the only source that
 /// remains.
 fn has_history_without_host(repository: &Repository) -> Result<bool> {
-    let mirrors = repository.replica.mirror_statuses();
+    let mirrors = repository.shared_mirrors();
     let has_read_mirror = mirrors
         .iter()
         .any(|mirror| matches!(mirror.failure, None | Some(MirrorFailure::Write(_))));

@@ -43,7 +43,8 @@ pub(crate) async fn add_mirror(repository: Repository, path: &Path) -> Result<Re
 pub(crate) async fn remove_mirror(repository: Repository, path: &Path) -> Result<Repository> {
     ensure!(
         repository.client.folder().remove_mirror(path)?,
-        "{path:?} is not a mirror of this working directory: see `hub member mirror list`"
+        "{path:?} is not a mirror of this working directory: see `hub member mirror list`. To remove a mirror of \
+         the whole account, run this command outside the working directory"
     );
     Box::pin(reopen_mirrors(repository)).await
 }
@@ -55,13 +56,9 @@ async fn reopen_mirrors(repository: Repository) -> Result<Repository> {
     Ok(repository)
 }
 
-/// Returns whether the replica's last exchange with the mirrors reached at least one of them.
+/// Returns whether the replica's last exchange with the shared mirrors reached at least one of them.
 pub(crate) fn has_connected_mirror(repository: &Repository) -> bool {
-    repository
-        .replica
-        .mirror_statuses()
-        .iter()
-        .any(is_connected)
+    repository.shared_mirrors().iter().any(is_connected)
 }
 
 /// Makes the writes that the records from the mirrors call for: completes a join, and shares or
@@ -136,13 +133,15 @@ fn packs_to_download(
 }
 
 /// Returns a sentence for each mirror that is not current. An unplugged drive is normal if the sync
-/// reaches a host or another mirror, and then only causes a warning.
+/// reaches a host or another mirror, or if it has the account's mirror, and then only causes a warning.
 pub(crate) fn mirror_problems(repository: &Repository) -> Result<Vec<String>> {
     let has_other_target = !repository.nodes()?.is_empty() || has_connected_mirror(repository);
     let mut problems = Vec::new();
     for report in repository.mirrors() {
         match report.problem() {
-            Some(problem) if !report.connected && has_other_target => {
+            Some(problem)
+                if !report.connected && (has_other_target || report.is_account_mirror) =>
+            {
                 repository.console().warn(problem);
             }
             problem => problems.extend(problem),

@@ -5,10 +5,12 @@ use std::mem::replace;
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result};
+use minca_client::advanced::Session;
 
 use crate::repository::Repository;
 use crate::sync::{ExchangeOutcome, Repair, check_hosts, exchange_records};
 
+/// The interval between exchanges if the connection covers the only host.
 const INTERVAL: Duration = Duration::from_secs(3600);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The shortest interval between exchanges that send new records to all hosts. It applies only if
@@ -95,7 +97,8 @@ impl Exchanges {
         // Count the records before `check_hosts`, because a record that arrives from one host
         // during that call may not reach the others.
         let records = repository.replica.store().len();
-        if failure.is_none() && repository.nodes()?.len() > 1 {
+        let has_other_hosts = repository.nodes()?.len() > 1;
+        if failure.is_none() && has_other_hosts {
             let checked = check_hosts(&mut repository, ExchangeOutcome::Nothing, &Repair::NoHost);
             failure = checked.await.err();
         }
@@ -103,7 +106,12 @@ impl Exchanges {
         match failure {
             None => {
                 self.last = LastExchange::Succeeded { at, records };
-                self.due_at = at + INTERVAL;
+                let interval = if has_other_hosts {
+                    Session::pull_interval(&repository.replica)
+                } else {
+                    INTERVAL
+                };
+                self.due_at = at + interval;
             }
             Some(error) => {
                 self.last = LastExchange::Unreported(error);

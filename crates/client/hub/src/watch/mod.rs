@@ -179,7 +179,10 @@ impl<'a> Watcher<'a> {
                 Err(error) if !login.location().state_directory().exists() => return Err(error),
                 Err(error) => error,
                 Ok(repository) => tokio::select! {
-                    Err(error) = Box::pin(self.work(repository)) => error,
+                    result = Box::pin(self.work(repository)) => match result {
+                        Ok(()) => continue,
+                        Err(error) => error,
+                    },
                     () = Lock::contended(login.location()) => {
                         // No save is noticed while the other command runs.
                         self.reporter.outcome(Outcome::Syncing);
@@ -193,7 +196,10 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    async fn work(&mut self, mut repository: Repository) -> Result<Infallible> {
+    /// Returns once the list of the account's mirrors has changed, which only opening the
+    /// repository reads.
+    async fn work(&mut self, mut repository: Repository) -> Result<()> {
+        let account_mirrors = self.login.account_mirrors()?;
         let space = repository.login().space()?;
         if self.space != space {
             // `hub prune` has moved the working directory, so forget the state of the previous
@@ -211,7 +217,7 @@ impl<'a> Watcher<'a> {
             self.recorder.request_scan();
         }
         let mut known_counts = None;
-        loop {
+        while self.login.account_mirrors()? == account_mirrors {
             let started = Instant::now();
             let change = match known_counts {
                 None => Change::Opened,
@@ -251,6 +257,7 @@ impl<'a> Watcher<'a> {
             };
             self.sleep(&mut repository, &mut folder, deadline).await?;
         }
+        Ok(())
     }
 
     /// Reacts to new records, records local changes and updates the files, as far as each is due.
@@ -360,7 +367,12 @@ impl<'a> Watcher<'a> {
         }
         self.folder_synced_at = Instant::now();
         if repository.have_mirrors_changed() {
+            let unplugged = unplugged_account_mirrors(repository);
             repository.save_caches()?;
+            if unplugged_account_mirrors(repository) < unplugged {
+                // Only an exchange gives that mirror the account's registry.
+                self.exchanges.request(Duration::ZERO);
+            }
         }
         self.update_hosts(repository)
     }
@@ -574,6 +586,13 @@ impl<'a> Watcher<'a> {
             Outcome::PartlySynced(head)
         })
     }
+}
+
+fn unplugged_account_mirrors(repository: &Repository) -> usize {
+    let mirrors = repository.mirrors().iter();
+    mirrors
+        .filter(|mirror| mirror.is_account_mirror && !mirror.connected)
+        .count()
 }
 
 /// Returns the number of records, and the number of changes that wait for others.

@@ -239,7 +239,7 @@ impl Recorder {
     }
 }
 
-/// Counts the `skipped` paths that have no warning of their own, such as symlinks.
+/// Counts the `skipped` paths that have no warning of their own, such as sockets.
 fn describe_unsyncable(skipped: &[SkippedPath]) -> Option<String> {
     use SkipReason::{InUse, NotUtf8, SpecialFile, Symlink, Unusable};
     let mut unsyncable = skipped.iter().filter(|skipped| {

@@ -130,9 +130,6 @@ impl<'a> Reporter<'a> {
 
     pub(super) fn ready(&mut self) {
         if !replace(&mut self.is_ready, true) {
-            self.login
-                .location()
-                .note_account_mirrors(self.login.console());
             self.print(Event::new("ready", "Watching; stop with Ctrl-C"));
         }
     }

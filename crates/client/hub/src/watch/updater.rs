@@ -31,9 +31,11 @@ const STEP_PER_PAUSE: u32 = 4;
 const MIN_STEP: Duration = Duration::from_secs(1);
 const MAX_STEP: Duration = Duration::from_secs(5);
 
-/// The interval between checks of the files that another process has locked. Unlocking causes no
-/// event.
+/// The interval between checks of the files that another process has locked, or has open for
+/// writing. Unlocking causes no event.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A check looks at every process, so a busy machine gets a pause that is this many times as long.
+const PAUSE_PER_LOCK_CHECK: u32 = 50;
 
 /// The file contents that this device still has to download.
 pub(super) struct Downloader {
@@ -232,14 +234,16 @@ impl Updater {
         if now < self.lock_check_at {
             return;
         }
-        let worktree = repository.location().worktree();
         let outdated = repository.index().unmaterialized();
-        for (path, _) in outdated.filter(|(_, reason)| *reason == Reason::Locked) {
-            self.lock_check_at = now + LOCK_CHECK_INTERVAL;
-            if !worktree.is_locked(path) {
-                self.outdated_paths_backoff.reset();
-            }
+        let locked = outdated.filter(|(_, reason)| *reason == Reason::Locked);
+        let paths: Vec<&str> = locked.map(|(path, _)| path).collect();
+        if paths.is_empty() {
+            return;
         }
+        if repository.worktree().is_any_released(&paths) {
+            self.outdated_paths_backoff.reset();
+        }
+        self.lock_check_at = now + LOCK_CHECK_INTERVAL.max(now.elapsed() * PAUSE_PER_LOCK_CHECK);
     }
 
     /// Makes the next update attempt the merge again, because another command may have downloaded

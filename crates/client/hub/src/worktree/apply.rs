@@ -6,11 +6,13 @@
 //! progress. It changes the tree by atomic renames and syncs those to disk. Finally it saves the
 //! index and removes the marker file.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use durable_fs::SyncBatch;
@@ -21,14 +23,16 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::directory::Cursor;
-use super::files::{CREATE, READ, is_absent, rename_new};
+use super::files::{CREATE, is_absent, rename_new};
 use super::ignore_rules::IgnoreRules;
 use super::index::Entry;
+use super::links::LinkPlan;
 use super::names::{COPY_NAME, MAX_NAME, ancestors, join, split};
 use super::occupant::Occupant;
 use super::plan::{Plan, Step};
 use super::stat::Stat;
 use super::times::created_files;
+use super::writers::OpenWriters;
 use super::{BlobSource, Checkout, Error, INDEX, Index, MARKER, Reason, Worktree};
 use crate::file_time::FileTime;
 
@@ -53,6 +57,7 @@ pub(super) fn apply(
     rules: &mut IgnoreRules<'_>,
     saved: &Index,
     plan: Plan,
+    links: &LinkPlan,
     blobs: &mut impl BlobSource,
     before_change: &mut dyn FnMut(NextChange) -> Result<(), Error>,
 ) -> Result<Checkout, Error> {
@@ -75,6 +80,8 @@ pub(super) fn apply(
         let mut applier = Applier {
             cursor: Cursor::guarded(worktree).map_err(Error::io("."))?,
             staging: &staging.directory,
+            staging_path: &staging.path,
+            writers: OnceCell::new(),
             checkout: &mut checkout,
             rules,
             modes,
@@ -108,6 +115,9 @@ pub(super) fn apply(
     }
 
     keep_old_entries(&mut checkout, &old, &outdated);
+    links.finish(worktree, rules, &mut checkout, &mut || {
+        before_change(NextChange::Tree)
+    })?;
     checkout.index.remember_modes(&old);
 
     before_change(NextChange::StateFile)?;
@@ -145,7 +155,7 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
 /// A private directory for files that will be renamed into the tree. Each file's name is the
 /// position of its entry in the new index.
 struct Staging {
-    path: std::path::PathBuf,
+    path: PathBuf,
     directory: File,
 }
 
@@ -177,6 +187,9 @@ impl Drop for Staging {
 struct Applier<'a, 'w> {
     cursor: Cursor,
     staging: &'a File,
+    staging_path: &'a Path,
+    /// Read when the first file is about to be replaced or removed.
+    writers: OnceCell<OpenWriters>,
     checkout: &'a mut Checkout,
     rules: &'a mut IgnoreRules<'w>,
     modes: HashMap<NodeId, u32>,
@@ -253,7 +266,7 @@ impl Applier<'_, '_> {
     fn stage_file(&mut self, position: usize, blobs: &mut impl BlobSource) -> Result<(), Reason> {
         let entry = &mut self.checkout.index.entries[position];
         let mode = self.modes.get(&entry.node).copied().unwrap_or(0o666);
-        let mode = Mode::from_raw_mode(with_executable(mode, entry.executable) as _);
+        let mode = Mode::from_raw_mode(with_executable(mode, entry.is_executable()) as _);
         let mut file = File::from(openat(self.staging, position.to_string(), CREATE, mode)?);
         if let Some(blob) = entry.blob.filter(|&blob| blob != BlobId::EMPTY) {
             blobs.write_blob(blob, &mut file)?;
@@ -263,7 +276,7 @@ impl Applier<'_, '_> {
             time.set_on(&file).ok();
         }
         if let Some(original) = self.originals.get(&entry.node) {
-            inherit_permissions(&file, original, Some(entry.executable))?;
+            inherit_permissions(&file, original, Some(entry.is_executable()))?;
         }
         self.batch.add_file(&file)?;
         entry.stat = Stat::of(&file.metadata()?);
@@ -305,7 +318,7 @@ impl Applier<'_, '_> {
             Step::SetMode(position) => {
                 let entry = &mut self.checkout.index.entries[*position];
                 let file = self.cursor.open(&entry.path)?;
-                let mode = with_executable(file.metadata()?.mode(), entry.executable);
+                let mode = with_executable(file.metadata()?.mode(), entry.is_executable());
                 // Ignore a failure: the file system may not support permissions, or another user
                 // may own the file.
                 file.set_permissions(Permissions::from_mode(mode)).ok();
@@ -336,8 +349,8 @@ impl Applier<'_, '_> {
                 .filter(Metadata::is_file)
         });
         let executable = replaces
-            .is_some_and(|old| old.executable != entry.executable)
-            .then_some(entry.executable);
+            .is_some_and(|old| old.is_executable() != entry.is_executable())
+            .then_some(entry.is_executable());
         let staging = self.staging;
         let open_staged = || {
             openat(
@@ -365,7 +378,9 @@ impl Applier<'_, '_> {
             None => rename_new(staging.as_fd(), &name, directory, final_name),
         };
         match renamed {
-            Ok(()) if replaced.is_some_and(|stat| !is_staged_as(staging, &name, stat)) => {
+            Ok(())
+                if replaced.is_some_and(|stat| !is_staged_as(self.staging_path, &name, stat)) =>
+            {
                 renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE)?;
                 return Err(Reason::Unrecorded);
             }
@@ -404,17 +419,27 @@ impl Applier<'_, '_> {
     }
 
     /// Checks that the file at `old.path` still has the content that the index entry `old` records,
-    /// and returns the file's stat. Returns `None` if something other than a regular file is at the
+    /// and returns the file's stat. Returns `None` if something of another type is at the
     /// path. Fails with `Reason::Unrecorded` if the file has changed or is missing, and with
     /// `Reason::Locked` if it is in use.
     fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
-            Occupant::File { .. } if self.cursor.is_locked(&old.path) => Err(Reason::Locked),
-            Occupant::File { stat, blob } if Some(blob) == old.blob => Ok(Some(stat)),
+            Occupant::File { stat, .. } if stat.is_link() && !old.is_link() => Ok(None),
+            Occupant::File { .. } if self.is_in_use(&old.path) => Err(Reason::Locked),
+            Occupant::File { stat, blob } if old.describes(&stat, blob) => Ok(Some(stat)),
             // The user has changed or moved the file since the plan was made.
             Occupant::File { .. } | Occupant::Missing => Err(Reason::Unrecorded),
             _ => Ok(None),
         }
+    }
+
+    fn is_in_use(&mut self, path: &str) -> bool {
+        let writers = self.writers.get_or_init(OpenWriters::read);
+        self.cursor.is_locked(path)
+            || self
+                .cursor
+                .metadata(path)
+                .is_ok_and(|file| writers.contains(&file))
     }
 
     /// Removes the file at `path`, provided that its metadata still matches `stat`. The file is
@@ -423,7 +448,7 @@ impl Applier<'_, '_> {
     fn remove_file(&mut self, path: &str, stat: Stat) -> Result<(), Reason> {
         let (directory, name) = self.cursor.parent(path)?;
         match renameat(directory, name, self.staging, REMOVED) {
-            Ok(()) if is_staged_as(self.staging, REMOVED, stat) => Ok(()),
+            Ok(()) if is_staged_as(self.staging_path, REMOVED, stat) => Ok(()),
             Ok(()) => {
                 rename_new(self.staging.as_fd(), REMOVED, directory, name)?;
                 Err(Reason::Unrecorded)
@@ -510,12 +535,9 @@ impl Applier<'_, '_> {
 
 /// Whether the file `name`, which was just moved from the tree to the `staging` directory, still
 /// matches `stat`. The comparison ignores the ctime, which the move itself changes.
-fn is_staged_as(staging: &File, name: &str, stat: Stat) -> bool {
-    let metadata = openat(staging, name, READ, Mode::empty())
-        .map(File::from)
-        .ok()
-        .and_then(|file| file.metadata().ok());
-    metadata.is_some_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
+fn is_staged_as(staging: &Path, name: &str, stat: Stat) -> bool {
+    let metadata = staging.join(name).symlink_metadata();
+    metadata.is_ok_and(|metadata| Stat::of(&metadata).untrusted() == stat.untrusted())
 }
 
 /// Returns `mode` with the execute bit set for everyone who may read the file if `executable` is

@@ -4,9 +4,10 @@ use std::fs::{File, Metadata, TryLockError};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use durable_fs::{Directory, SyncBatch};
-use rustix::fs::{AtFlags, FileType, Mode, mkdirat, openat, statat};
+use rustix::fs::{AtFlags, FileType, Mode, mkdirat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
@@ -136,6 +137,15 @@ impl Cursor {
     pub(super) fn metadata(&mut self, path: &str) -> io::Result<Metadata> {
         self.parent(path)?;
         std::fs::symlink_metadata(self.root_path.join(path))
+    }
+
+    /// Returns the target of the symlink at `path`, and the stat to cache for it.
+    pub(super) fn read_link(&mut self, path: &str) -> io::Result<(Vec<u8>, Stat)> {
+        let time = SystemTime::now();
+        let stat = Stat::of(&self.metadata(path)?);
+        let (parent, name) = self.parent(path)?;
+        let target = readlinkat(parent, name, Vec::new())?;
+        Ok((target.into_bytes(), stat.cached_at(time)))
     }
 
     /// The stat of the directory at `path`, or `None` if there is no such directory.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::BorrowedFd;
+use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use hub_core::BlobId;
@@ -57,6 +58,11 @@ pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     Ok(bytes)
+}
+
+/// Returns the target of the symlink at `path`.
+pub(crate) fn read_link(path: &Path) -> io::Result<Vec<u8>> {
+    Ok(path.read_link()?.into_os_string().into_vec())
 }
 
 /// Opens the regular file at `path`, and returns it with its size in bytes if its content has the

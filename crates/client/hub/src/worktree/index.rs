@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Target;
 use super::files::{is_absent, is_bad_name, is_mount_point};
-use super::names::{ancestors, join};
+use super::names::{ancestors, join, split};
 use super::stat::Stat;
 
 pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted here; undo that, or accept \
@@ -46,12 +46,21 @@ pub enum Reason {
     Unwritable(i32),
     /// The path is at or below a directory where a file system was mounted or unmounted.
     MountChanged,
-    /// Another process has a lock on the file, and would continue to write to the replaced copy.
+    /// Another process has locked the file or has it open for writing, and would continue to write to the replaced copy.
     Locked,
     /// This device excludes the directory. See [`Index::excluded`].
     Excluded,
     /// The user deleted the path while an ignore rule matched it. The other devices keep it.
     IgnoredAndDeleted,
+    /// The symlink does not lead to a path that this device tracks.
+    UnsafeLink,
+    /// The symlink would be at a path that this device ignores.
+    IgnoredLink,
+    /// The change would remove a symlink that this user made and that hub could not write again, or
+    /// would make it lead to something that is not tracked.
+    OwnLink,
+    /// The file system cannot hold symlinks.
+    LinksUnsupported,
 }
 
 impl Reason {
@@ -66,9 +75,16 @@ impl Reason {
         )
     }
 
-    /// Whether a later checkout may succeed without a change of the path's name.
+    /// Whether a later checkout may succeed without a change of the folder.
     pub fn is_temporary(self) -> bool {
-        !matches!(self, Self::CaseClash | Self::ReservedName | Self::TooLong)
+        !matches!(
+            self,
+            Self::CaseClash
+                | Self::ReservedName
+                | Self::TooLong
+                | Self::UnsafeLink
+                | Self::LinksUnsupported
+        )
     }
 }
 
@@ -113,9 +129,13 @@ impl fmt::Display for Reason {
                 return write!(formatter, "cannot be changed ({cause}); make it and its directory writable");
             }
             Self::MountChanged => MOUNT_CHANGED,
-            Self::Locked => "another program has locked it; close that program",
+            Self::Locked => "another program has locked it, or has it open for writing; close that program",
             Self::Excluded => "excluded on this device",
             Self::IgnoredAndDeleted => "deleted only on this device, because it is ignored",
+            Self::UnsafeLink => "hub writes a symlink only if its target is relative and leads to a path that is synced here; `hub cat` prints the target",
+            Self::IgnoredLink => "hub writes no symlink at a path that this device ignores; `hub unignore` allows it",
+            Self::OwnLink => "a symlink that you made there would be lost, or would lead to something else that is not synced; remove that link yourself",
+            Self::LinksUnsupported => "this disk cannot hold symlinks",
         })
     }
 }
@@ -130,10 +150,32 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     /// `None` for a directory.
     pub(super) blob: Option<BlobId>,
-    /// The executable bit as recorded in the repository. On a file system without permissions, it
-    /// can differ from the bit on disk, which is in `stat`.
-    pub(super) executable: bool,
+    pub(super) form: Form,
     pub(super) stat: Stat,
+}
+
+/// What an entry is, apart from its content. The first two are stored like `false` and `true`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Form {
+    /// A directory, or a file without the executable bit.
+    Plain,
+    /// The repository records the executable bit. On a file system without permissions, the bit on
+    /// disk, which is in [`Entry::stat`], can differ.
+    Executable,
+    /// A symlink that this user has made or moved, or whose origin is unknown.
+    OwnLink,
+    /// A symlink that a checkout has written.
+    WrittenLink,
+}
+
+impl Form {
+    pub(super) fn new(is_link: bool, executable: bool) -> Form {
+        match (is_link, executable) {
+            (true, _) => Form::OwnLink,
+            (false, true) => Form::Executable,
+            (false, false) => Form::Plain,
+        }
+    }
 }
 
 impl Entry {
@@ -141,9 +183,22 @@ impl Entry {
         self.blob.is_none()
     }
 
-    /// Whether this entry and `other` have the same content and executable bit.
+    pub(super) fn is_link(&self) -> bool {
+        matches!(self.form, Form::OwnLink | Form::WrittenLink)
+    }
+
+    pub(super) fn is_executable(&self) -> bool {
+        self.form == Form::Executable
+    }
+
+    /// Whether the file or symlink with `stat` and the content `blob` is what this entry records.
+    pub(super) fn describes(&self, stat: &Stat, blob: BlobId) -> bool {
+        self.blob == Some(blob) && self.is_link() == stat.is_link()
+    }
+
+    /// Whether this entry and `other` have the same kind, content and executable bit.
     pub(super) fn shows_same(&self, other: &Entry) -> bool {
-        (self.blob, self.executable) == (other.blob, other.executable)
+        self.blob == other.blob && (self.form == other.form || (self.is_link() && other.is_link()))
     }
 }
 
@@ -314,7 +369,12 @@ impl Index {
         let mut used = HashSet::new();
         let mut entries = Vec::new();
         for entry in &self.entries {
-            if let Some(node) = translate(entry.node) {
+            // The next checkout removes an untracked link that hub has written.
+            let is_left_over = entry.form == Form::WrittenLink
+                && self
+                    .node_at(split(&entry.path).0)
+                    .is_none_or(|parent| translate(parent).is_some());
+            if let Some(node) = translate(entry.node).or(is_left_over.then_some(entry.node)) {
                 // No two entries may have one node, so a further entry keeps its old id.
                 let node = if used.insert(node) { node } else { entry.node };
                 entries.push(Entry {
@@ -330,7 +390,7 @@ impl Index {
                 projection.get(&entry.path).is_some_and(|wanted| {
                     wanted.node == entry.node
                         && wanted.blob == entry.blob.unwrap_or(BlobId::EMPTY)
-                        && wanted.executable == entry.executable
+                        && wanted.executable == entry.is_executable()
                 })
             })
             .map(|entry| entry.path.as_str())

@@ -16,14 +16,16 @@ use super::names::{join, split};
 use super::walk::Item;
 use super::{Index, parallel};
 
-/// A one-to-one pairing of the items found on disk with index entries. Files pair with files, and
-/// directories with directories. Items and entries are identified by their positions in their
+/// A one-to-one pairing of the items found on disk with index entries. Files pair with files, symlinks
+/// with symlinks, and directories with directories. Items and entries are identified by their positions in their
 /// lists.
 pub(super) struct Matching {
     pub(super) entry_of: Vec<Option<usize>>,
     pub(super) item_of: Vec<Option<usize>>,
     /// Whether the inode numbers seem to have changed since the index was written.
     pub(super) is_renumbered: bool,
+    is_item_link: Vec<bool>,
+    is_entry_link: Vec<bool>,
 }
 
 /// The index entry of each file whose content has shown that it was moved, by the file's new path.
@@ -40,6 +42,8 @@ impl Matching {
             entry_of: vec![None; items.len()],
             item_of: vec![None; index.entries.len()],
             is_renumbered: items.iter().any(|item| is_renumbered(index, item)),
+            is_item_link: items.iter().map(|item| item.stat.is_link()).collect(),
+            is_entry_link: index.entries.iter().map(|entry| entry.is_link()).collect(),
         };
         for (position, item) in items.iter().enumerate() {
             if let Some(&entry) = proven_moves.get(&item.path).filter(|_| !item.is_directory) {
@@ -90,6 +94,9 @@ impl Matching {
 
     /// Pairs `item` with `entry`, and returns the item that was paired with `entry` before.
     fn pair(&mut self, item: usize, entry: usize) -> Option<usize> {
+        if self.is_item_link[item] != self.is_entry_link[entry] {
+            return None;
+        }
         if let Some(previous) = self.entry_of[item].replace(entry) {
             self.item_of[previous] = None;
         }

@@ -5,7 +5,7 @@
 //!
 //! Known limits:
 //! - A write through a descriptor that was opened before a checkout replaced the file is lost,
-//!   unless the writer holds a lock on the file.
+//!   unless the writer holds a lock on the file, or `/proc` showed it before the first replacement.
 //! - If a checkout changes paths below a directory that a symlink has replaced, they become
 //!   unmaterialized, and moving the directory back records it as new.
 //! - A symlink that replaces a directory during a scan can expose names outside the tree, but no
@@ -21,6 +21,7 @@ mod files;
 mod ignore_rules;
 mod ignored;
 mod index;
+mod links;
 mod matching;
 mod missing;
 mod moves;
@@ -38,6 +39,7 @@ mod stat;
 mod tests;
 mod times;
 mod walk;
+mod writers;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
@@ -50,13 +52,14 @@ use serde::{Deserialize, Serialize};
 use self::apply::NextChange;
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
-pub(crate) use self::files::{open_if_equal, read_regular};
+pub(crate) use self::files::{open_if_equal, read_link, read_regular};
 use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{
     FILE_NAME as IGNORE_FILE, Flaw, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName,
     has_rules, is_ignore_file, rule_for,
 };
 pub use self::index::{Index, Reason};
+use self::links::LinkPlan;
 use self::matching::ProvenMoves;
 use self::moves::RenamedTree;
 pub(crate) use self::names::{ancestors, fold_case, is_at_or_below, join, split};
@@ -108,6 +111,9 @@ pub enum LocalChanges {
 pub trait BlobSource {
     /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason>;
+
+    /// Returns a blob that is the target of a symlink. Never called for the empty blob.
+    fn read_target(&mut self, blob: BlobId) -> Result<Vec<u8>, Reason>;
 
     /// Returns the modification times for `files`, which the checkout creates at paths that had no
     /// file. A file that the result omits gets the current time.
@@ -252,11 +258,6 @@ impl Worktree {
         Scan::new(self, index, ProvenMoves::new())
     }
 
-    /// Returns whether the system reports that another process has a lock on the file at `path`.
-    pub fn is_locked(&self, path: &str) -> bool {
-        Cursor::new(&self.root).is_ok_and(|mut cursor| cursor.is_locked(path))
-    }
-
     /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false`
     /// if in doubt.
     pub fn matches_index(&self, index: &Index, paths: &[&str]) -> bool {
@@ -301,7 +302,7 @@ impl Worktree {
 
             match Occupant::of(&mut cursor, path, Some(entry)) {
                 Ok(Occupant::File { blob, stat }) => {
-                    entry.blob == Some(blob) && stat.executable == entry.stat.executable
+                    entry.describes(&stat, blob) && stat.executable == entry.stat.executable
                 }
                 Ok(Occupant::Directory(stat)) => stat == entry.stat,
                 _ => false,
@@ -389,7 +390,7 @@ impl Worktree {
     /// and saves the new index. The files that `omissions` contains are removed like deleted ones.
     ///
     /// Unrecorded changes at paths that the checkout does not touch are kept. When an interrupted
-    /// checkout is resumed, changed files that are in its way are renamed. Ignored files, symlinks
+    /// checkout is resumed, changed files that are in its way are renamed. Ignored files
     /// and special files are never changed, but they move with their directory. A path that cannot
     /// be updated stays as it is, and is [unmaterialized](Index::unmaterialized) until a later
     /// checkout succeeds.
@@ -437,10 +438,29 @@ impl Worktree {
         rules.save()?;
         let earlier_relaxations = rules.relaxations();
 
+        let mut unmoved = RenamedTree::none(index, projection);
+        let old = &unmoved.index;
+        let mut links = LinkPlan::new(
+            self,
+            &mut rules,
+            old,
+            wanted,
+            local_changes,
+            is_resumed,
+            blobs,
+        )?;
+
         if local_changes == LocalChanges::Refuse && !is_resumed {
             let unmoved = RenamedTree::none(index, projection);
-            let refused =
-                Plan::new(self, &rules, unmoved, wanted, local_changes, is_resumed)?.refused();
+            let refused = Plan::new(
+                self,
+                &rules,
+                unmoved,
+                &links.wanted,
+                local_changes,
+                is_resumed,
+            )?
+            .refused();
             if !refused.is_empty() {
                 return Err(Error::UnrecordedChanges(refused));
             }
@@ -455,19 +475,31 @@ impl Worktree {
             between_steps()
         };
 
-        let moved = RenamedTree::none(index, projection).apply(
-            self,
-            &mut rules,
-            wanted,
-            is_resumed,
-            &mut || before_change(NextChange::Tree),
-        )?;
+        links.prepare(self, &mut unmoved, &mut || before_change(NextChange::Tree))?;
+        let moved = unmoved.apply(self, &mut rules, &links.wanted, is_resumed, &mut || {
+            before_change(NextChange::Tree)
+        })?;
         let renames = moved.count;
         rules.follow_untracking(index, projection);
-        rules.follow_checkout(index, &moved.index, wanted)?;
+        rules.follow_checkout(index, &moved.index, &links.wanted)?;
 
-        let plan = Plan::new(self, &rules, moved, wanted, local_changes, is_resumed)?;
-        let checkout = apply::apply(self, &mut rules, index, plan, blobs, &mut before_change)?;
+        let plan = Plan::new(
+            self,
+            &rules,
+            moved,
+            &links.wanted,
+            local_changes,
+            is_resumed,
+        )?;
+        let checkout = apply::apply(
+            self,
+            &mut rules,
+            index,
+            plan,
+            &links,
+            blobs,
+            &mut before_change,
+        )?;
 
         let mut relaxations = rules.relaxations();
         relaxations.retain(|relaxation| {

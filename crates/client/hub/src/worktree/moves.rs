@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use super::directory::Cursor;
 use super::files::is_absent;
 use super::ignore_rules::{FILE_NAME as IGNORE_FILE, IgnoreRules};
-use super::index::Entry;
+use super::index::{Entry, Form};
 use super::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};
 use super::occupant::Occupant;
 use super::stat::{Identity, Stat};
@@ -31,22 +31,26 @@ pub(super) struct RenamedTree {
     /// The permissions for nodes that the checkout must create again: restored nodes, and nodes
     /// that cannot be renamed because their destination is on another file system.
     pub(super) modes: HashMap<NodeId, u32>,
+    /// The nodes that must stay where they are, for the sake of a symlink that the user has made.
+    pub(super) immovable: HashSet<NodeId>,
     /// The number of renames.
     pub(super) count: usize,
 }
 
 impl RenamedTree {
     /// Returns the state before any rename. The files that `projection` no longer tracks are left
-    /// out of the index.
+    /// out of the index, except the links that hub has written: nothing would keep later moves from
+    /// misleading those.
     pub(super) fn none(index: &Index, projection: &Projection) -> RenamedTree {
         let mut index = index.clone();
-        index
-            .entries
-            .retain(|entry| !projection.is_untracked(entry.node));
+        index.entries.retain(|entry| {
+            entry.form == Form::WrittenLink || !projection.is_untracked(entry.node)
+        });
         RenamedTree {
             modes: index.modes.iter().copied().collect::<HashMap<_, _>>(),
             index,
             blocked: HashMap::new(),
+            immovable: HashSet::new(),
             count: 0,
         }
     }
@@ -76,7 +80,8 @@ impl RenamedTree {
         }
 
         let nested_rules = nested_ignore_files(&mut cursor, &changed_paths);
-        self.blocked = changed_mounts(worktree, &self.index, &mut cursor, changed_paths);
+        let mounts = changed_mounts(worktree, &self.index, &mut cursor, changed_paths);
+        self.blocked.extend(mounts);
         self.blocked.extend(nested_rules);
 
         let is_moving = |(entry, same): (&Entry, Option<&Entry>)| {
@@ -199,6 +204,11 @@ impl Mover<'_, '_> {
         let mut result = self
             .blocked(to)
             .or(from.and_then(|path| self.blocked(path)))
+            .or(self
+                .moved
+                .immovable
+                .contains(&target.node)
+                .then_some(Reason::OwnLink))
             .map_or(Ok(()), Err);
         let occupant = self.occupant(to).map(|entry| entry.node);
         let occupant = occupant.filter(|node| *node != target.node);
@@ -309,6 +319,7 @@ impl Mover<'_, '_> {
         let is_kept = target.is_directory() && self.moved.index.kept.contains(&target.path);
         match self.rename(&from, &target.path)? {
             Ok(()) => self.moved.count += 1,
+            Err(Errno::XDEV) if target.is_link() => return Ok(Err(Reason::OwnLink)),
             // The destination is on another file system, or is a leftover directory. Later steps
             // instead move a directory's contents one by one, or write a file again. Remember the
             // permissions for those steps.
@@ -340,7 +351,7 @@ impl Mover<'_, '_> {
         }
         subtree(&self.entries, path).all(|entry| {
             match Occupant::of(&mut self.cursor, &entry.path, None) {
-                Ok(Occupant::File { blob, .. }) => entry.blob == Some(blob),
+                Ok(Occupant::File { stat, blob }) => entry.describes(&stat, blob),
                 Ok(Occupant::Directory(_)) => entry.is_directory(),
                 _ => false,
             }
@@ -355,7 +366,7 @@ impl Mover<'_, '_> {
         let is_present = match &found {
             Ok(metadata) => {
                 metadata.is_dir() == is_directory
-                    && !metadata.is_symlink()
+                    && metadata.is_symlink() == self.entries[from].is_link()
                     && (!self.is_resumed || self.is_unmoved(from, Stat::of(metadata).identity))
             }
             Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),

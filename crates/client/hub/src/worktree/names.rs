@@ -62,7 +62,7 @@ pub(super) fn unusable(root: &Path, path: &str) -> Option<Reason> {
     }
 }
 
-fn is_reserved(name: &str) -> bool {
+pub(super) fn is_reserved(name: &str) -> bool {
     let folded = || {
         name.chars()
             .filter(|&character| is_significant(character))

@@ -14,11 +14,12 @@ use super::stat::{self, Stat};
 pub(super) enum Occupant {
     Missing,
     Directory(Stat),
+    /// A regular file or a symlink.
     File {
         stat: Stat,
         blob: BlobId,
     },
-    /// A symlink or special file.
+    /// A special file.
     Other,
 }
 
@@ -29,6 +30,11 @@ impl Occupant {
         match cursor.file_type(path)? {
             None => return Ok(Self::Missing),
             Some(FileType::RegularFile | FileType::Directory) => {}
+            Some(FileType::Symlink) => {
+                let (target, stat) = cursor.read_link(path)?;
+                let blob = BlobId::of(&target);
+                return Ok(Self::File { stat, blob });
+            }
             Some(_) => return Ok(Self::Other),
         }
 

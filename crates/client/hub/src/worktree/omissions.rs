@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use hub_core::{BlobId, Kind, Projection};
+use hub_core::{BlobId, Projection};
 
 use super::ignore_rules::IgnoreRules;
 use super::names::{ancestors, is_at_or_below};
@@ -134,7 +134,7 @@ impl Worktree {
         let mut held_back_paths = BTreeSet::new();
         for (position, item) in items.filter(|(_, item)| held_back.contains(&*item.path)) {
             let is_in_folder = projection.get(&item.path).is_some_and(|entry| {
-                entry.kind == Kind::File && hash(self, item).is_ok_and(|blob| blob == entry.blob)
+                entry.kind.has_content() && hash(self, item).is_ok_and(|blob| blob == entry.blob)
             });
             let path = match after.entry(position) {
                 _ if is_in_folder || after.contents[position] == Content::Same => continue,

@@ -12,7 +12,7 @@ use hub_core::{Kind, NodeId, Projection};
 
 use super::directory::Cursor;
 use super::ignore_rules::IgnoreRules;
-use super::index::Entry;
+use super::index::{Entry, Form};
 use super::moves::RenamedTree;
 use super::names::{self, Folding, ancestors, split};
 use super::occupant::Occupant;
@@ -165,8 +165,8 @@ pub(super) fn wanted_index(
             index.entries.push(Entry {
                 path: path.to_owned(),
                 node: projected.node,
-                blob: (projected.kind == Kind::File).then_some(projected.blob),
-                executable: projected.executable,
+                blob: projected.kind.has_content().then_some(projected.blob),
+                form: Form::new(projected.kind == Kind::Symlink, projected.executable),
                 stat: Stat::default(),
             });
         }
@@ -194,7 +194,10 @@ fn index_of_disk(worktree: &Worktree, index: &Index) -> Result<Index, Error> {
             path: item.path.clone(),
             node: index.entries[tracked].node,
             blob,
-            executable: stat.executable,
+            form: match index.entries[tracked].form {
+                Form::WrittenLink => Form::WrittenLink,
+                _ => Form::new(stat.is_link(), stat.executable),
+            },
             stat,
         });
     }
@@ -286,9 +289,11 @@ impl Planner<'_> {
                     self.removed.insert(self.folding.key(path));
                     self.plan.steps.push(Step::RemoveDirectory(path.clone()));
                 }
-                (Ok(Occupant::File { stat, blob }), Some(entry)) => {
+                (Ok(Occupant::File { stat, blob }), Some(entry))
+                    if entry.is_link() || !stat.is_link() =>
+                {
                     self.removed.insert(self.folding.key(path));
-                    if entry.blob == Some(blob) {
+                    if entry.describes(&stat, blob) {
                         let entry = entry.clone();
                         self.plan
                             .steps
@@ -333,6 +338,9 @@ impl Planner<'_> {
             ) {
                 (Some(old), Some(_)) if is_current => Action::Keep(old.stat),
                 (_, Some(reason)) => Action::Skip(reason),
+                // The checkout's last phase writes and replaces symlinks.
+                (Some(old), _) if entry.is_link() && old.is_link() => Action::Keep(old.stat),
+                _ if entry.is_link() => continue,
                 (Some(old), _) if !changed.contains(path) && !self.was_removed(entry) => {
                     Action::Keep(old.stat)
                 }
@@ -349,8 +357,8 @@ impl Planner<'_> {
                     entry.stat = tracked
                         .filter(|old| old.stat.executable != stat.executable)
                         .map_or(stat, |old| old.stat);
-                    if tracked.map_or(entry.executable && !stat.executable, |old| {
-                        old.executable != entry.executable
+                    if tracked.map_or(entry.is_executable() && !stat.executable, |old| {
+                        old.is_executable() != entry.is_executable()
                     }) {
                         self.plan.steps.push(Step::SetMode(position));
                     }
@@ -419,6 +427,16 @@ impl Planner<'_> {
             }
             Ok(Occupant::Missing) => return Action::Create,
             Ok(Occupant::Other) => return obstructed,
+            Ok(Occupant::File { stat, blob }) if stat.is_link() => {
+                return match old.filter(|old| old.describes(&stat, blob)) {
+                    Some(old) => Action::Replace(Entry {
+                        stat,
+                        ..old.clone()
+                    }),
+                    None if self.removed.contains(&self.folding.key(path)) => Action::Create,
+                    None => obstructed,
+                };
+            }
             Ok(Occupant::Directory(stat)) => (stat, None),
             Ok(Occupant::File { stat, blob }) => (stat, Some(blob)),
             Err(_) if old.is_none() && self.rules.ignores(path, false) => return obstructed,
@@ -431,7 +449,7 @@ impl Planner<'_> {
                 obstructed
             }
             _ if blob == entry.blob => Action::Keep(stat),
-            Some(old) if blob == old.blob => Action::Replace(Entry {
+            Some(old) if blob == old.blob && !old.is_link() => Action::Replace(Entry {
                 stat,
                 ..old.clone()
             }),

@@ -2,18 +2,18 @@
 //! (ops), and builds the next index.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::time::SystemTime;
 
 use hub_core::{BlobId, Draft, DraftError, Kind, NodeId, ROOT, Tree};
 
 use super::directory::Cursor;
 use super::files::is_mount_point;
-use super::index::Entry;
+use super::index::{Entry, Form};
 use super::names::split;
 use super::scan::Content;
 use super::stat::Stat;
+use super::walk::Item;
 use super::{BoxError, Error, Index, Reason, Scan, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
@@ -46,7 +46,7 @@ impl Scan<'_> {
     pub fn record(
         &self,
         draft: &mut Draft<'_>,
-        mut store: impl FnMut(&mut File, u64) -> Result<BlobId, BoxError>,
+        mut store: impl FnMut(&mut dyn Read, u64) -> Result<BlobId, BoxError>,
     ) -> Result<RecordOutcome, Error> {
         if self.worktree.interrupted_checkout()?.is_some() {
             return Err(Error::CheckoutInterrupted);
@@ -97,7 +97,7 @@ impl Scan<'_> {
                     item.stat.cached_at(self.started),
                 )),
                 Content::Skipped => previous,
-                Content::Different => match read(&mut cursor, &item.path, &mut store)? {
+                Content::Different => match read(&mut cursor, item, &mut store)? {
                     Ok((blob, stat)) => Some((Some(blob), stat)),
                     Err(reason) => {
                         skipped.push(SkippedPath {
@@ -115,7 +115,7 @@ impl Scan<'_> {
             let parent = item.parent.map_or(ROOT, |parent| nodes[parent]);
             let is_mode_known = old.is_some() && !self.is_mode_changed(position);
             let executable = match old {
-                Some(old) if is_mode_known => old.executable,
+                Some(old) if is_mode_known => old.is_executable(),
                 _ => item.stat.executable && self.stores_executable_bit(),
             };
             let old = old.filter(|_| !recreated.contains(&position));
@@ -126,11 +126,15 @@ impl Scan<'_> {
             if blob != old.and_then(|old| old.blob) {
                 times.push((node, stat.modified()));
             }
+            let form = match old {
+                Some(old) if old.is_link() && old.blob == blob && old.path == item.path => old.form,
+                _ => Form::new(item.stat.is_link(), executable),
+            };
             entries.push(Entry {
                 path: item.path.clone(),
                 node,
                 blob,
-                executable,
+                form,
                 stat,
             });
         }
@@ -217,6 +221,7 @@ impl Scan<'_> {
             }
             Some(old) => Ok(old.node),
             None if item.is_directory => draft.create(parent, name, Kind::Directory),
+            None if item.stat.is_link() => draft.create(parent, name, Kind::Symlink),
             None => draft.create(parent, name, Kind::File),
         }
     }
@@ -303,19 +308,45 @@ fn write_file(
             is_outdated.then_some(seen).into_iter().collect::<Vec<_>>(),
         )?;
     }
-    if executable != old.is_some_and(|old| old.executable) {
+    if executable != old.is_some_and(Entry::is_executable) {
         draft.set_executable(node, executable)?;
     }
     Ok(())
 }
 
-/// Passes the file at `path` to `store`, and returns the content's id and the stat to cache. The
+/// Passes a file's content or a symlink's target to `store`, and returns the content's id and the stat to cache. The
 /// inner error means that this file is skipped. The outer error aborts the whole recording.
 fn read(
     cursor: &mut Cursor,
-    path: &str,
-    store: &mut impl FnMut(&mut File, u64) -> Result<BlobId, BoxError>,
+    item: &Item,
+    store: &mut impl FnMut(&mut dyn Read, u64) -> Result<BlobId, BoxError>,
 ) -> Result<Result<(BlobId, Stat), SkipReason>, Error> {
+    let path = item.path.as_str();
+    let mut store = |content: &mut dyn Read, size| {
+        let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
+        let stored = if size == 0 {
+            Ok(BlobId::EMPTY)
+        } else {
+            store(content, size)
+        };
+        match stored {
+            Ok(blob) => Ok(Ok(blob)),
+            Err(error) if error.downcast_ref().is_some_and(is_full) => Ok(Err(SkipReason::NoSpace)),
+            Err(source) => Err(Error::Store {
+                path: path.to_owned(),
+                source,
+            }),
+        }
+    };
+    if item.stat.is_link() {
+        return Ok(match cursor.read_link(path) {
+            Ok((target, stat)) => {
+                store(&mut &target[..], target.len() as u64)?.map(|blob| (blob, stat))
+            }
+            Err(error) => Err(SkipReason::Unreadable(error.kind())),
+        });
+    }
+
     let time = SystemTime::now();
     let (metadata, mut file) = match cursor
         .open(path)
@@ -326,28 +357,11 @@ fn read(
         Err(error) => return Ok(Err(SkipReason::Unreadable(error.kind()))),
     };
     let stat = Stat::of(&metadata);
-    let stored = if stat.size == 0 {
-        Ok(BlobId::EMPTY)
-    } else {
-        store(&mut file, stat.size)
-    };
-    let is_full = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
-    let blob = match stored {
-        Ok(blob) => blob,
-        Err(error) if error.downcast_ref().is_some_and(is_full) => {
-            return Ok(Err(SkipReason::NoSpace));
-        }
-        Err(source) => {
-            return Err(Error::Store {
-                path: path.to_owned(),
-                source,
-            });
-        }
-    };
-    if Stat::of(&file.metadata().map_err(Error::io(path))?) != stat {
+    let stored = store(&mut file, stat.size)?;
+    if stored.is_ok() && Stat::of(&file.metadata().map_err(Error::io(path))?) != stat {
         return Ok(Err(SkipReason::Unstable));
     }
-    Ok(Ok((blob, stat.cached_at(time))))
+    Ok(stored.map(|blob| (blob, stat.cached_at(time))))
 }
 
 fn rejected(path: &str) -> impl FnOnce(DraftError) -> Error {

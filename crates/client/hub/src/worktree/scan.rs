@@ -8,7 +8,7 @@ use std::{fmt, io};
 use hub_core::{BlobId, Kind, NodeId, Tree};
 
 use super::directory::Cursor;
-use super::files::{open_regular, read_regular};
+use super::files::{open_regular, read_link, read_regular};
 use super::ignore_rules::{IgnoreRules, is_being_saved};
 use super::index::Entry;
 use super::matching::{Matching, ProvenMoves, is_extension};
@@ -476,7 +476,10 @@ impl<'a> Scan<'a> {
         let items = self.listing.items.iter().zip(&self.matching.entry_of);
         let new: Vec<&Item> = items
             .filter(|(item, entry)| {
-                entry.is_none() && !item.is_directory && is_selected(item.stat.size)
+                entry.is_none()
+                    && !item.is_directory
+                    && !item.stat.is_link()
+                    && is_selected(item.stat.size)
             })
             .map(|(item, _)| item)
             .collect();
@@ -575,8 +578,9 @@ impl<'a> Scan<'a> {
     pub(super) fn is_mode_changed(&self, item: usize) -> bool {
         let executable = self.listing.items[item].stat.executable;
         self.contents[item] != Content::Skipped
-            && (self.entry(item))
-                .is_some_and(|old| ![old.stat.executable, old.executable].contains(&executable))
+            && (self.entry(item)).is_some_and(|old| {
+                ![old.stat.executable, old.is_executable()].contains(&executable)
+            })
             && self.stores_executable_bit()
     }
 
@@ -696,5 +700,9 @@ impl<'a> Scan<'a> {
 }
 
 pub(super) fn hash(worktree: &Worktree, item: &Item) -> io::Result<BlobId> {
-    stat::hash(&open_regular(&worktree.root().join(&item.path))?)
+    let path = worktree.root().join(&item.path);
+    if item.stat.is_link() {
+        return Ok(BlobId::of(&read_link(&path)?));
+    }
+    stat::hash(&open_regular(&path)?)
 }

@@ -187,7 +187,8 @@ impl Worktree {
 fn has_content(cursor: &mut Cursor, index: &Index, path: &str, blob: BlobId) -> io::Result<bool> {
     let entry = index.entry_at(path);
     let occupant = Occupant::of(cursor, path, entry)?;
-    Ok(matches!(occupant, Occupant::File { blob: found, .. } if found == blob))
+    // A symlink is never set aside, because the path of a later copy could lead through it.
+    Ok(matches!(occupant, Occupant::File { blob: found, stat } if found == blob && !stat.is_link()))
 }
 
 fn hash_of(path: &Path) -> Option<BlobId> {

@@ -12,6 +12,8 @@ use sha2::{Digest, Sha256};
 use crate::file_time::FileTime;
 
 const SECOND: i64 = 1_000_000_000;
+/// The mode of every symlink. Unlike the others, it includes the file type.
+const LINK_MODE: u32 = 0o120_777;
 
 /// The numbers that a file keeps when it is renamed. They identify the file only if there is a
 /// birth time: a mount can renumber inodes, and a new file can reuse the inode of a deleted one.
@@ -54,7 +56,11 @@ impl Stat {
             inode: metadata.ino(),
             birth: metadata.created().map_or(0, nanoseconds),
         };
-        let mode = Some(metadata.mode() & 0o777);
+        let mode = Some(if metadata.is_symlink() {
+            LINK_MODE
+        } else {
+            metadata.mode() & 0o777
+        });
         if metadata.is_dir() {
             return Self {
                 identity,
@@ -67,10 +73,14 @@ impl Stat {
             identity,
             size: metadata.len(),
             mode,
-            executable: metadata.mode() & 0o100 != 0,
+            executable: metadata.is_file() && metadata.mode() & 0o100 != 0,
             mtime: time(metadata.mtime(), metadata.mtime_nsec()),
             ctime: Some(time(metadata.ctime(), metadata.ctime_nsec())),
         }
+    }
+
+    pub(super) fn is_link(&self) -> bool {
+        self.mode == Some(LINK_MODE)
     }
 
     /// Returns the stat to cache for a file whose contents were read after `time`.

@@ -1,6 +1,6 @@
 //! Lists the tree in parallel, one level at a time, applying the ignore rules.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirEntry};
 use std::ops::Range;
 use std::path::Path;
@@ -9,11 +9,12 @@ use std::{fmt, io};
 
 use minca_client::advanced::replica::mirrors::MARKER;
 
+use super::files::read_link;
 use super::ignore_rules::{Flaw, IgnoreRules, Rule};
 use super::index::MOUNT_CHANGED;
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
-use super::{Error, Index, Reason, STATE_DIRECTORY, parallel};
+use super::{Error, Index, Reason, STATE_DIRECTORY, links, parallel};
 
 const IS_MIRROR: &str =
     "the directory is a mirror, which hub never syncs; move the mirror out of the folder";
@@ -43,7 +44,7 @@ pub struct SkippedPath {
 /// Why a path cannot be recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
-    /// The path is a symlink.
+    /// The path is a symlink that hides a path of the folder, whose last recorded state is kept.
     Symlink,
     /// The path is a socket, FIFO or device.
     SpecialFile,
@@ -79,7 +80,7 @@ pub enum SkipReason {
 impl fmt::Display for SkipReason {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Symlink => formatter.write_str("symlinks are not tracked"),
+            Self::Symlink => formatter.write_str("the symlink hides a path of the folder; move the link, or delete that path everywhere with `hub rm`"),
             Self::SpecialFile => formatter.write_str("special files are not tracked"),
             Self::NotUtf8 => formatter.write_str("the name is not UTF-8"),
             Self::Unusable(reason) => write!(formatter, "{reason}"),
@@ -151,6 +152,11 @@ pub(super) fn walk(
             .map(|entry| (entry.stat.identity, entry.path.as_str()))
             .collect(),
         all: OnceLock::new(),
+        obstructed: index
+            .unmaterialized()
+            .filter(|(_, reason)| *reason == Reason::Obstructed)
+            .map(|(path, _)| path)
+            .collect(),
     };
 
     let mut all = Listing::default();
@@ -248,6 +254,7 @@ struct Known<'a> {
     directories: HashMap<Identity, &'a str>,
     /// The positions of all entries. Only an unusable ignore file needs them.
     all: OnceLock<HashMap<Identity, usize>>,
+    obstructed: HashSet<&'a str>,
 }
 
 impl Walker<'_> {
@@ -316,6 +323,17 @@ impl Walker<'_> {
         Some(&self.index.entries[*position].path)
     }
 
+    /// Whether the new symlink at `path` is in a checkout's way, or replaces something tracked with
+    /// what other devices cannot have. After a directory's move to another disk, recording the link
+    /// would delete that directory everywhere else.
+    fn hides_path(&self, path: &str, old_path: Option<String>) -> bool {
+        let replaced = self.index.entry_at(old_path.as_deref().unwrap_or(path));
+        let is_synced = |target: Vec<u8>| links::leads_to_synced_path(self.rules, path, &target);
+        self.known.obstructed.contains(path)
+            || (replaced.is_some_and(|entry| !entry.is_link())
+                && !read_link(&self.root.join(path)).is_ok_and(is_synced))
+    }
+
     /// Adds one child of `directory` to `listing`. `old_directory` is the result of
     /// [`Self::old_path`], and `entries` is the range of index entries below `directory`.
     fn visit(
@@ -336,7 +354,9 @@ impl Walker<'_> {
 
         let file_type = child.file_type()?;
         let is_directory = file_type.is_dir();
+        let is_link = file_type.is_symlink();
         let tracked = self.index.find_in(entries, &path, is_directory);
+        let tracked = tracked.filter(|&at| self.index.entries[at].is_link() == is_link);
 
         // A file stays tracked, or ignored, when its directory is renamed.
         let old_path = || Some(join(old_directory?, name.to_str()?));
@@ -401,9 +421,9 @@ impl Walker<'_> {
             listing.skip(path, SkipReason::NotUtf8);
         } else if let Some(reason) = names::unusable(self.root, &path) {
             listing.skip(path, SkipReason::Unusable(reason));
-        } else if file_type.is_symlink() {
+        } else if is_link && tracked.is_none() && self.hides_path(&path, old_path()) {
             listing.skip(path, SkipReason::Symlink);
-        } else if !is_directory && !file_type.is_file() {
+        } else if !is_directory && !is_link && !file_type.is_file() {
             listing.skip(path, SkipReason::SpecialFile);
         } else {
             let stat = stat?;

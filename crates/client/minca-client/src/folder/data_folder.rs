@@ -26,6 +26,8 @@ pub struct DataFolder {
     pub(super) mirrored_space: Option<ContentId>,
     /// Whether the extra mirrors are limited to `mirrored_space`.
     pub(super) manages_mirrors: bool,
+    /// See [`with_account_mirrors`](DataFolder::with_account_mirrors).
+    pub(super) account_mirrors: Vec<PathBuf>,
     /// See [`exclude_from_rescue`](DataFolder::exclude_from_rescue).
     pub(super) unrescued_prefix: Option<&'static str>,
 }
@@ -49,6 +51,7 @@ impl DataFolder {
             warnings: Warnings::default(),
             mirrored_space: None,
             manages_mirrors: false,
+            account_mirrors: Vec::new(),
             unrescued_prefix: None,
         })
     }
@@ -88,6 +91,14 @@ impl DataFolder {
     pub fn manage_mirrors(mut self, space: Option<ContentId>) -> DataFolder {
         self.manages_mirrors = true;
         self.mirrored_space = space;
+        self
+    }
+
+    /// Also syncs the registry, and each space that this device opens, with the account's
+    /// [`mirrors`](DataFolder::mirrors) that another state directory lists. They get no cards, and
+    /// keep their permissions. Call this together with [`manage_mirrors`](DataFolder::manage_mirrors).
+    pub fn with_account_mirrors(mut self, paths: Vec<PathBuf>) -> DataFolder {
+        self.account_mirrors = paths;
         self
     }
 

@@ -541,7 +541,7 @@ impl MemberFolder {
         if local.writer.is_retired(replica.device().did()) {
             replica.require_key_rotation();
         }
-        let (extra, extra_warnings) = match disk.data.mirrored_space {
+        let (mut extra, extra_warnings) = match disk.data.mirrored_space {
             None if disk.data.manages_mirrors => (Vec::new(), Warnings::default()),
             None => (disk.state.mirrors()?, disk.data.warnings.clone()),
             Some(space) if space == id || *self.second_mirrored_space.lock() == Some(id) => {
@@ -549,10 +549,18 @@ impl MemberFolder {
             }
             Some(_) => (Vec::new(), Warnings::default()),
         };
+        let mut with_cards = extra.clone();
+        with_cards.retain(|_| disk.data.manages_mirrors);
+        let of_account = disk.data.account_mirrors.iter();
+        extra.extend(
+            of_account
+                .filter(|path| !with_cards.contains(path))
+                .cloned(),
+        );
         let config = MirrorConfig {
             folder: self.blob_store()?,
             extra,
-            writes_cards: disk.data.manages_mirrors,
+            with_cards,
             extra_warnings,
             _lock: lock,
             local: local.path,
@@ -598,7 +606,11 @@ impl MemberFolder {
 
     /// Returns whether this device has a mirror of the whole account, which includes the registry.
     pub(crate) fn has_account_mirror(&self) -> Result<bool, FolderError> {
-        Ok(!self.account_mirrors()?.is_empty())
+        let mut data = self.disk.iter().map(|disk| &disk.data);
+        Ok(
+            data.any(|data| !data.account_mirrors.is_empty())
+                || !self.account_mirrors()?.is_empty(),
+        )
     }
 
     /// Reports a problem to the [warning handler](DataFolder::on_warning).

@@ -2,13 +2,14 @@
 
 mod checkout;
 mod ignore_rules;
+mod links;
 mod properties;
 mod scan;
 mod times;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 use hub_core::{BlobId, Draft, Frontier, History, Kind, NodeId, Op, Projection, ROOT, ReplicaId};
@@ -46,6 +47,15 @@ impl Blobs {
 }
 
 impl BlobSource for Blobs {
+    fn read_target(&mut self, blob: BlobId) -> Result<Vec<u8>, Reason> {
+        Ok(self
+            .0
+            .get(&blob)
+            .ok_or(Reason::NotDownloaded)?
+            .clone()
+            .into_bytes())
+    }
+
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
         Ok(file.write_all(self.0.get(&blob).ok_or(Reason::NotDownloaded)?.as_bytes())?)
     }

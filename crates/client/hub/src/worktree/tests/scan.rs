@@ -293,7 +293,6 @@ fn untrackable_paths_are_reported() {
 
     let tree = Fixture::new("d/");
     tree.write("d/.hub/key=secret");
-    symlink("d", tree.path("link")).unwrap();
     UnixListener::bind(tree.path("socket")).unwrap();
     fs::write(tree.worktree.root().join(OsStr::from_bytes(b"\xff")), "").unwrap();
     let index = tree.index();
@@ -306,12 +305,7 @@ fn untrackable_paths_are_reported() {
     use SkipReason::*;
     assert_eq!(
         reasons,
-        [
-            Unusable(Reason::ReservedName),
-            Symlink,
-            SpecialFile,
-            NotUtf8
-        ]
+        [Unusable(Reason::ReservedName), SpecialFile, NotUtf8]
     );
     assert_eq!(scan.changes(), []);
 }

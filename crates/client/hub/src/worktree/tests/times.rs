@@ -9,6 +9,10 @@ struct DatedBlobs<'a> {
 }
 
 impl BlobSource for DatedBlobs<'_> {
+    fn read_target(&mut self, _: BlobId) -> Result<Vec<u8>, Reason> {
+        Err(Reason::NotDownloaded)
+    }
+
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
         self.blobs.write_blob(blob, file)
     }

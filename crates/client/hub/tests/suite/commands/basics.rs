@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Read;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
 use serde_json::json;
@@ -119,10 +119,10 @@ fn status_reports_untracked_paths_and_escapes_names() {
     directory.write(".hubignore", "build/\n");
     directory.write("build/out", "");
     directory.write("\x1b[2Jname", "");
-    symlink("/", directory.root.join("link")).unwrap();
+    directory.shell("mkfifo pipe");
     let status = directory.json(&["status", "--ignored"]);
     assert_eq!(status["ignored"], json!(["build"]));
-    assert_eq!(column(&status["skipped"], "path"), ["link"]);
+    assert_eq!(column(&status["skipped"], "path"), ["pipe"]);
     for command in [&["status"][..], &["record"], &["ls"], &["show", "head"]] {
         assert_contains(&directory.run(command), r"\u{1b}[2Jname");
     }

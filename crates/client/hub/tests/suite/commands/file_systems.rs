@@ -165,7 +165,7 @@ fn a_locked_file_is_neither_replaced_nor_deleted() {
     let open = |name: &str| File::options().write(true).open(b.root.join(name)).unwrap();
     let database = open("database");
     rustix::fs::fcntl_lock(&database, rustix::fs::FlockOperation::LockExclusive).unwrap();
-    let journal = open("journal");
+    let journal = File::open(b.root.join("journal")).unwrap();
     journal.lock_shared().unwrap();
     a.shell("echo 2 | tee database other && rm database-wal journal && hub sync");
 
@@ -178,8 +178,7 @@ fn a_locked_file_is_neither_replaced_nor_deleted() {
     assert_eq!(b.read("database").unwrap(), "database");
     assert!(b.read("database-wal").is_some() && b.read("journal").is_some());
     assert_eq!(b.read("other").unwrap(), "2\n");
-    drop(database);
-    journal.unlock().unwrap();
+    drop((database, journal));
     b.sync();
     assert_eq!(b.files(), a.files());
 }

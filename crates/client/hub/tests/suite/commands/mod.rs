@@ -14,9 +14,12 @@ mod held_files;
 mod ignore_rules;
 mod joining;
 mod labels;
+mod links;
 mod merges;
 mod moves;
 mod omissions;
+#[cfg(target_os = "linux")]
+mod open_files;
 mod ownership;
 mod removals;
 mod siblings;

@@ -5,10 +5,10 @@ use super::fixture::{Directory, assert_contains};
 #[test]
 fn init_names_the_ignore_rules_that_it_does_not_read_and_the_paths_that_it_skips() {
     let directory = Directory::new();
-    directory.shell("mkdir a; touch a/.hubignore; ln -s a link");
+    directory.shell("mkdir a; touch a/.hubignore; mkfifo pipe");
     let warning = directory.shell("hub init 2>&1");
     assert_contains(&warning, "does not read the ignore rules in a/.hubignore,");
-    assert_contains(&warning, "will skip link (symlinks");
+    assert_contains(&warning, "will skip pipe (special files");
     assert_contains(
         &directory.shell("hub record 2>&1"),
         "rules in a/.hubignore,",

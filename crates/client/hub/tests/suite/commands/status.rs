@@ -6,14 +6,17 @@ use super::fixture::{Directory, assert_contains, quoted_command};
 fn long_lists_are_summarized_without_hiding_a_rare_change() {
     let directory = Directory::with_files(&["thesis"]);
     directory.shell(
-        "rm thesis && mkdir -p photos/{2025,2026} links && touch photos/2025/{1..700} photos/2026/{1..300} \
-         && for n in {1..100}; do ln -s / links/$n; done",
+        "rm thesis && mkdir -p photos/{2025,2026} pipes && touch photos/2025/{1..700} photos/2026/{1..300} \
+         && mkfifo pipes/{1..100}",
     );
     let status = directory.run(&["status"]);
     assert!(status.lines().count() <= 24, "{status}");
     assert_contains(&status, "added    701 paths in photos/2025/\n");
     assert_contains(&status, "deleted  thesis\n");
-    assert_contains(&status, "100 paths in links/: symlinks are not tracked\n");
+    assert_contains(
+        &status,
+        "100 paths in pipes/: special files are not tracked\n",
+    );
 
     let everything = directory.shell(quoted_command(&status, "hub status"));
     assert_contains(&everything, "added    photos/2025/700\n");

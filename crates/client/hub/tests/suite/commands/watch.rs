@@ -9,13 +9,13 @@ use testkit::{eventually, eventually_eq};
 use super::fixture::{Directory, HUB, assert_contains, column, text};
 
 /// A `hub watch` process. Dropping it kills the process.
-struct Watcher<'a> {
+pub struct Watcher<'a> {
     directory: &'a Directory,
     process: Child,
 }
 
 impl Watcher<'_> {
-    async fn start(directory: &Directory) -> Watcher<'_> {
+    pub async fn start(directory: &Directory) -> Watcher<'_> {
         let log = File::create(directory.root.with_extension("log")).unwrap();
         let mut command = directory.program(HUB);
         let process = command
@@ -263,7 +263,7 @@ async fn watch_warns_of_many_siblings_that_are_plain_files_as_after_a_prune() {
 #[ignore = "slow: ./test core"]
 async fn watch_counts_skipped_paths_and_status_says_whether_it_runs() {
     let directory = Directory::with_files(&["note"]);
-    directory.shell("ln -s note one; ln -s note two");
+    directory.shell("mkfifo one two");
     let watcher = Watcher::start(&directory).await;
     eventually_eq!(watcher.count("problem"), 1);
     assert_contains(&directory.shell("cat ../first.log"), "skipped 2 paths");

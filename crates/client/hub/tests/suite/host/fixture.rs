@@ -349,8 +349,14 @@ impl Watcher {
     /// Consumes events up to the next one of this kind, and returns it.
     #[track_caller]
     pub fn wait_for(&self, kind: &str) -> String {
+        self.wait_patiently_for(kind, 2 * TIMEOUT)
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but allows `silence` between events.
+    #[track_caller]
+    pub fn wait_patiently_for(&self, kind: &str, silence: std::time::Duration) -> String {
         let mut skipped = Vec::new();
-        while let Ok(line) = self.events.recv_timeout(2 * TIMEOUT) {
+        while let Ok(line) = self.events.recv_timeout(silence) {
             if serde_json::from_str::<Value>(&line).unwrap()["event"] == kind {
                 return line;
             }

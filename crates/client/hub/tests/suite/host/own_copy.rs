@@ -1,35 +1,76 @@
 //! The account's own mirror beside a folder, and a folder that moves to another host.
 
+use std::fs;
+
+use testkit::eventually;
+
 use super::fixture::{Device, Host, failure};
 
-const NOTE: &str = "does not cover the account's mirror";
+/// Returns the file `note` of a device that has only the recovery code and the account's mirror.
+fn restore_note(owner: &Device, name: &str) -> Option<String> {
+    owner.shell(&format!(
+        "hub member recovery-code > ../code; cp -r ../mirror ../{name}-mirror"
+    ));
+    let restored = Device::new(owner.home.join(name));
+    restored.shell(&format!(
+        "cd ..; hub member recover ../{name}-mirror --passphrase-file ../code; hub clone work work || true"
+    ));
+    restored.read("note")
+}
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn hub_names_the_accounts_mirror_that_it_does_not_update() {
+fn sync_updates_the_accounts_mirror_and_keeps_it_private() {
     let mut host = Host::start(&[]);
-    let alice = host.init("alice");
-    assert!(!alice.shell("hub sync 2>&1").contains(NOTE));
+    let alice = Device::new(host.path("alice"));
+    alice.shell("cd ..; hub init other; hub member mirror add mirror");
+    // The mirror is older than the folder.
+    alice.run(&["init", "--host", &host.url()]);
+    alice.write("note", "first");
+    assert!(alice.shell("hub sync").starts_with("Synced"));
+
+    alice.write("note", "text ".repeat(10_000));
+    let report = alice.shell("mv ../mirror ../away; mkdir ../mirror; hub sync 2>&1");
+    assert!(
+        report.contains("Partly synced") && report.contains("account's mirror"),
+        "{report}"
+    );
+    assert!(
+        alice
+            .shell("hub status")
+            .contains("is not connected, and lacks")
+    );
+    let report = alice.shell("rmdir ../mirror; mv ../away ../mirror; hub sync");
+    assert!(report.starts_with("Synced"), "{report}");
+    assert_eq!(alice.shell("find ../mirror -perm /077"), "");
+
+    host.kill();
+    assert_eq!(restore_note(&alice, "restored"), alice.read("note"));
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn without_a_host_the_accounts_mirror_is_a_backup_and_no_way_to_share() {
+    let directory = tempfile::tempdir().unwrap();
+    let alice = Device::new(directory.path().join("alice"));
+    alice.run(&["init"]);
+    let watcher = alice.spawn_watch();
+    watcher.wait_for("ready");
     alice.shell("cd ..; hub member mirror add mirror");
     alice.write("note", "text");
-    for command in [
-        "sync",
-        "status",
-        "member verify --all",
-        "member mirror list",
-    ] {
-        let output = alice.shell(&format!("hub {command} 2>&1"));
-        let has_remedy = output.contains("run: hub member sync");
-        assert!(output.contains(NOTE) && has_remedy, "{command}: {output}");
-    }
-
-    alice.shell("hub member sync; hub member recovery-code > ../code");
-    host.kill();
-    let restored = Device::new(alice.home.join("restored"));
-    restored.shell(
-        "cd ..; hub member recover ../mirror --passphrase-file ../code; hub clone work work || true",
+    eventually!(
+        alice
+            .shell("hub status")
+            .contains("had every recorded change")
     );
-    assert_eq!(restored.read("note").as_deref(), Some("text"));
+    watcher.wait_for("synced");
+    drop(watcher);
+    alice.shell("hub sync; hub prune --yes");
+    assert!(failure(&mut alice.command(&["invite"])).contains("needs a host or a mirror"));
+    assert_eq!(restore_note(&alice, "restored").as_deref(), Some("text"));
+
+    fs::rename(alice.home.join("mirror"), alice.home.join("away")).unwrap();
+    assert!(alice.shell("hub sync").starts_with("Partly synced"));
 }
 
 #[test]

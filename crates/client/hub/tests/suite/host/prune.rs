@@ -159,6 +159,7 @@ fn a_move_never_records_a_path_that_was_untracked() {
         let sync = bob.command(&["sync"]).output().unwrap();
         assert_eq!(sync.status.success(), has_rule, "{script}: {sync:?}");
         let status = bob.shell("hub status 2>&1");
+        let status = status.replace("`hub unignore PATH` includes one", "");
         assert_eq!(status.contains("hub unignore"), !has_rule, "{status}");
         assert_eq!(alice.sync(), version, "{script}");
         assert!(bob.read(kept).is_some(), "{script}");
@@ -601,4 +602,19 @@ async fn bytes_before_and_after_a_prune() {
     eventually!((size..2 * size).contains(&on_host()));
     println!("after: host {}, device {}", on_host(), on_device());
     assert!(on_device() < 3 * size);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_move_keeps_links_and_removes_a_written_one_that_was_untracked() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("mkdir d; echo f > f; ln -s ../f d/untracked; ln -s f kept");
+    let bob = host.join("bob", &alice);
+    bob.shell("ln -s kept late; hub record");
+    alice.shell("hub rm --cached d/untracked");
+    prune(&alice);
+    bob.shell("hub prune --yes; hub sync; test ! -L d/untracked");
+    alice.shell("hub sync; test -L d/untracked; test -L late");
+    assert_eq!(alice.read("late").as_deref(), Some("f\n"));
 }

@@ -55,3 +55,18 @@ fn watch_and_status_give_the_current_cause_of_a_disconnection() {
     let status = alice.shell("hub status 2>&1");
     assert!(status.contains("refused"), "{status}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow: idles for up to 5 minutes"]
+async fn an_idle_watch_reads_its_other_host_within_minutes() {
+    let (first, second) = (Host::start(&[]), Host::start(&[]));
+    let proxy = TcpProxy::start(second.address());
+    let alice = first.init("alice");
+    alice.run(&["sync", "--host", &format!("http://{}", proxy.address())]);
+    let watcher = alice.watch();
+    watcher.wait_for("synced");
+
+    let connections = proxy.connections();
+    watcher.wait_patiently_for("synced", Duration::from_secs(420));
+    assert!(proxy.connections() > connections);
+}

@@ -154,6 +154,8 @@ pub fn is_absent(path: &Path) -> bool {
 pub struct MirrorStatus {
     /// The mirror's directory.
     pub path: PathBuf,
+    /// Whether the mirror holds the whole account, and thus is not for other members.
+    pub is_account_mirror: bool,
     /// Why the last [sync](Replica::sync_mirrors) with the mirror was incomplete.
     pub failure: Option<MirrorFailure>,
     /// The number of this device's stored versions that the mirror lacks.
@@ -178,8 +180,8 @@ pub(crate) struct MirrorConfig {
     /// The data folder's blob store.
     pub(crate) folder: Directory,
     pub(crate) extra: Vec<PathBuf>,
-    /// Whether the extra mirrors get a [sealed card](cards), because they get no registry.
-    pub(crate) writes_cards: bool,
+    /// The extra mirrors that get a [sealed card](cards), because they get no registry.
+    pub(crate) with_cards: Vec<PathBuf>,
     /// The device's directory for the space.
     pub(crate) local: PathBuf,
     pub(crate) writer: WriterState,
@@ -206,6 +208,7 @@ pub(super) struct Mirrors {
 struct Mirror {
     /// `None` for the data folder.
     extra_path: Option<PathBuf>,
+    gets_card: bool,
     segments: SegmentMirror,
     files: FileIndex,
     /// Whether the last pull succeeded.
@@ -229,6 +232,10 @@ impl Mirror {
         let space = replica.space().id();
         Mirror {
             extra_path: extra_path.map(Path::to_owned),
+            gets_card: config
+                .with_cards
+                .iter()
+                .any(|path| Some(&**path) == extra_path),
             segments: SegmentMirror::new(root.join(space), index, warnings.clone()),
             files: FileIndex::new(FileMirror::new(&root, space), verified),
             is_pulled: false,
@@ -243,6 +250,7 @@ impl Mirror {
         let unread = || self.segments.describe_unread().map(MirrorFailure::Read);
         Some(MirrorStatus {
             path,
+            is_account_mirror: !self.gets_card,
             failure: self.failure.clone().or_else(unread),
             missing_versions: self.segments.index().missing_versions().len(),
             missing_files: self.files.missing(store),
@@ -415,7 +423,7 @@ impl Mirrors {
                 continue;
             }
 
-            if self.config.writes_cards
+            if mirror.gets_card
                 && let Some(path) = &mirror.extra_path
             {
                 let space = replica.space();
@@ -429,9 +437,7 @@ impl Mirrors {
 
             // Another drive may have taken the place of the account's mirror.
             let foreign_drive = mirror.extra_path.as_deref().filter(|path| {
-                !self.config.writes_cards
-                    && !has_space(path, replica.space().id())
-                    && is_shared_drive(path)
+                !mirror.gets_card && !has_space(path, replica.space().id()) && is_shared_drive(path)
             });
             let pushed = if let Some(path) = foreign_drive {
                 let cause = "this is the mirror of a hub folder, which other members may hold: connect the account's mirror";
@@ -527,9 +533,8 @@ impl Replica {
     /// one.
     pub(crate) fn lacks_card(&self, path: &Path) -> bool {
         let cards = Cards::new(&blob_store(path), self.space().id());
-        self.mirrors
-            .as_ref()
-            .is_some_and(|mirrors| mirrors.config.writes_cards)
+        self.extra_mirrors()
+            .any(|mirror| mirror.gets_card && mirror.extra_path.as_deref() == Some(path))
             && cards.open(self.device().account()).is_none()
     }
 

@@ -414,6 +414,12 @@ impl Session {
         }
     }
 
+    /// Returns how often the hosts that a session is not connected to should be read, for other
+    /// devices' writes. That is 3 to 5 minutes, depending on the space.
+    pub fn pull_interval(replica: &Replica) -> Duration {
+        PULL_INTERVAL + MAX_PULL_OFFSET * u32::from(replica.space().id().digest()[0]) / 256
+    }
+
     /// Starts a move to a later host that lacks changes or is due for a pull, or else back to an
     /// earlier one. Every host thus gets every change, and devices meet again after a failover.
     /// Call this once the connected host has all that it accepts. Returns when to call it again.
@@ -432,12 +438,11 @@ impl Session {
             return None;
         }
 
-        let offset = MAX_PULL_OFFSET * u32::from(replica.space().id().digest()[0]) / 256;
+        let pull_interval = Session::pull_interval(replica);
         let next_visit = |index: usize| {
             let host = &self.hosts[index];
             if index > self.current && host.visited_revision == revision {
-                host.next_visit()
-                    .max(host.tried_at + PULL_INTERVAL + offset)
+                host.next_visit().max(host.tried_at + pull_interval)
             } else {
                 host.next_visit()
             }

@@ -1,0 +1,283 @@
+//! Symlinks in a checkout (hub §1.5). No member can make this device create a link to anything but
+//! a tracked path.
+//!
+//! The other phases only move and delete links. The [last phase](LinkPlan::finish) writes them,
+//! because only then is it known which of the folder's paths this disk really has. It also judges
+//! again each link that an earlier checkout wrote.
+
+mod target;
+mod writer;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use hub_core::{BlobId, NodeId};
+use rustix::fs::{AtFlags, unlinkat};
+
+pub(super) use self::target::leads_to_synced_path;
+use self::target::{Relative, is_ignored};
+use self::writer::LinkWriter;
+use super::directory::Cursor;
+use super::ignore_rules::IgnoreRules;
+use super::index::{Entry, Form};
+use super::moves::RenamedTree;
+use super::names::{ancestors, split};
+use super::{BlobSource, Checkout, Error, Index, LocalChanges, Reason, Worktree};
+
+/// A symlink of the target version.
+struct WantedLink {
+    entry: Entry,
+    target: Result<Vec<u8>, Reason>,
+}
+
+/// What a checkout does with symlinks.
+#[derive(Default)]
+pub(super) struct LinkPlan {
+    /// The goal of the other phases. It has only the links that are on disk and stay there, with
+    /// their present targets.
+    pub(super) wanted: Index,
+    links: BTreeMap<String, WantedLink>,
+    /// The links to remove before anything moves, because a move can change where they lead.
+    leaving: Vec<String>,
+    /// The links that leave the index, although the user has not deleted them.
+    gone: HashSet<NodeId>,
+    /// The user's links that the version deletes, and that hub could not write again.
+    protected: Vec<String>,
+    /// The user's links that may get another target, because hub could write the present one again.
+    replaceable: HashSet<NodeId>,
+    immovable: HashSet<NodeId>,
+    /// The links that are the user's, for a resumed checkout that finds them again.
+    own: HashSet<NodeId>,
+    is_resumed: bool,
+}
+
+impl LinkPlan {
+    /// Plans the way from `old` to `wanted`, without changing anything.
+    pub(super) fn new(
+        worktree: &Worktree,
+        rules: &mut IgnoreRules<'_>,
+        old: &Index,
+        wanted: &Index,
+        local_changes: LocalChanges,
+        is_resumed: bool,
+        blobs: &mut impl BlobSource,
+    ) -> Result<LinkPlan, Error> {
+        let mut plan = LinkPlan {
+            wanted: wanted.clone(),
+            is_resumed,
+            ..LinkPlan::default()
+        };
+        if links_of(old).chain(links_of(wanted)).next().is_none() {
+            return Ok(plan);
+        }
+        let mut disk = LinkWriter::new(worktree, old)?;
+        let present: Vec<_> = links_of(old)
+            .map(|entry| (entry, disk.read(&entry.path)))
+            .collect();
+        let targets = present.iter().filter_map(|(_, target)| target.as_ref());
+        let known: HashMap<_, _> = targets.map(|target| (BlobId::of(target), target)).collect();
+        for entry in links_of(wanted) {
+            let target = match entry.blob.filter(|blob| *blob != BlobId::EMPTY) {
+                Some(blob) => known
+                    .get(&blob)
+                    .map_or_else(|| blobs.read_target(blob), |&target| Ok(target.clone())),
+                None => Err(Reason::UnsafeLink),
+            };
+            let link = WantedLink {
+                entry: entry.clone(),
+                target,
+            };
+            plan.links.insert(entry.path.clone(), link);
+        }
+        let paths = plan.links.keys().flat_map(|path| ancestors(split(path).0));
+        rules.discover(paths.filter(|path| old.find_directory(path).is_some()));
+
+        let by_node: HashMap<NodeId, &Entry> = wanted
+            .entries
+            .iter()
+            .map(|entry| (entry.node, entry))
+            .collect();
+        let old_nodes: HashSet<NodeId> = links_of(old).map(|entry| entry.node).collect();
+        let mut staying = HashMap::new();
+        for (entry, target) in &present {
+            let successor = wanted
+                .entry_at(&entry.path)
+                .filter(|new| new.is_link() && !old_nodes.contains(&new.node));
+            let new = by_node.get(&entry.node).copied().or(successor);
+            let is_intact = target.as_deref().map(BlobId::of) == entry.blob;
+            let is_own = entry.form == Form::OwnLink;
+            plan.own.extend(new.filter(|_| is_own).map(|new| new.node));
+
+            let is_discarded = local_changes == LocalChanges::Discard && target.is_none();
+            // No member can rearrange an untracked directory, so a link within one stays harmless.
+            let relative = target.as_deref().and_then(Relative::parse);
+            let start = relative.and_then(|target| target.start(&entry.path));
+            let is_private = !is_own
+                && start.is_some_and(|path| !path.is_empty() && old.node_at(path).is_none());
+            if is_discarded || is_private || (is_resumed && !is_own && !is_intact) {
+                plan.gone.insert(entry.node);
+                continue;
+            }
+            if let Some(target) = target {
+                let is_expendable =
+                    (is_intact && !is_own) || disk.resolves(rules, &entry.path, target);
+                let is_moving = new.is_none_or(|new| new.path != entry.path);
+                let is_corrected = new.is_some_and(|new| {
+                    new.blob != entry.blob && plan.names_wanted_path(new, wanted)
+                });
+                // Without its directory's move, the next phase would remove the link in time.
+                let mut moves = moves_of(old, &by_node, entry).peekable();
+                if is_intact
+                    && is_expendable
+                    && is_moving
+                    && moves.peek().is_some()
+                    && (!is_own || is_corrected || new.is_none())
+                {
+                    plan.leaving.push(entry.path.clone());
+                    continue;
+                }
+                let harmful = moves.filter(|(from, to)| {
+                    is_harmful_move(rules, wanted, &entry.path, target, from, to)
+                });
+                plan.immovable.extend(harmful.map(|(from, _)| from.node));
+                match new {
+                    Some(new) if is_expendable => _ = plan.replaceable.insert(new.node),
+                    None if !is_expendable => plan.protected.push(entry.path.clone()),
+                    _ => {}
+                }
+            }
+            staying.extend(new.map(|new| (new.node, *entry)));
+        }
+
+        plan.wanted
+            .entries
+            .retain_mut(|entry| match staying.get(&entry.node) {
+                Some(old) => {
+                    (entry.blob, entry.form) = (old.blob, old.form);
+                    true
+                }
+                None => !entry.is_link(),
+            });
+        Ok(plan)
+    }
+
+    fn names_wanted_path(&self, link: &Entry, wanted: &Index) -> bool {
+        let target = self
+            .links
+            .get(&link.path)
+            .and_then(|link| link.target.as_deref().ok());
+        let destination = target
+            .and_then(Relative::parse)
+            .and_then(|target| target.destination(&link.path));
+        destination.is_some_and(|path| wanted.entry_at(&path).is_some())
+    }
+
+    /// Removes the links that must not move, and tells the next phases what to leave alone.
+    pub(super) fn prepare(
+        &mut self,
+        worktree: &Worktree,
+        tree: &mut RenamedTree,
+        before_change: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
+        for path in &self.leaving {
+            before_change()?;
+            let removed = cursor
+                .parent(path)
+                .and_then(|(parent, name)| unlinkat(parent, name, AtFlags::empty()));
+            match removed {
+                Ok(()) => {
+                    self.gone.extend(tree.index.node_at(path));
+                    tree.count += 1;
+                }
+                Err(error) => {
+                    tree.blocked.insert(path.clone(), error.into());
+                    tree.immovable
+                        .extend(ancestors(path).filter_map(|at| tree.index.node_at(at)));
+                }
+            }
+        }
+        if !self.leaving.is_empty() {
+            let paths: Vec<&str> = self.leaving.iter().map(String::as_str).collect();
+            cursor.flush(&paths).map_err(Error::io("."))?;
+        }
+
+        tree.index
+            .entries
+            .retain(|entry| !self.gone.contains(&entry.node));
+        tree.immovable.extend(&self.immovable);
+        tree.blocked.extend(
+            self.protected
+                .iter()
+                .map(|path| (path.clone(), Reason::OwnLink)),
+        );
+        Ok(())
+    }
+
+    /// Writes the links that lead to tracked paths, removes the written ones that no longer do, and
+    /// lists the others as unmaterialized.
+    pub(super) fn finish(
+        &self,
+        worktree: &Worktree,
+        rules: &IgnoreRules<'_>,
+        checkout: &mut Checkout,
+        before_change: &mut dyn FnMut() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        if self.links.is_empty() && links_of(&checkout.index).next().is_none() {
+            return Ok(());
+        }
+        let writer = LinkWriter::new(worktree, &checkout.index)?;
+        writer.run(self, rules, before_change)?.add_to(checkout);
+        Ok(())
+    }
+}
+
+fn links_of(index: &Index) -> impl Iterator<Item = &Entry> {
+    index.entries.iter().filter(|entry| entry.is_link())
+}
+
+/// Returns the old and the new entry of `link` and of each of its directories, if their paths differ.
+fn moves_of<'a>(
+    old: &'a Index,
+    wanted: &'a HashMap<NodeId, &'a Entry>,
+    link: &'a Entry,
+) -> impl Iterator<Item = (&'a Entry, &'a Entry)> {
+    let entries = ancestors(&link.path).filter_map(|path| old.entry_at(path));
+    let pairs = entries.filter_map(|from| Some((from, *wanted.get(&from.node)?)));
+    pairs.filter(|(from, to)| from.path != to.path)
+}
+
+/// Whether a move from `from` to `to` would make the user's link at or below it lead to something
+/// else that is not synced, or would put it where the user writes private files.
+fn is_harmful_move(
+    rules: &IgnoreRules<'_>,
+    wanted: &Index,
+    path: &str,
+    target: &[u8],
+    from: &Entry,
+    to: &Entry,
+) -> bool {
+    let below = &path[from.path.len()..];
+    let moved = [&to.path, below].concat();
+    if is_ignored(rules, &moved) && !is_ignored(rules, path) {
+        return true;
+    }
+    let Some(relative) = Relative::parse(target) else {
+        return !target.starts_with(b"/") && split(path).0 != split(&moved).0;
+    };
+
+    let depth = |path: &str| path.matches('/').count();
+    let start = |path| {
+        (
+            ancestors(path).nth(relative.ups + 1),
+            relative.ups.saturating_sub(depth(path)),
+        )
+    };
+    let moves_along = relative.ups < depth(below);
+    if moves_along || start(path) == start(&moved) {
+        return false;
+    }
+    let has_link =
+        |path: String| ancestors(&path).any(|at| wanted.entry_at(at).is_some_and(Entry::is_link));
+    !leads_to_synced_path(rules, &moved, target)
+        || relative.destination(&moved).is_some_and(has_link)
+}

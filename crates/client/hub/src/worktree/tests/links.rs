@@ -1,0 +1,261 @@
+//! Symlinks in checkouts that another member has prepared.
+
+use std::os::unix::fs::symlink;
+
+use super::*;
+
+fn add_link(draft: &mut Draft<'_>, blobs: &mut Blobs, parent: NodeId, name: &str, target: &str) {
+    let node = draft.create(parent, name, Kind::Symlink).unwrap();
+    draft.set_content(node, blobs.add(target)).unwrap();
+}
+
+impl Fixture {
+    /// A version in which another device has added the links of `path>target` words.
+    fn with_links(&mut self, words: &str) -> Frontier {
+        let index = self.index();
+        self.remote(|draft, blobs| {
+            for (path, target) in words.split(' ').filter_map(|word| word.split_once('>')) {
+                let (parent, name) = split(path);
+                add_link(
+                    draft,
+                    blobs,
+                    index.node_at(parent).unwrap_or(ROOT),
+                    name,
+                    target,
+                );
+            }
+        })
+    }
+
+    /// The links on disk, as sorted `path>target` words.
+    fn links(&self) -> String {
+        let directories = self
+            .disk()
+            .into_iter()
+            .filter(|(_, content)| content.is_none());
+        let mut words = Vec::new();
+        for directory in directories.map(|(path, _)| path).chain([String::new()]) {
+            for child in fs::read_dir(self.path(&directory))
+                .unwrap()
+                .map(Result::unwrap)
+            {
+                if let Ok(target) = child.path().read_link() {
+                    let path = join(&directory, child.file_name().to_str().unwrap());
+                    words.push(format!("{path}>{}", target.display()));
+                }
+            }
+        }
+        words.sort();
+        words.join(" ")
+    }
+
+    fn receive_links(&mut self, words: &str) {
+        let version = self.with_links(words);
+        self.receive(&version);
+    }
+
+    fn receive_move(&mut self, from: &str, to: &str) {
+        let (parent, name) = split(to);
+        let (node, parent) = (
+            self.node(from),
+            self.index().node_at(parent).unwrap_or(ROOT),
+        );
+        let version = self.remote(|draft, _| draft.move_to(node, parent, name).unwrap());
+        self.receive(&version);
+    }
+}
+
+#[test]
+fn only_links_to_tracked_paths_are_written_and_the_others_are_no_deletions() {
+    let mut tree = Fixture::new("d/x=1 .hubignore=secret");
+    tree.write("secret=s d/secret=s .git/config=c unrecorded=u");
+    symlink("/", tree.path("mine")).unwrap();
+    let safe = "a>b/x b>c c>./d/ d/top>.. d/up>../a";
+    let refused = "abs>/etc out>../x d/out>../../x git>.git/config hub>.hub s>secret t>c/secret \
+        u>unrecorded m>mine/etc late>c/../d/x none>missing file>d/x/y l1>l2 l2>l1 via>abs empty> nul>d\0";
+    tree.receive_links(&format!("{safe} {refused}"));
+    for _ in 0..2 {
+        assert_eq!(tree.links(), format!("{safe} mine>/"));
+        let reasons: Vec<_> = tree
+            .unmaterialized()
+            .into_iter()
+            .map(|(_, reason)| reason)
+            .collect();
+        assert_eq!(reasons, [Reason::UnsafeLink; 17]);
+        assert!(!tree.status().contains('-'), "{}", tree.status());
+        fs::remove_file(tree.path("unrecorded")).ok();
+        tree.record();
+        tree.receive(&tree.index().base().clone());
+    }
+}
+
+#[test]
+fn a_path_that_is_tracked_only_elsewhere_is_no_target() {
+    let mut tree = Fixture::new("x=1 .hubignore=*.key");
+    tree.write("private.key=mine");
+    symlink("/", tree.path("out")).unwrap();
+    let version = tree.remote(|draft, blobs| {
+        draft.create(ROOT, "private.key", Kind::File).unwrap();
+        draft.create(ROOT, "later.key", Kind::File).unwrap();
+        draft.create(ROOT, "out", Kind::Directory).unwrap();
+        for (name, target) in [
+            ("a", "private.key"),
+            ("b", "later.key"),
+            ("c", "out"),
+            ("trap.key", "x"),
+            (".gitignore", "x"),
+        ] {
+            add_link(draft, blobs, ROOT, name, target);
+        }
+    });
+    tree.receive(&version);
+    assert_eq!(tree.links(), "out>/");
+}
+
+#[test]
+fn a_written_link_goes_when_a_move_or_an_untracking_misleads_it_and_returns_afterwards() {
+    let mut tree = Fixture::new("a/b/ x=1");
+    tree.receive_links("a/b/l>../../x");
+    for (from, to) in [("a/b/l", "l"), ("a/b", "b"), ("x", "y")] {
+        let node = tree.node(from);
+        tree.receive_move(from, to);
+        assert_eq!((tree.links(), tree.record()), (String::new(), vec![]));
+        let (parent, name) = split(from);
+        let parent = tree.index().node_at(parent).unwrap_or(ROOT);
+        let back = tree.remote(|draft, _| draft.move_to(node, parent, name).unwrap());
+        tree.receive(&back);
+        assert_eq!(tree.links(), "a/b/l>../../x");
+    }
+    tree.receive_move("a", "c");
+    assert_eq!(
+        (tree.links(), tree.unmaterialized()),
+        ("c/b/l>../../x".into(), vec![])
+    );
+
+    let x = tree.node("x");
+    let version = tree.remote(|draft, _| draft.untrack(x).unwrap());
+    tree.receive(&version);
+    assert!(tree.path("x").exists() && tree.links().is_empty());
+}
+
+#[test]
+fn an_untracked_link_stays_only_if_no_later_move_can_mislead_it() {
+    let mut tree = Fixture::new("a/b/ private/sub/ private/y=2 x=1");
+    tree.receive_links("a/b/l>../../x private/out>../x private/sub/in>../y");
+    let nodes = ["a/b/l", "private"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        for node in nodes {
+            draft.untrack(node).unwrap();
+        }
+    });
+    tree.receive(&version);
+    tree.receive_move("a/b", "b");
+    assert_eq!(
+        (tree.links(), tree.record()),
+        ("private/sub/in>../y".into(), vec![])
+    );
+}
+
+#[test]
+fn a_concurrent_edit_and_move_that_are_each_safe_make_no_link_to_the_outside() {
+    let mut tree = Fixture::new("d/x=1 x=2");
+    tree.receive_links("d/l>x");
+    let link = tree.node("d/l");
+    let edit = tree.remote(|draft, blobs| draft.set_content(link, blobs.add("../x")).unwrap());
+    let moved = tree.remote(|draft, _| draft.move_to(link, ROOT, "l").unwrap());
+    let both = Frontier::from([edit.to_vec(), moved.to_vec()].concat());
+    tree.receive(&edit);
+    assert_eq!(tree.links(), "d/l>../x");
+    tree.receive(&both);
+    assert_eq!((tree.links(), tree.record()), (String::new(), vec![]));
+}
+
+#[test]
+fn the_users_link_is_neither_lost_nor_turned_to_something_private() {
+    let mut tree = Fixture::new("a/b/x=1 c/ x=2 .hubignore=*.key");
+    for (path, target) in [
+        ("a/b/up", "../../x"),
+        ("a/b/key", "my.key"),
+        ("abs", "/etc"),
+        ("in", "x"),
+    ] {
+        symlink(target, tree.path(path)).unwrap();
+    }
+    tree.record();
+    tree.receive_move("a", "e");
+    let links = "abs>/etc e/b/key>my.key e/b/up>../../x in>x";
+    assert_eq!(
+        (tree.links(), tree.unmaterialized()),
+        (links.into(), vec![])
+    );
+
+    let base = tree.index().base().clone();
+    let [b, c, up, key, abs, inner, x] =
+        ["e/b", "c", "e/b/up", "e/b/key", "abs", "in", "x"].map(|path| tree.node(path));
+    for case in 0..8 {
+        let version = tree.remote(|draft, blobs| {
+            match case {
+                0 => draft.move_to(b, ROOT, "b"),
+                1 => draft.move_to(up, ROOT, "up"),
+                2 => draft.move_to(key, c, "key"),
+                3 => draft.move_to(inner, ROOT, "trap.key"),
+                4 => draft.delete(abs),
+                5 => draft.set_content(abs, blobs.add("x")),
+                6 => draft.set_content(inner, blobs.add("/etc")),
+                _ => draft.delete(x),
+            }
+            .unwrap()
+        });
+        tree.receive(&version);
+        assert_eq!(tree.links(), links, "case {case}");
+        assert_eq!(tree.unmaterialized().is_empty(), case == 7, "case {case}");
+        assert_eq!(tree.status(), "", "case {case}");
+        tree.receive(&base);
+        assert_eq!(
+            (tree.links(), tree.unmaterialized()),
+            (links.into(), vec![])
+        );
+    }
+}
+
+#[test]
+fn a_checkout_of_links_resumes_from_every_step() {
+    for point in 0.. {
+        let mut tree = Fixture::new("a/b/y=1 x=2 file=3");
+        symlink("/etc", tree.path("a/b/own")).unwrap();
+        tree.record();
+        tree.receive_links("a/b/in>y a/b/up>../../x edited>x gone>x stray>file");
+        let [b, edited, gone, file] = ["a/b", "edited", "gone", "file"].map(|path| tree.node(path));
+        let version = tree.remote(|draft, blobs| {
+            draft.move_to(b, ROOT, "b").unwrap();
+            draft.set_content(edited, blobs.add("b/in")).unwrap();
+            draft.delete(gone).unwrap();
+            draft.create(ROOT, "gone", Kind::File).unwrap();
+            draft.delete(file).unwrap();
+            add_link(draft, blobs, ROOT, "file", "/etc");
+            add_link(draft, blobs, ROOT, "new", "b");
+        });
+        let is_interrupted = tree.interrupt(&version, LocalChanges::Keep, point);
+        assert!(!tree.links().split(' ').any(|link| link.starts_with("b/up")));
+        tree.receive(&version);
+        assert_eq!(
+            tree.links(),
+            "b/in>y b/own>/etc edited>b/in new>b",
+            "{point}"
+        );
+        assert_eq!(
+            (tree.disk(), tree.record()),
+            (files("a/ b/y=1 x=2 gone="), vec![])
+        );
+
+        // Each link is still known as hub's, or as the user's.
+        let y = tree.node("b/y");
+        let version = tree.remote(|draft, _| draft.delete(y).unwrap());
+        tree.receive(&version);
+        assert_eq!(tree.links(), "b/own>/etc new>b", "{point}");
+        if !is_interrupted {
+            assert!(point > 10);
+            break;
+        }
+    }
+}

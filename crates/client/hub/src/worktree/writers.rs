@@ -1,0 +1,105 @@
+//! Finds the files that a program has open for writing. If a checkout replaced such a file, the
+//! program's later writes would be lost.
+
+use std::collections::HashSet;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+
+use super::Worktree;
+use super::directory::Cursor;
+
+/// The devices and inodes of the files that are open, or mapped, for writing. They are known only
+/// on Linux, and only for the processes that this user may inspect.
+pub(super) struct OpenWriters(HashSet<(u64, u64)>);
+
+impl OpenWriters {
+    #[cfg(target_os = "linux")]
+    pub(super) fn read() -> OpenWriters {
+        let mut files = HashSet::new();
+        for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+            if process
+                .file_name()
+                .as_encoded_bytes()
+                .iter()
+                .all(u8::is_ascii_digit)
+            {
+                files.extend(linux::descriptors(&process.path()));
+                files.extend(linux::mappings(&process.path()));
+            }
+        }
+        OpenWriters(files)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn read() -> OpenWriters {
+        OpenWriters(HashSet::new())
+    }
+
+    pub(super) fn contains(&self, file: &Metadata) -> bool {
+        self.0.contains(&(file.dev(), file.ino()))
+    }
+}
+
+impl Worktree {
+    /// Returns whether any of the files at `paths` is neither locked nor open for writing.
+    pub fn is_any_released(&self, paths: &[&str]) -> bool {
+        let Ok(mut cursor) = Cursor::new(&self.root) else {
+            return true;
+        };
+        let writers = OpenWriters::read();
+        paths.iter().any(|path| {
+            !cursor.is_locked(path)
+                && !cursor
+                    .metadata(path)
+                    .is_ok_and(|file| writers.contains(&file))
+        })
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
+    use std::path::Path;
+
+    use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
+
+    pub(super) fn descriptors(process: &Path) -> impl Iterator<Item = (u64, u64)> + use<> {
+        let links = fs::read_dir(process.join("fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        // The mode of the link shows how the file was opened.
+        let writable =
+            links.filter(|link| link.metadata().is_ok_and(|link| link.mode() & 0o200 != 0));
+        writable.filter_map(|link| {
+            // The flag avoids a wait for the server of an unrelated network file system.
+            let file = statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+            Some((
+                makedev(file.stx_dev_major, file.stx_dev_minor),
+                file.stx_ino,
+            ))
+        })
+    }
+
+    /// A shared mapping can write to its file after the descriptor is closed.
+    pub(super) fn mappings(process: &Path) -> Vec<(u64, u64)> {
+        let parse = |line: &str| {
+            let mut fields = line.split_ascii_whitespace();
+            fields
+                .nth(1)
+                .filter(|access| access.contains('w') && access.ends_with('s'))?;
+            let (major, minor) = fields.nth(1)?.split_once(':')?;
+            let number = |text| u32::from_str_radix(text, 16).ok();
+            Some((
+                makedev(number(major)?, number(minor)?),
+                fields.next()?.parse().ok()?,
+            ))
+        };
+        let maps = fs::read(process.join("maps")).unwrap_or_default();
+        String::from_utf8_lossy(&maps)
+            .lines()
+            .filter_map(parse)
+            .collect()
+    }
+}

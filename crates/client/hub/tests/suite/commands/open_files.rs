@@ -1,0 +1,58 @@
+//! A checkout leaves a file alone while a program has it open for writing.
+
+use std::fs::File;
+use std::io::Write;
+
+use testkit::{eventually, eventually_eq};
+
+use super::fixture::{Directory, assert_contains, column};
+use super::watch::Watcher;
+
+fn append(directory: &Directory, path: &str) -> File {
+    File::options()
+        .append(true)
+        .open(directory.root.join(path))
+        .unwrap()
+}
+
+#[test]
+fn an_open_file_is_neither_replaced_nor_deleted_and_is_still_recorded() {
+    let (a, b) = Directory::pair(&["deleted", "read"]);
+    a.shell("seq 5 > log && hub sync");
+    b.sync();
+    let (mut log, deleted) = (append(&b, "log"), append(&b, "deleted"));
+    let _reader = File::open(b.root.join("read")).unwrap();
+    a.shell("seq 0 5 | tee log > read && rm deleted && hub sync");
+
+    assert_contains(&b.error(&["sync"]), "has it open for writing");
+    assert_eq!(
+        column(&b.status()["unmaterialized"], "path"),
+        ["deleted", "log"]
+    );
+    assert_eq!(b.read("read"), a.read("read"));
+    log.write_all(b"6\n").unwrap();
+    b.error(&["sync"]);
+    a.sync();
+    assert_eq!(a.read("log").unwrap(), "0\n1\n2\n3\n4\n5\n6\n");
+
+    drop((log, deleted));
+    b.sync();
+    assert_eq!(b.files(), a.files());
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn watch_updates_a_file_once_it_is_closed() {
+    let (a, b) = Directory::pair(&["log"]);
+    let log = append(&b, "log");
+    let _watcher = Watcher::start(&b).await;
+    a.shell("echo new > log && hub sync");
+    eventually!(
+        b.read("../second.log")
+            .unwrap()
+            .contains("open for writing")
+    );
+    assert_eq!(b.read("log").unwrap(), "log");
+    drop(log);
+    eventually_eq!(b.read("log").as_deref(), Some("new\n"));
+}
