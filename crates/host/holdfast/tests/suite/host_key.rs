@@ -196,7 +196,7 @@ fn a_symlink_is_followed_and_a_dangling_one_is_an_error() {
     symlink(&mounted, &path).unwrap();
     let error = open_or_create(&path, &no_data(), &SEED).unwrap_err();
     assert!(matches!(error, HostKeyError::Io { .. }), "{error}");
-    assert_eq!(file_names(folder.path()), [".gitignore", "host.key"]);
+    assert_eq!(file_names(folder.path()), ["host.key"]);
 
     write(
         &mounted,
