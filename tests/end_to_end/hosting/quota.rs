@@ -179,7 +179,8 @@ async fn a_member_who_has_filled_the_ceiling_and_keeps_writing_can_be_removed() 
     client.start_syncing().unwrap();
     let flood = async {
         loop {
-            space.create("app.note", "more".into()).unwrap();
+            // The library refuses writes once it has learned of the removal.
+            let _ = space.create("app.note", "more".into());
             tokio::task::yield_now().await;
         }
     };

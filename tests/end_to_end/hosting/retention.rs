@@ -8,7 +8,11 @@ use testkit::eventually;
 use super::machine::{Machine, days_from_now, has_deleted};
 use crate::support::{create_link, scrape_metrics};
 
-const FREE_TIER: &[&str] = &["--billing-price-per-gb=5000", "--free-tier-enabled=true"];
+const FREE_TIER: &[&str] = &[
+    "--billing-price-per-gb=5000",
+    "--free-tier-enabled=true",
+    "--free-tier-idle-days=180",
+];
 
 fn json(machine: &Machine, device: &str, line: &[&str]) -> Value {
     let output = machine.member_command(device, line).arg("--json").output();
@@ -158,6 +162,7 @@ async fn a_parked_socket_keeps_a_free_account_active_on_later_days() {
     let machine = Machine::new(&[
         "--billing-price-per-gb=5000",
         "--free-tier-enabled=true",
+        "--free-tier-idle-days=180",
         "--space-idle-timeout=1s",
     ]);
     let host = machine.serve(0);
