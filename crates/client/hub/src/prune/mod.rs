@@ -505,7 +505,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 
     let index = index_for(&mut repository, &new)?;
     let worktree = repository.worktree();
-    worktree.hold_back_untracked(repository.index(), &index)?;
+    worktree.hold_back_untracked(repository.index(), &index, &new.head_tree()?.projection())?;
     let exclusions = exclusions_for(&mut repository, &new)?;
     exclusions.save(repository.location())?;
     repository.hold_back_excluded_files(&exclusions, &new.head_tree()?)?;

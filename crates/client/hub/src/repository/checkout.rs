@@ -1,12 +1,13 @@
 //! Checks out versions of the folder. Afterwards, the files match the *projection* of the
 //! checked-out version, which is its mapping from paths to contents (hub §1.5).
 
+use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
 
 use anyhow::{Context, Result, ensure};
-use hub_core::{BlobId, ConflictKind, Frontier, MAX_PATH_BYTES, NodeId, Projection, Tree};
+use hub_core::{BlobId, ConflictKind, Frontier, MAX_PATH_BYTES, NodeId, OpId, Projection, Tree};
 
 use super::changes::Change;
 use super::disk::DiskSpace;
@@ -20,16 +21,18 @@ use super::switch::has_unfinished_prune;
 use crate::console::{Progress, short_id};
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
-use crate::worktree::{BlobSource, LocalChanges, Omissions, Reason, Target, split};
+use crate::worktree::{BlobSource, LocalChanges, Omissions, Reason, Target, is_ignore_file, split};
 
-/// The modification time that a checkout gives to a file at a new path. A file that replaces
-/// another always gets the current time.
+/// Why a checkout runs. Only a sync gives a file at a new path the modification time that it had on
+/// the device that recorded it. Any other file gets the current time, so that build tools notice it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum NewFileTime {
-    /// The time that the file had on the device that recorded it.
-    Recorded,
-    /// The current time, so that build tools notice the file.
-    Current,
+pub(super) enum Cause {
+    /// The working directory follows head.
+    Sync,
+    /// The user has chosen a version.
+    Checkout,
+    /// The user's command has written the version.
+    Command,
 }
 
 impl Repository {
@@ -81,7 +84,7 @@ impl Repository {
             version,
             pinned: false,
         };
-        self.apply_with_times(&target, LocalChanges::Keep, NewFileTime::Current)
+        self.apply_for(&target, LocalChanges::Keep, Cause::Command)
             .context("the change was recorded, but not applied to the files")?;
         let describe = |change: hub_core::Change<'_>| {
             // An untracked node has no path in `after`, so the change is a removal.
@@ -109,19 +112,19 @@ impl Repository {
         // `hub checkout` never passes `Keep`, but resuming an interrupted checkout does.
         let follows_head =
             local_changes == LocalChanges::Keep && !target.pinned && !self.index.is_pinned();
-        let new_file_time = if follows_head {
-            NewFileTime::Recorded
+        let cause = if follows_head {
+            Cause::Sync
         } else {
-            NewFileTime::Current
+            Cause::Checkout
         };
-        self.apply_with_times(target, local_changes, new_file_time)
+        self.apply_for(target, local_changes, cause)
     }
 
-    pub(super) fn apply_with_times(
+    pub(super) fn apply_for(
         &mut self,
         target: &Target,
         local_changes: LocalChanges,
-        new_file_time: NewFileTime,
+        cause: Cause,
     ) -> Result<usize> {
         let tree = self.tree(&target.version)?;
         let mut exclusions = Exclusions::load(self.location())?;
@@ -138,7 +141,7 @@ impl Repository {
         let leaving = self.omitted_files(&tree, &omissions);
         keep_omitted_files(self, &leaving)?;
 
-        let updated = self.update_files(target, &omissions, local_changes, new_file_time)?;
+        let updated = self.update_files(target, &omissions, local_changes, cause)?;
 
         let paths = leaving.iter().map(|(path, _)| path);
         let removed: Vec<&String> = paths
@@ -167,12 +170,7 @@ impl Repository {
     pub(crate) fn remove_excluded_files(&mut self) -> Result<()> {
         let tree = self.base_tree()?;
         let omissions = self.omissions(&tree)?;
-        self.update_files(
-            &self.target(),
-            &omissions,
-            LocalChanges::Keep,
-            NewFileTime::Recorded,
-        )?;
+        self.update_files(&self.target(), &omissions, LocalChanges::Keep, Cause::Sync)?;
         Ok(())
     }
 
@@ -195,7 +193,7 @@ impl Repository {
         target: &Target,
         omissions: &Omissions,
         local_changes: LocalChanges,
-        new_file_time: NewFileTime,
+        cause: Cause,
     ) -> Result<usize> {
         let tree = self.tree(&target.version)?;
         let projection = tree.projection();
@@ -218,10 +216,11 @@ impl Repository {
         let mut blobs = Blobs {
             unmerged,
             tree: &tree,
+            last_writes: OnceCell::new(),
             space: DiskSpace::measure(&self.login.disks(), &self.index),
             forecast: PackForecast::default(),
             store: &self.store,
-            new_file_time,
+            cause,
             reader: self.store.reader(&mut self.replica),
             progress: Progress::files("Checking out"),
         };
@@ -279,13 +278,15 @@ impl Repository {
 
 struct Blobs<'a> {
     tree: &'a Tree,
+    /// The last op that wrote each content of an ignore file.
+    last_writes: OnceCell<HashMap<BlobId, OpId>>,
     /// The contents that are not written, because this device has yet to merge them with the files
     /// on disk.
     unmerged: HashSet<BlobId>,
     space: DiskSpace,
     forecast: PackForecast,
     store: &'a Store,
-    new_file_time: NewFileTime,
+    cause: Cause,
     reader: BlobReader<'a>,
     progress: Progress,
 }
@@ -329,10 +330,34 @@ impl BlobSource for Blobs<'_> {
     }
 
     fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
-        match self.new_file_time {
-            NewFileTime::Recorded => self.store.file_times(self.reader.replica(), files),
-            NewFileTime::Current => HashMap::new(),
+        match self.cause {
+            Cause::Sync => self.store.file_times(self.reader.replica(), files),
+            Cause::Checkout | Cause::Command => HashMap::new(),
         }
+    }
+
+    fn is_requested(&self) -> bool {
+        self.cause == Cause::Command
+    }
+
+    fn is_created_after(&self, file: NodeId, rules: BlobId) -> bool {
+        let history = self.store.history();
+        let last_writes = self.last_writes.get_or_init(|| {
+            let nodes = self.tree.nodes().filter(|node| is_ignore_file(node.name));
+            let contents: HashSet<BlobId> = nodes.map(|node| node.blob).collect();
+            let mut writes = HashMap::new();
+            for op in history.closure(self.tree.version()).unwrap_or_default() {
+                if let Some(blob) = op.content().filter(|blob| contents.contains(blob)) {
+                    let last = writes.entry(blob).or_insert(op.id);
+                    *last = op.id.max(*last);
+                }
+            }
+            writes
+        });
+        // The order within one batch, such as a prune's, means nothing.
+        last_writes
+            .get(&rules)
+            .is_none_or(|&write| write.replica != file.replica && history.precedes(write, file))
     }
 
     fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {

@@ -1,5 +1,6 @@
 //! The changes that commands make directly: `mkdir`, `touch`, `mv`, `rm` and `resolve`.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -36,6 +37,11 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
             if !path.is_empty() && before.get(path).is_none() {
                 let (parent, name) = free_place(repository, before, path)?;
                 draft.create(parent, name, Kind::File)?;
+                // The user has asked to share an empty file, and not what fills it later.
+                let worktree = repository.worktree();
+                if worktree.local_path_matcher(&repository.index)?(path, false) {
+                    worktree.hold_back(&repository.index, &BTreeSet::from([path.clone()]))?;
+                }
             }
             Ok(())
         }),

@@ -9,7 +9,7 @@ use super::members::MemberNames;
 use crate::console::Console;
 use crate::space::Store;
 use crate::text::list_some;
-use crate::worktree::{MAX_GIT_RULES, RuleName, Scan, fold_case};
+use crate::worktree::{MAX_GIT_RULES, RuleName, Scan, fold_case, is_local_ignore_file};
 
 /// The number of paths that are named for each rule.
 const MAX_NAMED_PATHS: usize = 3;
@@ -44,9 +44,9 @@ pub(crate) fn announce_new_rules(
 
     for (RuleName { file, line }, paths) in &rules {
         let source = if file.is_empty() {
-            "that a .gitignore had".to_owned()
-        } else if file.starts_with("../") {
-            format!("in {file} (outside the folder, on this device)")
+            "that git no longer has (it stays in force here: see `hub status`)".to_owned()
+        } else if is_local_ignore_file(file) {
+            format!("in {file} (only on this device: a rule in .hubignore covers the others too)")
         } else {
             let edits = projection.get(file).and_then(|file| edits.get(&file.node));
             let author = author(line, edits.map_or(&[], Vec::as_slice), store, replica);
@@ -99,7 +99,7 @@ fn has_line(blob: BlobId, line: &str, store: &Store, replica: &mut Replica) -> O
     }
     // The matcher reports a line in the form in which it compares it.
     let key = |line: &str| {
-        let line = line.trim_end().trim_start_matches("./");
+        let line = line.trim_end().trim_start_matches("./").replace('\\', "");
         fold_case(line.trim_start_matches(['\u{feff}', '/']))
     };
     let wanted = key(line);

@@ -1,12 +1,12 @@
 //! Records the changes in the working directory (hub §1.6).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use hub_core::{Draft, Tree};
+use hub_core::{Draft, Kind, Tree};
 use minca_client::advanced::replica::Replica;
 
 use super::arguments::{ArgumentError, is_within};
@@ -21,7 +21,9 @@ use super::untracked::Untracked;
 use crate::console::{Progress, short_id};
 use crate::space::check_writable;
 use crate::text::path_word;
-use crate::worktree::{self, LocalChanges, Reason, Scan, SkipReason, SkippedPath, has_rules};
+use crate::worktree::{
+    self, LocalChanges, Reason, Scan, SkipReason, SkippedPath, has_rules, is_ignore_file, split,
+};
 
 /// A callback that returns whether to leave a changed file for a later recording. Its arguments are
 /// the file's path, its size in bytes, and the time since it last changed.
@@ -42,6 +44,9 @@ pub(crate) struct RecordOptions<'a> {
     /// [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
     pub(crate) deferral: Option<Deferral<'a>>,
+    /// Whether to leave the new paths to a later recording if a checkout is about to bring an ignore
+    /// file above them. See [`Recording::awaits_rules`].
+    pub(crate) awaits_rules: bool,
     review: Option<Review<'a>>,
     /// The paths that the caller is about to untrack. Their contents stay unrecorded, and a rule
     /// that matches them causes no warning.
@@ -88,6 +93,10 @@ impl Repository {
     pub(crate) fn record(&mut self, options: RecordOptions<'_>) -> Result<Recording> {
         self.prepare_recording()?;
         let latest = self.head_if_untracking()?;
+        let mut awaited = HashSet::new();
+        if options.awaits_rules {
+            awaited = self.directories_awaiting_rules()?;
+        }
         let tree = self.base_tree()?;
         // A repeated clone or an interrupted `exclude` has yet to apply its exclusions.
         if self.excluded(&tree)?.is_ahead_of(&self.index) {
@@ -126,6 +135,7 @@ impl Repository {
             scan.postpone_contents(|path| untracked.stays_untracked(None, path));
         }
 
+        let awaits_rules = scan.postpone_new_paths_in(&awaited);
         let still_ignored: Vec<_> = scan.formerly_ignored().map(str::to_owned).collect();
         let ignores_everything = scan.ignores_everything();
         let unconfirmed_deletion = scan.mass_deletion(options.recent_deletions);
@@ -219,6 +229,7 @@ impl Repository {
             unconfirmed_deletion,
             still_ignored,
             ignores_everything,
+            awaits_rules,
             relaxations,
             ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
             ..Recording::default()
@@ -268,6 +279,32 @@ impl Repository {
 
         self.leave_stopped_changes()?;
         self.check_base()
+    }
+
+    /// Returns the directories in which a checkout of head would write an ignore file.
+    fn directories_awaiting_rules(&mut self) -> Result<HashSet<String>> {
+        let awaits_content =
+            (self.index.unmaterialized()).any(|(_, reason)| reason == Reason::NotDownloaded);
+        if self.index.base() == self.store.head() && !awaits_content {
+            return Ok(HashSet::new());
+        }
+
+        let projection = self.head_tree()?.projection();
+        let files = self
+            .index
+            .tracked_files()
+            .filter(|(path, ..)| is_ignore_file(path));
+        let present: HashSet<_> = files.map(|(_, node, blob)| (node, blob)).collect();
+        let mut directories = HashSet::new();
+        for (path, entry) in projection.iter() {
+            if entry.kind == Kind::File
+                && is_ignore_file(path)
+                && !present.contains(&(entry.node, entry.blob))
+            {
+                directories.insert(split(path).0.to_owned());
+            }
+        }
+        Ok(directories)
     }
 
     /// Warns of the ignore rules among `changes` that do less than the user may expect.

@@ -25,6 +25,9 @@ pub(crate) struct Recording {
     pub(crate) still_ignored: Vec<String>,
     /// See [`Scan::ignores_everything`](crate::worktree::Scan::ignores_everything).
     pub(crate) ignores_everything: bool,
+    /// Whether new paths wait for an ignore file. The caller must record again after a checkout,
+    /// even if that fails.
+    pub(crate) awaits_rules: bool,
     /// The former rules, if `still_ignored` has any path.
     pub(super) relaxations: Vec<Relaxation>,
     /// The tracked paths that are ignored and missing.

@@ -153,6 +153,9 @@ impl Attempt {
             Box::pin(self.download_rules()).await?;
             self.record(round == 0)?;
             self.check_out(round == 0).await?;
+            if self.synced.recording.awaits_rules {
+                self.failures.recording = self.record_unless_pinned(false).err();
+            }
             self.supply_contents(is_refused).await;
             let dispensable = dispensable_packs(&mut self.repository)?;
             let must_upload = round == 0 && !unawaited.is_subset(&dispensable);
@@ -241,18 +244,19 @@ impl Attempt {
         } else if !is_first {
             return Ok(());
         }
-        self.failures.recording = self.record_unless_pinned().err();
+        self.failures.recording = self.record_unless_pinned(true).err();
         self.repository.save_caches().ok();
         Ok(())
     }
 
-    fn record_unless_pinned(&mut self) -> Result<()> {
+    fn record_unless_pinned(&mut self, awaits_rules: bool) -> Result<()> {
         self.repository.resume_checkout()?;
         if self.repository.index().is_pinned() {
             return Ok(());
         }
         self.repository.adopt_files()?;
-        let options = RecordOptions::new(self.options.confirm_deletions);
+        let mut options = RecordOptions::new(self.options.confirm_deletions);
+        options.awaits_rules = awaits_rules;
         let recording = self.repository.record(options)?;
         let earlier = std::mem::replace(&mut self.synced.recording, recording);
         self.synced.recording.changes.extend(earlier.changes);

@@ -17,6 +17,9 @@ use crate::worktree::{SkipReason, SkippedPath};
 
 /// The longest time for which a checkout waits for local changes to be recorded.
 const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
+/// The longest time for which new files wait for an ignore file that another device has changed.
+const MAX_RULES_WAIT: Duration = Duration::from_secs(30);
+const RULES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 
 /// How far the history has caught up with the files on disk.
@@ -39,6 +42,8 @@ pub(super) struct Recorder {
     backoff: Backoff,
     /// The state after the last scan that succeeded.
     last_scan: RecordState,
+    /// Since when new files have been waiting for an ignore file.
+    awaits_rules_since: Option<Instant>,
 }
 
 impl Recorder {
@@ -49,6 +54,7 @@ impl Recorder {
             deletion_guard: DeletionGuard::default(),
             backoff: Backoff::for_local_task(),
             last_scan: RecordState::Incomplete,
+            awaits_rules_since: None,
         }
     }
 
@@ -150,6 +156,9 @@ impl Recorder {
         let mut options = RecordOptions::default();
         options.recent_deletions = recent_deletions;
         options.deferral = Some(&mut deferral);
+        options.awaits_rules = self
+            .awaits_rules_since
+            .is_none_or(|since| since.elapsed() < MAX_RULES_WAIT);
 
         repository.adopt_files()?;
         let recording = match repository.record(options) {
@@ -188,8 +197,15 @@ impl Recorder {
         self.pacer.note_recording(decisions, Instant::now());
 
         let files = repository.index().files().count();
-        self.monitor.scanned(files, self.pacer.due_at());
-        self.last_scan = if self.pacer.due_at().is_some() {
+        self.awaits_rules_since = recording
+            .awaits_rules
+            .then(|| self.awaits_rules_since.unwrap_or(started));
+        let rules_check = recording
+            .awaits_rules
+            .then(|| Instant::now() + RULES_CHECK_INTERVAL);
+        let due_at = self.pacer.due_at().into_iter().chain(rules_check).min();
+        self.monitor.scanned(files, due_at);
+        self.last_scan = if due_at.is_some() {
             RecordState::Pending
         } else if recording.is_complete() {
             RecordState::Complete

@@ -121,7 +121,7 @@ pub(super) fn apply(
     checkout.index.remember_modes(&old);
 
     before_change(NextChange::StateFile)?;
-    rules.finish_checkout(&checkout.index)?;
+    rules.finish_checkout(&checkout.index, blobs)?;
     if checkout.index != *saved || !worktree.state_path(INDEX).exists() {
         worktree.save_index(&checkout.index)?;
     }

@@ -1,10 +1,11 @@
 //! What the ignore rules have left out of a scan.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
 
 use super::ignore_rules::{Relaxation, Rule, RuleName, is_ignore_file};
 use super::walk::{IgnoredPath, Item};
-use super::{Error, Scan};
+use super::{Error, Scan, ancestors};
 
 impl Scan<'_> {
     /// The untracked ignored paths, sorted.
@@ -100,6 +101,24 @@ impl Scan<'_> {
         } else {
             has(&[Rule::User, Rule::Git]) && synced.next().is_none()
         }
+    }
+
+    /// Leaves the new paths below `directories` to a later recording, and returns whether there are
+    /// any.
+    pub fn postpone_new_paths_in(&mut self, directories: &HashSet<String>) -> bool {
+        let has_postponed = Cell::new(false);
+        let index = self.index;
+        if !directories.is_empty() {
+            self.postpone_contents(|path| {
+                let is_selected = index.node_at(path).is_none()
+                    && ancestors(path)
+                        .chain([""])
+                        .any(|at| directories.contains(at));
+                has_postponed.set(has_postponed.get() || is_selected);
+                is_selected
+            });
+        }
+        has_postponed.get()
     }
 
     /// The tracked files whose edits stay on this device, sorted.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Target;
 use super::files::{is_absent, is_bad_name, is_mount_point};
-use super::names::{ancestors, join, split};
+use super::names::{ancestors, join};
 use super::stat::Stat;
 
 pub(super) const MOUNT_CHANGED: &str = "a file system was mounted or unmounted here; undo that, or accept \
@@ -114,7 +114,7 @@ impl fmt::Display for Reason {
             }
             Self::ReservedName => "the name is not allowed here",
             Self::TooLong => "the path is too long or too deep",
-            Self::Obstructed => "an ignored or untracked file is in the way, possibly under a name that this disk treats as equal; move it, or stop syncing the path with `hub rm --cached`",
+            Self::Obstructed => "an ignored or untracked file is in the way, possibly under a name that this disk treats as equal; move it to get the folder's file, or run `hub unignore` on an ignored one to share it too. `hub rm --cached` stops syncing the path on every device",
             Self::Missing => "missing here, but not deleted from the folder; the next sync or checkout restores it",
             Self::Unrecorded => "it has an unrecorded change",
             Self::NotDownloaded => {
@@ -369,11 +369,8 @@ impl Index {
         let mut used = HashSet::new();
         let mut entries = Vec::new();
         for entry in &self.entries {
-            // The next checkout removes an untracked link that hub has written.
-            let is_left_over = entry.form == Form::WrittenLink
-                && self
-                    .node_at(split(&entry.path).0)
-                    .is_none_or(|parent| translate(parent).is_some());
+            // The next checkout decides about an untracked link that hub has written.
+            let is_left_over = entry.form == Form::WrittenLink;
             if let Some(node) = translate(entry.node).or(is_left_over.then_some(entry.node)) {
                 // No two entries may have one node, so a further entry keeps its old id.
                 let node = if used.insert(node) { node } else { entry.node };

@@ -76,7 +76,12 @@ impl<'a> Findings<'a, '_> {
             // Two entries cannot have one path, so a replaced entry leaves the index.
             let can_stay =
                 has_parent && !(taken.contains(&*path) && protected.contains(&*entry.path));
-            if unseen.contains(parent) || (can_stay && (is_hidden || is_postponed)) {
+            // A link that a prune has left in an untracked directory awaits the next checkout.
+            let is_left_over = entry.is_link()
+                && !parent.is_empty()
+                && self.index.find_directory(parent).is_none();
+            if is_left_over || unseen.contains(parent) || (can_stay && (is_hidden || is_postponed))
+            {
                 unseen.insert(entry.path.as_str());
                 missing.unseen.push(Entry {
                     path,

@@ -56,7 +56,7 @@ pub(crate) use self::files::{open_if_equal, read_link, read_regular};
 use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{
     FILE_NAME as IGNORE_FILE, Flaw, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName,
-    has_rules, is_ignore_file, rule_for,
+    has_rules, is_ignore_file, is_local_ignore_file, rule_for,
 };
 pub use self::index::{Index, Reason};
 use self::links::LinkPlan;
@@ -107,7 +107,7 @@ pub enum LocalChanges {
     Discard,
 }
 
-/// Supplies file contents to a checkout.
+/// Supplies file contents, and facts about their history, to a checkout.
 pub trait BlobSource {
     /// Writes a blob to `file` and verifies its hash. Never called for the empty blob.
     fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason>;
@@ -124,6 +124,16 @@ pub trait BlobSource {
     /// Returns, for each conflict sibling, the file whose other side it holds.
     fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {
         HashMap::new()
+    }
+
+    /// Returns whether the checkout shows only what this user's command has just changed.
+    fn is_requested(&self) -> bool {
+        false
+    }
+
+    /// Returns whether `file` was created in a version whose ignore file had the content `rules`.
+    fn is_created_after(&self, _file: NodeId, _rules: BlobId) -> bool {
+        true
     }
 
     /// Reports that `done` of `total` files have been read.
@@ -268,8 +278,7 @@ impl Worktree {
             return false;
         };
 
-        let mut relaxations = rules.relaxations().into_iter();
-        let has_former_rule = relaxations.any(|relaxation| relaxation.is_notable(index));
+        let has_former_rule = !rules.notable_relaxations(index).is_empty();
 
         // A scan must name a new rule, and note a new inode, before the path can be renamed.
         let is_known_ignored = |path: &str, is_directory: bool| {
@@ -437,6 +446,7 @@ impl Worktree {
         let mut rules = IgnoreRules::load(self, index)?;
         rules.save()?;
         let earlier_relaxations = rules.relaxations();
+        rules.find_arrivals(index, wanted, blobs.is_requested());
 
         let mut unmoved = RenamedTree::none(index, projection);
         let old = &unmoved.index;
@@ -501,11 +511,8 @@ impl Worktree {
             &mut before_change,
         )?;
 
-        let mut relaxations = rules.relaxations();
-        relaxations.retain(|relaxation| {
-            earlier_relaxations.binary_search(relaxation).is_err()
-                && relaxation.is_notable(&checkout.index)
-        });
+        let mut relaxations = rules.notable_relaxations(&checkout.index);
+        relaxations.retain(|relaxation| earlier_relaxations.binary_search(relaxation).is_err());
         Ok(Checkout {
             moved: renames,
             relaxations,

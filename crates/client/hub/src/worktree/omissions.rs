@@ -157,9 +157,15 @@ impl Worktree {
     }
 
     /// Keeps the paths of `old` on this device that its [translation](Index::translate) `new` no
-    /// longer tracks. Call this before `new` replaces `old`.
-    pub fn hold_back_untracked(&self, old: &Index, new: &Index) -> Result<(), Error> {
-        IgnoreRules::load(self, old)?.follow_translation(old, new)
+    /// longer tracks, and the ignored ones that its `projection` adds. Call this before `new`
+    /// replaces `old`.
+    pub fn hold_back_untracked(
+        &self,
+        old: &Index,
+        new: &Index,
+        projection: &Projection,
+    ) -> Result<(), Error> {
+        IgnoreRules::load(self, old)?.follow_translation(old, new, projection)
     }
 
     /// Keeps the contents of the tracked files at `paths` on this device.

@@ -5,17 +5,17 @@ use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use hub_core::Projection;
+use hub_core::{NodeId, Projection};
 
 use super::clause::Clause;
 use super::editors::is_editor_file;
 use super::files::{FILE_NAME, MAX_RULES, has_rules};
 use super::patterns::{Patterns, strip_directory};
-use super::{IgnoreRules, RuleName, renames};
+use super::{IgnoreRules, Rule, RuleName, renames};
 use crate::worktree::files::read_regular;
 use crate::worktree::names::{ancestors, join, split};
 use crate::worktree::walk::Listing;
-use crate::worktree::{Error, Index};
+use crate::worktree::{BlobSource, Error, Index};
 
 /// The state file in which a new `.hubignore` is written before it replaces the old one.
 const NEXT_RULES: &str = "hubignore.next";
@@ -23,8 +23,8 @@ const NEXT_RULES: &str = "hubignore.next";
 /// What the running checkout has done so far.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    /// The files that it adds to the index.
-    arrivals: Vec<String>,
+    /// The files that it brings to a new path, and that it may yet hold back.
+    pub(super) arrivals: Vec<(String, NodeId)>,
     /// The old and new paths of the directories that it has renamed.
     renamed: Vec<(String, String)>,
     /// The outermost paths that it stops tracking.
@@ -43,15 +43,31 @@ impl IgnoreRules<'_> {
     ) -> Result<(), Error> {
         for (from, to) in renamed {
             self.move_clauses(from, to);
+            self.move_holds(from, to);
         }
         self.move_inclusions(renamed);
         for path in &listing.held_back {
             self.hold(path.clone());
         }
-        self.state.announced.extend(announced);
+        self.note_announced(announced, listing);
         self.state.follow(&listing.followed, index);
         self.forget_needless_holds(index);
         self.save()
+    }
+
+    /// Remembers the named rules. A former rule is remembered by its paths, while they are ignored.
+    fn note_announced(&mut self, rules: impl Iterator<Item = RuleName>, listing: &Listing) {
+        let earlier = std::mem::take(&mut self.state.announced);
+        let paths = listing.ignored.iter().filter_map(|ignored| {
+            let name = RuleName::former_at(&ignored.path);
+            (ignored.rule == Rule::FormerGit || earlier.contains(&name)).then_some(name)
+        });
+        self.state.announced.extend(paths);
+        let current = earlier
+            .into_iter()
+            .chain(rules)
+            .filter(|name| !name.file.is_empty());
+        self.state.announced.extend(current);
     }
 
     /// Only the user's own renames move an inclusion. Another device could otherwise move it to a
@@ -73,9 +89,12 @@ impl IgnoreRules<'_> {
 
     /// Forgets the held-back paths that are untracked, and that are gone or that a pattern ignores.
     fn forget_needless_holds(&mut self, index: &Index) {
+        let unwritten: HashSet<&str> = index.unmaterialized().map(|(path, _)| path).collect();
         let mut needed = self.state.held.clone();
         needed.retain(|path| {
-            index.node_at(path).is_some() || (self.exists(path) && !self.matches_a_pattern(path))
+            index.node_at(path).is_some()
+                || unwritten.contains(path.as_str())
+                || (self.exists(path) && !self.matches_a_pattern(path))
         });
         self.retain_held(|path| needed.contains(path));
     }
@@ -123,16 +142,7 @@ impl IgnoreRules<'_> {
         is_directory: bool,
     ) -> Result<(), Error> {
         self.discover(ancestors(from));
-        let below = self.state.held.iter();
-        let below =
-            below.filter_map(|path| Some(join(to, strip_directory(path, from, self.folds_case)?)));
-        let mut held_back: Vec<String> = below.collect();
-        if self.is_held_back(from) || (!is_directory && self.matches_at_or_above(to, false)) {
-            held_back.push(to.to_owned());
-        }
-        for path in held_back {
-            self.hold(path);
-        }
+        self.move_holds(from, to);
         self.hold_back_backups_of(from);
         if is_directory {
             self.move_clauses(from, to);
@@ -140,6 +150,18 @@ impl IgnoreRules<'_> {
             self.progress.renamed.push((from.to_owned(), to.to_owned()));
         }
         self.save()
+    }
+
+    /// Holds back at and below `to` what is held back at and below `from`.
+    fn move_holds(&mut self, from: &str, to: &str) {
+        let below = self.state.held.iter();
+        let below =
+            below.filter_map(|path| Some(join(to, strip_directory(path, from, self.folds_case)?)));
+        let mut held_back: Vec<String> = below.collect();
+        held_back.extend(self.is_held_back(from).then(|| to.to_owned()));
+        for path in held_back {
+            self.hold(path);
+        }
     }
 
     /// Holds back the ignored paths below `from` that no rule would match below `to`. This covers
@@ -214,7 +236,10 @@ impl IgnoreRules<'_> {
         &mut self,
         old: &Index,
         new: &Index,
+        projection: &Projection,
     ) -> Result<(), Error> {
+        self.hold_back_translated_arrivals(old, projection);
+
         let is_dropped = |path: &str| old.node_at(path).is_some() && new.node_at(path).is_none();
         let paths = old.entries.iter().map(|entry| &entry.path);
         let outermost = paths.filter(|path| is_dropped(path) && !is_dropped(split(path).0));
@@ -259,15 +284,7 @@ impl IgnoreRules<'_> {
         renamed: &Index,
         wanted: &Index,
     ) -> Result<(), Error> {
-        // Another member could otherwise add an empty `.env`, and wait for the user to fill it in.
-        let pairs = wanted.paired_with(old).zip(wanted.paired_with(renamed));
-        for ((entry, in_old), (_, in_renamed)) in pairs {
-            let is_new = in_old.is_none() || in_renamed.is_none();
-            if is_new && !entry.is_directory() {
-                self.progress.arrivals.push(entry.path.clone());
-            }
-        }
-        self.hold_back_ignored_arrivals();
+        self.hold_back_ignored_arrivals(old);
         for (entry, in_wanted) in renamed.paired_with(wanted) {
             if in_wanted.is_none() {
                 self.hold_back_backups_of(&entry.path);
@@ -277,34 +294,25 @@ impl IgnoreRules<'_> {
     }
 
     /// Saves the rules after a checkout that has resulted in `index`.
-    pub(in crate::worktree) fn finish_checkout(&mut self, index: &Index) -> Result<(), Error> {
+    pub(in crate::worktree) fn finish_checkout(
+        &mut self,
+        index: &Index,
+        blobs: &impl BlobSource,
+    ) -> Result<(), Error> {
         if !index.is_pinned() {
             self.is_pinned = false;
             self.read_files(index);
-            // A rule can arrive together with a rename of its directory, or with a file that it
-            // matches.
+            // A rule can arrive together with a rename of its directory.
             if self.state.seen != self.applied {
                 for (from, to) in std::mem::take(&mut self.progress.renamed) {
                     self.move_clauses(&from, &to);
                 }
-                self.hold_back_ignored_arrivals();
             }
+            self.hold_back_late_arrivals(index, blobs);
         }
         self.hold_back_untracked(index);
         self.forget_needless_holds(index);
         self.save()
-    }
-
-    fn hold_back_ignored_arrivals(&mut self) {
-        let arrivals = std::mem::take(&mut self.progress.arrivals);
-        let parents: HashSet<&str> = arrivals.iter().map(|path| split(path).0).collect();
-        self.discover(parents.into_iter().flat_map(ancestors));
-        for path in &arrivals {
-            if self.matches_at_or_above(path, false) {
-                self.hold(path.clone());
-            }
-        }
-        self.progress.arrivals = arrivals;
     }
 
     /// An editor's backup is ignored only while its original exists.

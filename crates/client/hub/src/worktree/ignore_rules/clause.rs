@@ -281,6 +281,18 @@ pub(super) fn relative_to(pattern: &str, directory: &str, folds_case: bool) -> V
     }
 }
 
+/// Returns the rules of `text`, except those that ignore every name in `directory`.
+pub(super) fn without_catch_alls(text: &str, directory: &str, folds_case: bool) -> String {
+    let is_catch_all = |pattern: &str| {
+        let mut rests = relative_to(pattern, directory, folds_case).into_iter();
+        rests.any(|rest| anchored(&rest).chars().all(|c| matches!(c, '*' | '/')))
+    };
+    rules_in(text)
+        .filter(|(sign, pattern)| !sign.is_empty() || !is_catch_all(pattern))
+        .flat_map(|(sign, pattern)| [sign, pattern, "\n"])
+        .collect()
+}
+
 /// Returns whether `pattern` has no wildcard, apart from a `**/` at its start.
 pub(super) fn is_literal(pattern: &str) -> bool {
     let name = pattern.trim_start_matches('/').trim_start_matches("**/");

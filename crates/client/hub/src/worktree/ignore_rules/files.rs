@@ -1,14 +1,14 @@
 //! Finds and reads the ignore files.
 //!
-//! A file is named by its path from the root, which starts with `../` for a parent's `.gitignore`.
+//! A file is named by its path from the root, which starts with `../` for a parent's file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 use ignore::Match;
 
-use super::clause::{is_anchored, remainders, rules_in};
+use super::clause::{is_anchored, remainders, rules_in, without_catch_alls};
 use super::patterns::Patterns;
 use crate::worktree::files::read_regular;
 use crate::worktree::names::{ancestors, split};
@@ -17,6 +17,10 @@ use crate::worktree::names::{ancestors, split};
 pub const FILE_NAME: &str = ".hubignore";
 /// The name of git's ignore files.
 pub(super) const GIT_FILE_NAME: &str = ".gitignore";
+/// The name of a repository's own ignore file, even if git keeps that file elsewhere.
+const EXCLUDE_FILE_NAME: &str = ".git/info/exclude";
+/// git's ignore files for one directory, weakest first.
+pub(super) const GIT_FILE_NAMES: [&str; 2] = [EXCLUDE_FILE_NAME, GIT_FILE_NAME];
 /// The size limit of `.hubignore`, in bytes.
 pub const MAX_RULES: u64 = 64 * 1024;
 /// The size limit of a `.gitignore`, in bytes.
@@ -69,18 +73,63 @@ pub fn is_ignore_file(path: &str) -> bool {
     has_rules(path) || split(path).1 == GIT_FILE_NAME
 }
 
+/// Returns whether `file` is of a kind that hub never syncs.
+pub fn is_local_ignore_file(file: &str) -> bool {
+    file.starts_with("../") || file.ends_with(EXCLUDE_FILE_NAME)
+}
+
 /// Returns the directory to which the lines of `file` are relative, once they are read.
 pub(super) fn directory_of(file: &str) -> &str {
     if file.starts_with("../") {
-        ""
-    } else {
-        split(file).0
+        return "";
+    }
+    match file.strip_suffix(EXCLUDE_FILE_NAME) {
+        Some(directory) => directory.trim_end_matches('/'),
+        None => split(file).0,
     }
 }
 
-/// Reads the `.gitignore` at `file`.
-pub(super) fn read_git(file: &Path) -> Result<String, Flaw> {
-    read(file, MAX_GIT_RULES)
+/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`.
+pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
+    let file = match name {
+        EXCLUDE_FILE_NAME => exclude_file(directory),
+        _ => Some(directory.join(name)),
+    };
+    let text = file.map_or(Ok(String::new()), |file| read(&file, MAX_GIT_RULES))?;
+    Ok(with_literal_braces(&text))
+}
+
+/// Finds `info/exclude` of the repository whose top is `directory`. In a submodule or a linked
+/// worktree, `.git` is a file that names the real directory. Unlike a `.gitignore`, the file may be
+/// a symlink.
+fn exclude_file(directory: &Path) -> Option<PathBuf> {
+    let read_path = |file: &Path| read(file, MAX_RULES).ok();
+    let mut git = directory.join(".git");
+    if git.metadata().ok()?.is_file() {
+        git = directory.join(read_path(&git)?.strip_prefix("gitdir:")?.trim());
+        git.push(read_path(&git.join("commondir"))?.trim());
+    }
+    git.join("info/exclude").canonicalize().ok()
+}
+
+/// Escapes the braces in `text`, which the matcher would take for alternatives, and git does not.
+fn with_literal_braces(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    let mut is_in_class = false;
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '[' => is_in_class = true,
+            ']' | '\n' => is_in_class = false,
+            '{' | '}' if !is_in_class => escaped.push('\\'),
+            _ => {}
+        }
+        escaped.push(character);
+        if character == '\\' {
+            escaped.extend(characters.next());
+        }
+    }
+    escaped
 }
 
 /// Returns the text of an ignore file, which is empty if the file is missing.
@@ -137,9 +186,9 @@ pub(super) fn without_leading_dots(text: &str) -> String {
     lines.collect()
 }
 
-/// Reads the `.gitignore` files above `root`, up to the top of its repository, and makes their
-/// lines relative to `root`. Returns none if they ignore `root` itself, because the user has then
-/// chosen to sync what git leaves out.
+/// Reads git's ignore files above `root`, up to the top of its repository, and makes their lines
+/// relative to `root`. If they ignore `root` itself, the user has chosen to sync it all the same,
+/// so the lines that would ignore all of it are dropped.
 pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result<String, Flaw>)> {
     let top = root.ancestors().position(|at| at.join(".git").exists());
     let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
@@ -149,24 +198,47 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result
     let mut is_ignored = BTreeMap::new();
     for (height, parent) in parents.skip(1) {
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
-        let text = read_git(&parent.join(GIT_FILE_NAME)).and_then(|text| {
-            let patterns = Patterns::compile(false, text.lines(), folds_case);
-            let patterns = patterns.ok_or(Flaw::TooComplex)?;
-            for (level, directory) in ancestors(&below).enumerate() {
-                let matched = patterns.matched(directory, true);
-                if !matches!(matched, Match::None) {
-                    is_ignored.entry(level).or_insert(matched.is_ignore());
+        for name in GIT_FILE_NAMES.into_iter().rev() {
+            let text = read_git(parent, name).and_then(|text| {
+                let patterns = Patterns::compile(false, text.lines(), folds_case);
+                let patterns = patterns.ok_or(Flaw::TooComplex)?;
+                for (level, directory) in ancestors(&below).enumerate() {
+                    let matched = patterns.matched(directory, true);
+                    if !matches!(matched, Match::None) {
+                        is_ignored.entry(level).or_insert(matched.is_ignore());
+                    }
                 }
-            }
-            Ok(lines_below(&text, &below, folds_case))
-        });
-        files.push(("../".repeat(height) + GIT_FILE_NAME, text));
+                Ok(text)
+            });
+            files.push(("../".repeat(height) + name, below.clone(), text));
+        }
     }
 
-    if is_ignored.into_values().any(|is_ignored| is_ignored) {
-        files.clear();
-    }
-    files
+    let is_root_ignored = is_ignored.into_values().any(|is_ignored| is_ignored);
+    let files = files.into_iter().map(|(file, below, text)| {
+        let text = text.map(|mut text| {
+            if is_root_ignored {
+                text = without_lines_for(&text, &below, folds_case);
+            }
+            lines_below(&text, &below, folds_case)
+        });
+        (file, text)
+    });
+    files.collect()
+}
+
+/// Returns the rules of `text`, except those that ignore `directory`, one of its parents, or every
+/// name in it.
+fn without_lines_for(text: &str, directory: &str, folds_case: bool) -> String {
+    let ignores_directory = |line: &str| {
+        Patterns::compile(false, line.lines(), folds_case).is_some_and(|patterns| {
+            ancestors(directory).any(|at| patterns.matched(at, true).is_ignore())
+        })
+    };
+    without_catch_alls(text, directory, folds_case)
+        .split_inclusive('\n')
+        .filter(|line| !ignores_directory(line))
+        .collect()
 }
 
 /// Returns lines, relative to `directory`, that have the effect of `text` below it.

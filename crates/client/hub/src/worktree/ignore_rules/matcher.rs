@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use ignore::Match;
 
-use super::clause::{anchored, is_literal, relative_to, rules_in};
+use super::clause::{is_literal, rules_in, without_catch_alls};
 use super::files::{FILE_NAME, directory_of};
 use super::patterns::{Patterns, normalize, strip_directory};
 use super::shortcut::Shortcut;
@@ -110,7 +110,7 @@ pub(super) struct Verdict<'m> {
 #[derive(Clone)]
 pub(super) struct Matcher {
     own: Arc<Lines>,
-    /// The `.gitignore` files by directory. A later one overrides an earlier one.
+    /// git's ignore files by directory. A later one overrides an earlier one.
     git: HashMap<String, Vec<(String, Arc<Lines>)>>,
     /// The former clauses by their normalized base, each with whether it comes from git.
     former: HashMap<String, Vec<(bool, Arc<Lines>)>>,
@@ -238,16 +238,4 @@ fn scopes(path: &str) -> impl Iterator<Item = (&str, &str)> {
     let directories = ancestors(split(path).0);
     let nested = directories.map(|directory| (directory, &path[directory.len() + 1..]));
     nested.chain([("", path)])
-}
-
-/// Returns the rules of `text`, except those that ignore every name in `directory`.
-fn without_catch_alls(text: &str, directory: &str, folds_case: bool) -> String {
-    let is_catch_all = |pattern: &str| {
-        let mut rests = relative_to(pattern, directory, folds_case).into_iter();
-        rests.any(|rest| anchored(&rest).chars().all(|c| matches!(c, '*' | '/')))
-    };
-    rules_in(text)
-        .filter(|(sign, pattern)| !sign.is_empty() || !is_catch_all(pattern))
-        .flat_map(|(sign, pattern)| [sign, pattern, "\n"])
-        .collect()
 }

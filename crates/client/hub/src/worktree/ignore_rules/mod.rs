@@ -1,9 +1,10 @@
 //! Decides which paths are ignored (hub §1.6).
 //!
-//! The rules come from `.hubignore`, from the defaults, and from the `.gitignore` files, in that
+//! The rules come from `.hubignore`, from the defaults, and from git's ignore files, in that
 //! order of precedence. A rule that has applied stays in force as a *former* rule until `hub
 //! unignore`, whoever has removed it.
 
+mod arrivals;
 mod changes;
 mod clause;
 mod editors;
@@ -20,12 +21,15 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
+use self::arrivals::original_of;
 use self::changes::Progress;
 use self::clause::Clauses;
 pub(super) use self::editors::is_being_saved;
 use self::editors::{EDITOR_NAMES, is_editor_file};
-pub use self::files::{FILE_NAME, Flaw, MAX_GIT_RULES, MAX_RULES, has_rules, is_ignore_file};
-use self::files::{GIT_FILE_NAME, Texts, directory_of};
+pub use self::files::{
+    FILE_NAME, Flaw, MAX_GIT_RULES, MAX_RULES, has_rules, is_ignore_file, is_local_ignore_file,
+};
+use self::files::{GIT_FILE_NAME, GIT_FILE_NAMES, Texts, directory_of};
 use self::matcher::{Compiler, Matcher, Verdict};
 use self::patterns::normalize;
 pub use self::relaxations::Relaxation;
@@ -65,7 +69,7 @@ pub enum Rule {
     Default,
     /// A line of `.hubignore`.
     User,
-    /// A line of a `.gitignore`.
+    /// A line of a `.gitignore`, or of `.git/info/exclude`.
     Git,
     /// The path is ignored only until the user accepts a [`Relaxation`]. Meanwhile, a sync is
     /// incomplete.
@@ -91,6 +95,16 @@ pub struct RuleName {
     pub line: String,
 }
 
+impl RuleName {
+    /// Stands for whichever former rule of git ignores `path`.
+    fn former_at(path: &str) -> RuleName {
+        RuleName {
+            file: String::new(),
+            line: path.to_owned(),
+        }
+    }
+}
+
 /// The rules in force in one working tree.
 #[derive(Clone)]
 pub(super) struct IgnoreRules<'a> {
@@ -103,7 +117,7 @@ pub(super) struct IgnoreRules<'a> {
     saved: Option<State>,
     /// The ignore files as of the last save. Their rules have applied.
     applied: Texts,
-    /// The directories whose `.gitignore` has been looked for.
+    /// The directories in which git's ignore files have been looked for.
     visited: HashSet<String>,
     /// The ignore files that cannot be used. Their earlier lines stay in `state`.
     flaws: BTreeMap<String, Flaw>,
@@ -187,25 +201,28 @@ impl<'a> IgnoreRules<'a> {
         self.observe();
     }
 
-    /// Adds the rules of the `.gitignore` files in `directories`.
+    /// Adds the rules of git's ignore files in `directories`.
     pub(super) fn discover<'d>(&mut self, directories: impl Iterator<Item = &'d str>) {
         if !self.is_pinned && self.read_directories(directories) {
             self.observe();
         }
     }
 
-    /// Returns whether any of `directories` is new, and has a `.gitignore`.
+    /// Returns whether any of `directories` is new, and has an ignore file of git.
     fn read_directories<'d>(&mut self, directories: impl Iterator<Item = &'d str>) -> bool {
         let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
-        let paths: Vec<String> = new
-            .map(|directory| join(directory, GIT_FILE_NAME))
-            .collect();
+        let new: Vec<&str> = new.collect();
         let root = self.worktree.root();
-        let texts = parallel::map(&paths, |path| files::read_git(&root.join(path)));
+        let texts = parallel::map(&new, |directory| {
+            let directory = root.join(directory);
+            GIT_FILE_NAMES.map(|name| files::read_git(&directory, name))
+        });
 
         let known = self.state.seen.len();
-        for (path, text) in paths.into_iter().zip(texts) {
-            self.note_file(path, text);
+        for (directory, texts) in new.into_iter().zip(texts) {
+            for (name, text) in GIT_FILE_NAMES.into_iter().zip(texts) {
+                self.note_file(join(directory, name), text);
+            }
         }
         self.state.seen.len() > known
     }
@@ -378,27 +395,37 @@ impl<'a> IgnoreRules<'a> {
     }
 
     /// Whether deleting the tracked `path` deletes it only on this device. git's rules do not have
-    /// that effect: as in git, they do not concern tracked files.
+    /// that effect: as in git, they do not concern tracked files. Neither does a rule that
+    /// matches a conflict sibling, whose deletion resolves the conflict.
     pub(super) fn spares_deletion(&self, path: &str, is_directory: bool) -> bool {
         self.scope(path, is_directory).any(|(at, is_directory)| {
             let rule = self.matching_rule(at, is_directory);
-            rule.is_some_and(|rule| !rule.is_git()) || self.is_held_back(at)
+            let is_sibling = || !is_directory && original_of(at).is_some();
+            (rule.is_some_and(|rule| !rule.is_git()) && !is_sibling()) || self.is_held_back(at)
         })
     }
 
-    /// Returns the line that ignores `path` or an ancestor, unless the user has heard of it.
-    pub(super) fn unannounced(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+    /// Returns the patterns that ignore `path` or its ancestors, innermost first.
+    fn verdicts(&self, path: &str, is_directory: bool) -> impl Iterator<Item = Verdict<'_>> {
         let scope = self.scope(path, is_directory);
-        let verdict = scope
-            .filter_map(|(at, is_directory)| self.verdict(at, is_directory))
-            .last()?;
+        scope.filter_map(|(at, is_directory)| self.verdict(at, is_directory))
+    }
+
+    /// Returns the line that ignores `path` or an ancestor, unless the user has heard of it. A line
+    /// that no file shows any more is named again for each further path.
+    pub(super) fn unannounced(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+        let verdict = self.verdicts(path, is_directory).last()?;
         let name = RuleName {
             file: verdict.file.to_owned(),
             line: verdict.line.to_owned(),
         };
-        // Every sync names the files that `Rule::Former` holds back.
-        let is_named = matches!(verdict.rule, Rule::Default | Rule::Former);
-        (!is_named && !self.state.announced.contains(&name)).then_some(name)
+        let is_named = match verdict.rule {
+            // Every sync names the files that `Rule::Former` holds back.
+            Rule::Default | Rule::Former => true,
+            Rule::FormerGit => self.state.announced.contains(&RuleName::former_at(path)),
+            _ => self.state.announced.contains(&name),
+        };
+        (!is_named).then_some(name)
     }
 
     /// Whether the user has included exactly this path.
@@ -471,8 +498,8 @@ impl<'a> IgnoreRules<'a> {
     /// Whether a current or former pattern ignores the existing `path`, as opposed to the path
     /// being held back.
     fn matches_a_pattern(&self, path: &str) -> bool {
-        let mut scope = self.scope(path, self.worktree.root().join(path).is_dir());
-        scope.any(|(at, is_directory)| self.verdict(at, is_directory).is_some())
+        let is_directory = self.worktree.root().join(path).is_dir();
+        self.verdicts(path, is_directory).next().is_some()
     }
 
     fn matching_rule(&self, path: &str, is_directory: bool) -> Option<Rule> {

@@ -29,12 +29,6 @@ pub enum Relaxation {
 }
 
 impl Relaxation {
-    /// Returns whether the user must hear of this change even if it holds nothing back. That is not
-    /// so for a tracked file, nor for git's rules, which come and go with its branches.
-    pub(crate) fn is_notable(&self, index: &Index) -> bool {
-        !matches!(self, Self::Git(_)) && !self.is_tracked_file(index)
-    }
-
     pub(crate) fn is_tracked_file(&self, index: &Index) -> bool {
         matches!(self, Self::Path(path) if index.blob_at(&path[1..]).is_some())
     }
@@ -124,6 +118,20 @@ impl IgnoreRules<'_> {
         relaxations.into_iter().collect()
     }
 
+    /// Returns the [`relaxations`](Self::relaxations) of which the user must hear even if they hold
+    /// nothing back. That is not so for a file of the folder, nor for git's rules, which come and go
+    /// with its branches.
+    pub(in crate::worktree) fn notable_relaxations(&self, index: &Index) -> Vec<Relaxation> {
+        let unwritten: HashSet<&str> = index.unmaterialized().map(|(path, _)| path).collect();
+        let mut relaxations = self.relaxations();
+        relaxations.retain(|relaxation| match relaxation {
+            Relaxation::Git(_) => false,
+            Relaxation::Path(path) if unwritten.contains(&path[1..]) => false,
+            _ => !relaxation.is_tracked_file(index),
+        });
+        relaxations
+    }
+
     /// Names the line that would add the exception `negated` to `clause`.
     fn negation(&self, negated: &str, clause: &Clause) -> Relaxation {
         let is_source = |line: &&str| {
@@ -180,7 +188,7 @@ impl IgnoreRules<'_> {
         let seen = &self.state.seen;
         self.state.announced.retain(|RuleName { file, line }| {
             let mut rules = rules_in(seen.get(file).map_or("", String::as_str));
-            rules.any(|(_, pattern)| pattern == line)
+            file.is_empty() || rules.any(|(_, pattern)| pattern == line)
         });
     }
 

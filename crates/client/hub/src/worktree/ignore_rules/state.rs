@@ -32,7 +32,7 @@ pub(super) struct State {
     /// The ignored files and directories that stay ignored when they are renamed, each with the
     /// path at which it was first found. The longest absent come first.
     pub(super) followed: Vec<(Identity, String)>,
-    /// The rules that hub has named to the user.
+    /// The rules that hub has named to the user. See also [`RuleName::former_at`].
     pub(super) announced: BTreeSet<RuleName>,
     /// Whether `held` comes from the first format, which also held the files that a new rule
     /// matched.

@@ -366,10 +366,10 @@ fn ending_the_rule_of_a_deleted_directory_brings_it_back() {
 fn an_edit_of_a_file_that_arrived_ignored_names_commands_that_end_the_failure() {
     for remedy in ["hub rm --cached", "hub unignore"] {
         let full = Directory::with_files(&FILES);
-        full.shell("echo videos/ > .hubignore && hub sync");
+        full.shell("echo videos/ > .hubignore && hub sync && hub touch media/videos/new");
         let small = full.sibling("small");
         small.run(&["clone", &text(&full.status()["space"])]);
-        small.write("media/videos/a", "edited");
+        small.write("media/videos/new", "edited");
         small.shell(quoted_command(&small.error(&["sync"]), remedy));
         small.sync();
     }

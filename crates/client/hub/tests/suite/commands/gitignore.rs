@@ -33,12 +33,12 @@ fn a_tracked_file_syncs_its_edits_and_its_deletion_despite_a_new_rule() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn the_parents_apply_up_to_the_top_unless_they_ignore_the_folder() {
+fn the_parents_apply_up_to_the_top_except_for_the_lines_that_ignore_the_folder() {
     let directory = Directory::new();
     directory.shell(
-        r"set -e; mkdir -p repo/{.git,sub/app,data/set}; echo readme > .gitignore
+        r"set -e; mkdir -p repo/{.git,sub/app,data/set,all/set}; echo readme > .gitignore
         printf '*.key\n/sub/app/own\n/top\ndata/\n' > repo/.gitignore; echo '!b.key' > repo/sub/.gitignore
-        touch repo/{sub/app,data/set}/{readme,a.key,b.key,own,top}",
+        printf '*\nset/*\nown\n' > repo/all/.gitignore; touch repo/{sub/app,data/set,all/set}/{readme,a.key,b.key,own,top}",
     );
     let list = |path: &str| {
         directory.shell(&format!(
@@ -46,7 +46,8 @@ fn the_parents_apply_up_to_the_top_unless_they_ignore_the_folder() {
         ))
     };
     assert_eq!(list("repo/sub/app"), "b.key readme top\n");
-    assert_eq!(list("repo/data/set"), "a.key b.key own readme top\n");
+    assert_eq!(list("repo/data/set"), "own readme top\n");
+    assert_eq!(list("repo/all/set"), "readme top\n");
 }
 
 #[test]
@@ -142,4 +143,73 @@ fn a_negation_in_hubignore_overrides_a_rule_that_has_applied_once_it_is_accepted
     directory.shell(quoted_command(&error, "hub unignore '!"));
     directory.sync();
     assert_contains(&directory.run(&["ls"]), "app/dist/site");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_exclude_file_of_each_repository_applies_and_is_named_as_local() {
+    let directory = Directory::new();
+    directory.shell(
+        r"set -e; mkdir -p ../.git/info nested/.git/info linked
+        printf '.env\n*.key\n' > ../.git/info/exclude; echo '!b.key' > ../.gitignore; echo own >> ../.gitignore
+        echo /token > ../list; ln -s ../../../../list nested/.git/info/exclude
+        mkdir -p ../main/{info,worktrees/w}; echo /local > ../main/info/exclude
+        echo ../.. > ../main/worktrees/w/commondir; echo 'gitdir: ../../main/worktrees/w' > linked/.git
+        touch .env a.key b.key own token nested/{token,local} linked/{token,local}; hub init",
+    );
+    let notices = directory.shell("hub sync 2>&1");
+    for file in [
+        "../.git/info/exclude",
+        "nested/.git/info/exclude",
+        "../.gitignore",
+    ] {
+        assert_contains(&notices, &format!("in {file} (only on this device"));
+    }
+    assert_eq!(
+        directory.shell("hub ls | xargs"),
+        "b.key linked/ linked/token nested/ nested/local token\n"
+    );
+
+    directory.shell("rm -r nested/.git && hub sync");
+    assert!(!directory.run(&["ls"]).contains("nested/token"));
+}
+
+#[test]
+fn braces_are_literal_as_in_git() {
+    let directory = Directory::with_files(&[]);
+    directory.write(".gitignore", "{a,b}\n{{name}}/\nc[{]\n\\{d\n");
+    directory.shell("mkdir {{name}} && touch a b '{a,b}' 'c{' '{d' && hub record");
+    assert_eq!(directory.run(&["ls"]), ".gitignore\na\nb\n");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_sync_that_brings_a_rule_records_no_new_file_that_it_matches() {
+    for file in [".gitignore", "app/.gitignore", ".hubignore"] {
+        let (alice, bob) = Directory::pair(&["app/main.c"]);
+        bob.shell(&format!(
+            "echo .env > {file} && echo bob > app/both && hub sync"
+        ));
+        let output = alice.shell(
+            "mkdir app/new && echo alice | tee app/{.env,main.c,both,new/.env,new/note} && hub sync 2>&1",
+        );
+        assert_contains(&output, "leaves out app/.env, app/new/.env.");
+        bob.sync();
+        assert_eq!(bob.shell("find app -name .env"), "");
+        assert_eq!(bob.shell("cat app/main.c app/new/note"), "alice\nalice\n");
+        assert_eq!(bob.shell("cat app/both* | sort"), "alice\nbob\n");
+        assert_eq!(alice.status()["changes"], json!([]));
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_vanished_rule_is_named_once_for_each_path_that_it_leaves_out() {
+    let directory = Directory::with_files(&["readme"]);
+    directory.shell("echo '*.md' > .gitignore && hub sync && echo other > .gitignore && hub sync");
+    for file in ["a.md", "b.md"] {
+        let output = directory.shell(&format!("touch {file} && hub sync 2>&1"));
+        assert_contains(&output, &format!("leaves out {file}."));
+        assert!(!directory.shell("hub sync 2>&1").contains("leaves out"));
+    }
 }

@@ -618,3 +618,16 @@ fn a_move_keeps_links_and_removes_a_written_one_that_was_untracked() {
     alice.shell("hub sync; test -L d/untracked; test -L late");
     assert_eq!(alice.read("late").as_deref(), Some("f\n"));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_move_checks_the_written_links_of_an_untracked_directory_and_holds_new_ignored_files() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("mkdir -p d/sub; touch f d/g; ln -s ../f d/out; ln -s ../g d/sub/in; echo .env > .gitignore");
+    let bob = host.join("bob", &alice);
+    alice.shell("hub rm --cached d; hub touch .env");
+    prune(&alice);
+    bob.shell("hub prune --yes; hub sync; test ! -L d/out; test -L d/sub/in");
+    assert_eq!(bob.run(&["status"])["heldFiles"][0], ".env");
+}

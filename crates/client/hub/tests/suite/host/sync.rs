@@ -184,3 +184,47 @@ async fn a_watching_member_gets_the_times_of_new_files() {
         eventually_eq!(time_at(&bob.root), time_at(&alice.root));
     }
 }
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_rule_on_the_host_protects_a_new_file_from_sync_and_from_watch() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("readme", "1");
+    let bob = host.join("bob", &alice);
+
+    alice.shell("echo '*.key' > .gitignore; hub sync");
+    bob.shell("touch a.key first; hub sync");
+    alice.shell("hub sync; echo .env >> .gitignore; hub sync");
+    bob.shell("touch .env second");
+    let _watcher = bob.watch();
+    eventually!({
+        alice.sync();
+        alice.read("second").is_some()
+    });
+    assert_eq!(
+        alice.shell("ls -A | xargs"),
+        ".gitignore .hub first readme second\n"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_rule_that_cannot_be_downloaded_prevents_no_recording() {
+    let mut host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("readme", "1");
+    let bob = host.join("bob", &alice);
+    bob.shell("hub commit -m pin; touch later; hub sync; hub checkout pin");
+    // Large enough to need a pack, which a pinned device does not download.
+    let comment = minca_record::hex::encode(&noise("rules", 100_000));
+    alice.write(".gitignore", format!("#{comment}\n"));
+    alice.sync();
+    bob.sync();
+
+    host.stop();
+    bob.shell("hub checkout || true; echo offline > new");
+    failure(&mut bob.command(&["sync"]));
+    assert_eq!(bob.read(".gitignore"), None);
+    assert_eq!(bob.shell("hub cat new"), "offline\n");
+}
