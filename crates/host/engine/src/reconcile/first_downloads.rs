@@ -82,12 +82,14 @@ impl FirstDownloads {
         }
     }
 
-    /// Records the host's `answer` to a [`Round::FirstDownload`].
+    /// Records the host's `answer` to a [`Round::FirstDownload`]. `is_offered` is whether the
+    /// host's own sessions send the collection too. The peer may then never request what is listed.
     pub(super) fn on_answer(
         &mut self,
         request: RequestId,
         collection: &str,
         answer: &[u8],
+        is_offered: bool,
         now: Millis,
     ) {
         let (listed, is_listing) = read_answer(answer);
@@ -98,10 +100,11 @@ impl FirstDownloads {
         if (listed == 0 && earlier.is_none()) || bytes > MAX_BYTES {
             return;
         }
+        let awaited = if is_offered { 0 } else { listed };
         let download = Download {
             request,
             is_listing,
-            unsent: listed + earlier.map_or(0, |download| download.unsent),
+            unsent: awaited + earlier.map_or(0, |download| download.unsent),
             postponed: None,
         };
         self.downloads.insert(collection.to_owned(), download);

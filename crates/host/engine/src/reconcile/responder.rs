@@ -374,8 +374,15 @@ impl PeerSync {
                 io.charge(self.config.costs.round(pending.bytes + message.len()));
                 io.send(|buffer| write_reconciled(buffer, pending.id, &message));
                 if pending.round == Round::FirstDownload {
-                    self.first_downloads
-                        .on_answer(pending.id, collection, &message, io.now());
+                    // A device with a thousand collections reconciles in either role.
+                    let is_offered = io.host_initiates() || self.offers.ids().includes(collection);
+                    self.first_downloads.on_answer(
+                        pending.id,
+                        collection,
+                        &message,
+                        is_offered,
+                        io.now(),
+                    );
                 }
                 self.response = Response::None;
             }

@@ -253,3 +253,40 @@ fn a_postponed_reconciliation_starts_when_the_device_stops_requesting_versions()
         |message: &PeerMessage| matches!(message, PeerMessage::Sync(Message::Reconcile(_)));
     assert!(host.take_sent(DEVICE).iter().any(is_reversed));
 }
+
+/// With 1,000 collections, a device reconciles although the host is the initiator.
+#[test]
+fn a_reconciliation_does_not_wait_for_versions_that_the_host_has_offered() {
+    let mut fixture = Fixture::with_subscriptions(EngineConfig::default());
+    let notes = fixture.add_records("app.note", 1);
+    let others = fixture.add_records("app.other", 1);
+    let mut client = fixture.connect(false, FAST);
+    let host = &mut fixture.host;
+    client.run(host, 1_000);
+    assert!(client.has(&notes[0]));
+
+    // The first request crossed the offer, so the device never asks for the listed version.
+    let reconcile = |id: u32| {
+        Message::Reconcile(Reconcile {
+            id: id.into(),
+            collection: Some("app.note".into()),
+            message: initiate(&SortedItems::new()).ok(),
+            depth: Depth::Full,
+        })
+    };
+    let want = Message::Want(Want {
+        id: 102.into(),
+        ids: vec![version_id(&others[0])],
+    });
+    for message in [reconcile(101), want, reconcile(103)] {
+        host.receive_sync(DEVICE, message);
+        while host.step() {}
+    }
+
+    let is_handled = |message: &PeerMessage| match message {
+        PeerMessage::Sync(Message::Reconcile(_)) => true,
+        PeerMessage::Sync(Message::Reconciled(answer)) => answer.id == 103.into(),
+        _ => false,
+    };
+    assert!(host.take_sent(DEVICE).iter().any(is_handled));
+}
