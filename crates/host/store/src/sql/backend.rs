@@ -273,6 +273,14 @@ pub(crate) trait BackendTransaction: Send {
     /// Runs the statements whose lists are not empty. SQLite runs them in order, but Postgres runs
     /// them all at once, so no statement may read or change a row that another statement writes.
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError>;
+    /// Like `write_lists`, if nothing but [`BackendTransaction::commit_counted`] follows a success.
+    /// SQLite then commits in the same call.
+    async fn write_last_lists(
+        &mut self,
+        statements: &[ListStatement<'_>],
+    ) -> Result<(), WriteError> {
+        self.write_lists(statements).await
+    }
 
     /// Returns the rows of the spaces that the transaction's [`Fence`] names. Call this method
     /// before changing those rows, because Postgres returns them as they were when the transaction

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sqlx::SqliteExecutor;
 
-use super::error::store_error;
-use super::transaction::{begin, commit_counted};
+use super::transaction::commit_counted;
+use super::write_lock::WriteLock;
 use super::{SqliteBackend, query};
 use crate::codec::to_milliseconds;
 use crate::error::StoreResult;
@@ -79,7 +79,7 @@ impl Coordinator for SqliteBackend {
         leases: &[Lease],
         ttl: Duration,
     ) -> StoreResult<Vec<Lease>> {
-        let mut transaction = begin(&self.writer).await?;
+        let mut transaction = WriteLock::begin(&self.writer).await?;
         let live = query::fetch(&mut *transaction, IS_LIVE.into(), &[&worker.id]).await?;
         let params: Params = &[
             &to_milliseconds(ttl),
@@ -99,7 +99,7 @@ impl Coordinator for SqliteBackend {
                 renewed.push(*lease);
             }
         }
-        transaction.commit().await.map_err(store_error)?;
+        transaction.commit().await?;
         self.notify_cluster_if(live.is_empty());
         Ok(renewed)
     }
@@ -112,7 +112,7 @@ impl Coordinator for SqliteBackend {
     ) -> StoreResult<Vec<Lease>> {
         let mut leases = Vec::new();
         for &shard in shards {
-            let mut transaction = begin(&self.writer).await?;
+            let mut transaction = WriteLock::begin(&self.writer).await?;
             let params: Params = &[&shard, &holder, &to_milliseconds(ttl)];
             if let Some(row) = query::fetch(&mut *transaction, ACQUIRE.into(), params)
                 .await?

@@ -22,7 +22,7 @@ pub(super) fn batch_rejection(error: &Error) -> Option<&'static str> {
     }
 }
 
-fn extended_code(error: &Error) -> Option<i32> {
+pub(super) fn extended_code(error: &Error) -> Option<i32> {
     error.as_database_error()?.code()?.parse().ok()
 }
 

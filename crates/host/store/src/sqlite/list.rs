@@ -17,23 +17,25 @@ pub(super) async fn fetch(
     executor: impl SqliteExecutor<'_>,
     statement: &ListStatement<'_>,
 ) -> StoreResult<Vec<Row>> {
-    let rows = build(&[statement]).fetch_all(executor).await;
+    let rows = build(&[statement], None).fetch_all(executor).await;
     let rows = rows.map_err(store_error)?;
     Ok(rows.into_iter().map(Row::Sqlite).collect())
 }
 
+/// Runs the statements whose lists are not empty, and then `last` if they all succeed.
 pub(super) async fn write(
     connection: &mut SqliteConnection,
     statements: &[ListStatement<'_>],
+    last: Option<&str>,
 ) -> Result<(), WriteError> {
     let statements: Vec<_> = statements
         .iter()
         .filter(|statement| statement.len > 0)
         .collect();
-    if statements.is_empty() {
+    if statements.is_empty() && last.is_none() {
         return Ok(());
     }
-    let result = build(&statements).execute(connection).await;
+    let result = build(&statements, last).execute(connection).await;
     result
         .map(drop)
         .map_err(|error| match batch_rejection(&error) {
@@ -84,12 +86,13 @@ pub(super) fn text(
     sql.as_str().replace(ROWS, &rows)
 }
 
-fn build(statements: &[&ListStatement<'_>]) -> SqliteQuery {
+fn build(statements: &[&ListStatement<'_>], last: Option<&str>) -> SqliteQuery {
     let binding = Binding::of(statements.iter().copied());
     let mut parameters = 0;
     let texts = statements
         .iter()
-        .map(|statement| text(statement, binding, &mut parameters));
+        .map(|statement| text(statement, binding, &mut parameters))
+        .chain(last.map(str::to_owned));
     let query = sqlx::query(AssertSqlSafe(texts.collect::<Vec<_>>().join(";")));
     statements
         .iter()

@@ -17,6 +17,7 @@ mod query;
 mod read;
 mod reader;
 mod transaction;
+mod write_lock;
 
 use std::time::Duration;
 

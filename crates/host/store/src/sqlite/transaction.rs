@@ -6,9 +6,10 @@ use std::collections::HashSet;
 use async_trait::async_trait;
 use minca_record::content_id::ContentId;
 use sqlx::pool::PoolConnection;
-use sqlx::{Row as _, Sqlite, SqlitePool, Transaction};
+use sqlx::{Row as _, Sqlite};
 
 use super::error::store_error;
+use super::write_lock::WriteLock;
 use super::{SqliteBackend, list, query};
 use crate::error::{StoreError, StoreResult};
 use crate::model::{Lease, RollbackDetector, Shard};
@@ -31,29 +32,21 @@ macro_rules! select_spaces {
 
 pub(super) const SPACES: &str = select_spaces!();
 
-/// Two statements that begin a commit. The first is [`SPACES`]. The second increments and returns
-/// the write count of the shard `$2`, but only if the holder `$3` still has the shard's lease with
-/// the term `$4`.
+/// The statements that begin a commit. After `BEGIN`, the first is [`SPACES`]. The second increments
+/// and returns the write count of the shard `$2`, but only if the holder `$3` still has the shard's
+/// lease with the term `$4`.
 pub(super) const BEGIN_COMMIT: &str = concat!(
+    "BEGIN IMMEDIATE; ",
     select_spaces!(),
     "; INSERT INTO shard_writes (shard, writes)
     SELECT shard, 1 FROM leases WHERE shard = $2 AND holder = $3 AND term = $4
     ON CONFLICT (shard) DO UPDATE SET writes = writes + 1 RETURNING writes"
 );
 
-/// Begins a transaction and takes the write lock at once. Upgrading a read transaction later would
-/// fail if another connection had written in the meantime.
-pub(super) async fn begin(writer: &SqlitePool) -> StoreResult<Transaction<'static, Sqlite>> {
-    writer
-        .begin_with("BEGIN IMMEDIATE")
-        .await
-        .map_err(store_error)
-}
-
 /// Increments the shard's write count and commits. Fails without committing if the count shows that
 /// the database has lost transactions that were committed earlier.
 pub(super) async fn commit_counted(
-    mut transaction: Transaction<'_, Sqlite>,
+    mut transaction: WriteLock,
     detector: &RollbackDetector,
     shard: Shard,
 ) -> StoreResult<()> {
@@ -68,25 +61,26 @@ pub(super) async fn commit_counted(
 
 /// Commits a transaction that has raised the shard's write count to `writes`.
 async fn commit_with_count(
-    transaction: Transaction<'_, Sqlite>,
+    transaction: WriteLock,
     detector: &RollbackDetector,
     shard: Shard,
     writes: i64,
 ) -> StoreResult<()> {
     detector.ensure(writes > detector.writes(shard))?;
-    transaction.commit().await.map_err(store_error)?;
+    transaction.commit().await?;
     detector.record_writes(shard, writes);
     Ok(())
 }
 
 pub(super) struct SqliteTransaction<'a> {
-    inner: Transaction<'static, Sqlite>,
+    inner: WriteLock,
     detector: &'a RollbackDetector,
     /// The rows of the spaces that the transaction writes, if `begin` already read them when it
     /// checked the lease.
     fenced_spaces: Option<Vec<Row>>,
-    /// The shard's new write count, if `begin` already incremented it when it checked the lease.
-    writes: Option<i64>,
+    /// The shard and its new write count, if `begin` already incremented that when it checked the
+    /// lease.
+    writes: Option<(Shard, i64)>,
     /// The regular writer connection. It is held unused while `inner` runs on the connection
     /// without foreign key checks, so that no other write runs at the same time.
     _idle_writer: Option<PoolConnection<Sqlite>>,
@@ -108,21 +102,23 @@ impl<'a> SqliteTransaction<'a> {
             }
             _ => (&backend.writer, None),
         };
-        let mut inner = begin(pool).await?;
 
+        let mut inner;
         let mut fenced_spaces = None;
         let mut writes = None;
         let mut leases = fence.map_or(&[][..], |fence| fence.leases);
-        // Check the lease, read the spaces and increment the shard's write count in one call to
-        // SQLite. The connection runs on its own thread, and each separate call would cost a wakeup
-        // of that thread.
+        // Begin, check the lease, read the spaces and increment the shard's write count in one call
+        // to SQLite.
         if let (TransactionKind::Commit, Some(fence), [lease]) = (kind, fence, leases) {
+            inner = WriteLock::prepare(pool).await?;
             let params: Params = &[&fence.spaces, &lease.shard, &lease.holder, &lease.term];
             let mut rows = query::fetch(&mut *inner, BEGIN_COMMIT.into(), params).await?;
             let count = rows.pop_if(|row| matches!(row, Row::Sqlite(row) if row.len() == 1));
-            writes = Some(count.ok_or(StoreError::Fenced)?.get(0)?);
+            writes = Some((lease.shard, count.ok_or(StoreError::Fenced)?.get(0)?));
             fenced_spaces = Some(rows);
             leases = &[];
+        } else {
+            inner = WriteLock::begin(pool).await?;
         }
 
         for lease in leases {
@@ -165,7 +161,20 @@ impl BackendTransaction for SqliteTransaction<'_> {
     }
 
     async fn write_lists(&mut self, statements: &[ListStatement<'_>]) -> Result<(), WriteError> {
-        list::write(&mut self.inner, statements).await
+        list::write(&mut self.inner, statements, None).await
+    }
+
+    async fn write_last_lists(
+        &mut self,
+        statements: &[ListStatement<'_>],
+    ) -> Result<(), WriteError> {
+        let Some((shard, writes)) = self.writes else {
+            return self.write_lists(statements).await;
+        };
+        self.detector.ensure(writes > self.detector.writes(shard))?;
+        list::write(&mut self.inner, statements, Some("COMMIT")).await?;
+        self.inner.set_committed();
+        Ok(())
     }
 
     async fn fenced_spaces(&mut self, spaces: &[ContentId]) -> StoreResult<LockedSpaces> {
@@ -189,16 +198,16 @@ impl BackendTransaction for SqliteTransaction<'_> {
     async fn commit_counted(self: Box<Self>, leases: &[Lease]) -> StoreResult<()> {
         let detector = self.detector;
         match (leases.first(), self.writes) {
-            (Some(lease), Some(writes)) => {
-                commit_with_count(self.inner, detector, lease.shard, writes).await
+            (_, Some((shard, writes))) => {
+                commit_with_count(self.inner, detector, shard, writes).await
             }
             (Some(lease), None) => commit_counted(self.inner, detector, lease.shard).await,
-            (None, _) => self.commit().await,
+            (None, None) => self.commit().await,
         }
     }
 
     async fn commit(self: Box<Self>) -> StoreResult<()> {
-        self.inner.commit().await.map_err(store_error)
+        self.inner.commit().await
     }
 
     async fn increment_and_commit(
@@ -212,6 +221,6 @@ impl BackendTransaction for SqliteTransaction<'_> {
     }
 
     async fn roll_back(self: Box<Self>) -> StoreResult<()> {
-        self.inner.rollback().await.map_err(store_error)
+        self.inner.roll_back().await
     }
 }

@@ -35,6 +35,13 @@ type BatchResult = Result<(), BatchError>;
 /// times the size of a statement's input.
 const STATEMENT_BYTES: u64 = 32 * 1_024 * 1_024;
 
+/// What follows a wave in its transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Statement,
+    Commit,
+}
+
 /// Implements [`Store::commit`](crate::Store::commit) and `try_commit`.
 pub(super) async fn commit(
     store: &Store,
@@ -61,7 +68,12 @@ pub(super) async fn commit(
     let (mut tx, mut locked) = begin(store, fence).await?;
     let mut results = Vec::with_capacity(batches.len());
     for wave in waves(batches) {
-        match write_wave(&mut tx, fence, &mut locked, &batches[wave]).await {
+        let next = if wave.end == batches.len() {
+            Next::Commit
+        } else {
+            Next::Statement
+        };
+        match write_wave(&mut tx, fence, &mut locked, &batches[wave], next).await {
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(_)) => {
                 tx.roll_back().await?;
@@ -93,7 +105,8 @@ async fn commit_with_savepoints(
     for batch in batches {
         let before = locked.get(&batch.space).cloned();
         tx.execute("SAVEPOINT one", &[]).await?;
-        match write_wave(&mut tx, fence, &mut locked, std::slice::from_ref(batch)).await {
+        let wave = std::slice::from_ref(batch);
+        match write_wave(&mut tx, fence, &mut locked, wave, Next::Statement).await {
             Ok(wave_results) => results.extend(wave_results),
             Err(WriteError::Rejected(reason)) => {
                 tx.execute("ROLLBACK TO SAVEPOINT one", &[]).await?;
@@ -125,8 +138,8 @@ pub(super) async fn write_batch(
         lock_policy: LockPolicy::Wait,
     };
     let mut locked = tx.fenced_spaces(fence.spaces).await?;
-    let rejection = match write_wave(tx, fence, &mut locked, &[SpaceBatch::new(space, batch)]).await
-    {
+    let wave = [SpaceBatch::new(space, batch)];
+    let rejection = match write_wave(tx, fence, &mut locked, &wave, Next::Statement).await {
         Ok(results) => results.into_iter().find_map(Result::err),
         Err(WriteError::Rejected(reason)) => Some(batch::conflict(reason)),
         Err(WriteError::Store(error)) => return Err(error),
@@ -166,6 +179,7 @@ async fn write_wave(
     fence: Fence<'_>,
     locked: &mut LockedSpaces,
     batches: &[SpaceBatch],
+    next: Next,
 ) -> Result<Vec<BatchResult>, WriteError> {
     let mut results = column(batches, |entry| {
         check(fence, locked.get(&entry.space), entry)
@@ -198,8 +212,15 @@ async fn write_wave(
         }
     }
     writes.runs.resolve(tx).await?;
-    tx.write_lists(&writes.statements()).await?;
-    tx.write_lists(&writes.follow_up_statements()).await?;
+    let follow_ups = writes.follow_up_statements();
+    let has_follow_ups = follow_ups.iter().any(|statement| statement.len > 0)
+        || !writes.changed_carry_spaces.is_empty();
+    if next == Next::Commit && !has_follow_ups {
+        tx.write_last_lists(&writes.statements()).await?;
+    } else {
+        tx.write_lists(&writes.statements()).await?;
+    }
+    tx.write_lists(&follow_ups).await?;
     for carry_space in &writes.changed_carry_spaces {
         queue_all(tx, &[*carry_space]).await?;
     }
