@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use minca_client::advanced::replica::Replica;
 use minca_record::content_id::ContentId;
 use serde_json::Value;
 use server::storage::recovery;
@@ -13,8 +14,9 @@ use tempfile::TempDir;
 use testkit::{eventually, eventually_eq};
 
 use crate::support::{
-    BINARY, Kit, Operator, back_up, delete_database, files_below, member, open_folder, output_text,
-    recover, roll_back, run_holdfast, try_member, verify,
+    BINARY, Kit, Operator, back_up, delete_database, edit_space, files_below, member, now,
+    open_folder, output_text, recover, roll_back, run_holdfast, try_member, verify,
+    write_file_record,
 };
 
 /// A host that keeps its address across restarts, and the folders of its users.
@@ -549,10 +551,62 @@ async fn an_incomplete_export_of_an_account_fails_and_says_why() {
         1,
         "{audit}"
     );
+    let line = [
+        "admin",
+        "export",
+        &ann.account,
+        "--to",
+        "-",
+        "--allow-incomplete",
+    ];
+    let allowed = run_holdfast(&data, &line).await;
+    let warning = String::from_utf8(allowed.stderr).unwrap();
+    assert!(
+        allowed.status.success() && warning.contains(cause),
+        "{warning}"
+    );
+
     // The archive has everything else.
     let other = Kit::start().await;
     let imported = run_holdfast(&other.config().data, &["import", archive]).await;
     assert!(imported.status.success(), "{}", output_text(&imported));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_no_device_has_uploaded_does_not_fail_an_export() {
+    let host = Fixture::start(&[]).await;
+    let ann = host.subscriber("ann").await;
+    let space = ContentId::parse(&ann.space).unwrap();
+    let write_and_lose_file = |device: &mut Replica| {
+        let (_, file) = write_file_record(device, "app.file", "lost", &mut &b"text"[..], now());
+        let id = file.reference.id.to_string();
+        for path in files_below(&ann.folder) {
+            if path.to_string_lossy().contains(&id) {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
+    };
+    edit_space(
+        &host.kit,
+        &open_folder(&ann.folder),
+        space,
+        write_and_lose_file,
+    )
+    .await;
+
+    let data = host.kit.config().data;
+    for line in [
+        &["admin", "export", &ann.account, "--to", "-"][..],
+        &["export", &ann.space, "--to", "-"],
+    ] {
+        let export = run_holdfast(&data, line).await;
+        let note = String::from_utf8(export.stderr).unwrap();
+        assert!(export.status.success(), "{note}");
+        assert!(
+            note.contains("1 file that no device has uploaded"),
+            "{note}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

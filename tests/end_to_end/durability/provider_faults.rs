@@ -611,3 +611,29 @@ async fn an_export_fails_after_a_restore_that_lost_a_segment_and_a_pause_is_repo
     let doctor = expect_success(&mut deployment.command("doctor"));
     assert!(doctor.contains("`holdfast bucket resume`"), "{doctor}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_fails_while_the_bucket_refuses_the_deletions_of_an_erasure() {
+    let mut deployment = Deployment::new();
+    let host = deployment.start();
+    let id = deployment.subscribe(&host, "device").await;
+    // Doctor's own probe of the bucket passes, as it does under an object lock or a narrow policy.
+    let proxy = deployment.proxy.endpoint();
+    for flag in &mut deployment.flags {
+        *flag = flag.replace(&proxy, &garage().endpoint());
+    }
+    expect_success(&mut deployment.command("doctor"));
+
+    deployment.proxy.refuse_deletions();
+    let erase = format!("admin erase {id} --yes");
+    until(async || deployment.succeeds(&erase), RETRIES).await;
+    let names_the_cause = async || {
+        let text = output_text(&deployment.command("doctor").output().unwrap());
+        let mut lines = text.lines();
+        lines.any(|line| line.starts_with("fail  deletions") && line.contains("denied access"))
+    };
+    until(names_the_cause, RETRIES).await;
+
+    deployment.proxy.heal();
+    until(async || deployment.succeeds("doctor"), RETRIES).await;
+}

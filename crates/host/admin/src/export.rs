@@ -129,7 +129,7 @@ fn stream_archive(
             .map_err(AdminError::unavailable)?
             .map_err(AdminError::unavailable)?;
 
-        if !gaps.is_empty() {
+        if !gaps.is_complete() {
             if !query.allow_incomplete {
                 let message = format!("the export is incomplete: {gaps}");
                 return Err(AdminError::unavailable(message));
@@ -310,7 +310,10 @@ impl Admin {
                 continue;
             };
             let bucket = self.records.bucket().for_bulk_jobs();
-            let files = archive.add_files(&bucket, &space, writer).await?;
+            let mut files = archive.add_files(&bucket, &space, writer).await?;
+            archive
+                .classify_missing(&self.store, &space, &mut files)
+                .await?;
             let lost_segments = ExportGaps::count_lost_segments(&self.store, space).await?;
             gaps += ExportGaps::new(&versions, &files, lost_segments);
 
@@ -321,13 +324,14 @@ impl Admin {
                 "damaged_versions": versions.damaged,
                 "damaged_files": files.corrupt,
                 "missing_files": files.missing,
+                "files_not_uploaded": files.not_uploaded,
                 "lost_segments": lost_segments,
             }));
         }
 
         let account = json!({ "subscriptions": subscriptions, "spaces": summaries });
         archive.add_account(&serde_json::to_vec_pretty(&account)?)?;
-        if gaps.is_empty() || query.allow_incomplete {
+        if gaps.is_complete() || query.allow_incomplete {
             archive.finish()?;
         }
         Ok(gaps)

@@ -70,7 +70,7 @@ pub use proof::{Challenge, LocalAddress, PROOF_PATH, Proof};
 pub use search::SearchView;
 pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};
 pub use spaces::{CarriedView, CarryRequest};
-pub use status::{CheckStatus, HostStatus};
+pub use status::{CheckStatus, HostStatus, SettingDigest};
 pub use subscription_list::subscription_filters;
 pub use subscription_views::{
     AllowanceView, LimitsView, MonthlyPaymentView, NoticeView, QuotaNoticeView, QuotaState,

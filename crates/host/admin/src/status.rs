@@ -1,6 +1,7 @@
 //! Whether devices can use a process. systemd, `health`, `doctor` and the console all show this
 //! status.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use serde::{Deserialize, Serialize};
@@ -39,6 +40,18 @@ pub struct HostStatus {
     /// The faults of the set-up that the process has noticed while it serves, with their remedies.
     #[serde(default)]
     pub symptoms: Vec<String>,
+    /// The settings that the process was started with, by name. `None` until it serves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<BTreeMap<String, SettingDigest>>,
+}
+
+/// Identifies a setting's value without revealing it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingDigest {
+    /// Where the value was given.
+    pub source: String,
+    /// A keyed hash of the value, in hex.
+    pub digest: String,
 }
 
 impl HostStatus {

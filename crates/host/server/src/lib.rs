@@ -10,6 +10,7 @@
 //! - [`roles`]: starts and stops the front-end and the worker.
 
 pub mod admin_access;
+pub mod applied_settings;
 pub mod certificate;
 pub mod config;
 mod mail_store;

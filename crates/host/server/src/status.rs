@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use store::Store;
 use tokio::time::{sleep, timeout};
 
-use crate::config::Config;
+use crate::applied_settings;
+use crate::config::{Config, GivenSettings, LoadedConfig};
 use crate::shared_check::SharedCheck;
 use crate::storage::host_key;
 use crate::telemetry::host_name;
@@ -47,6 +48,7 @@ struct State {
     phase: Phase,
     has_retried: bool,
     symptoms: Symptoms,
+    given_settings: Option<GivenSettings>,
 }
 
 #[derive(Clone)]
@@ -83,7 +85,15 @@ impl StatusMonitor {
             phase: Phase::Unready("starting".to_owned()),
             has_retried: false,
             symptoms: Symptoms::default(),
+            given_settings: None,
         })))
+    }
+
+    /// Like [`StatusMonitor::new`], but the status also lets a command notice edited settings.
+    pub fn of_loaded(loaded: &LoadedConfig) -> StatusMonitor {
+        let monitor = StatusMonitor::new(&loaded.config);
+        monitor.0.lock().given_settings = Some(loaded.given().clone());
+        monitor
     }
 
     pub(crate) fn symptoms(&self) -> Symptoms {
@@ -105,7 +115,12 @@ impl StatusMonitor {
     pub(crate) fn set_serving(&self, bound: &Config, serving: Serving) {
         let identity = identity(bound, Some(&serving.did));
         let mut state = self.0.lock();
-        state.identity = identity;
+        let given = state.given_settings.as_ref();
+        let settings = given.and_then(|given| applied_settings::digests(given, bound));
+        state.identity = HostStatus {
+            settings,
+            ..identity
+        };
         state.phase = Phase::Serving(serving, SharedCheck::new(FINDINGS_LIFETIME));
     }
 

@@ -38,6 +38,7 @@ mod space;
 mod verify;
 mod worker;
 
+pub use self::jobs::deletion_failure;
 pub use crate::hosting::Hosting;
 pub use config::WorkerConfig;
 pub use metrics::WorkerMetrics;

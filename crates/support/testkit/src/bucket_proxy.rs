@@ -33,14 +33,18 @@ pub struct ProxyCounts {
     pub throttled: u64,
 }
 
+/// The status and the code of an error response.
+type Refusal = (StatusCode, &'static str);
+
 #[derive(Default)]
 struct State {
     /// In requests per second.
     limit: Option<usize>,
     /// The times of all requests of the last second, including the refused ones.
     recent: VecDeque<Instant>,
-    /// Reads whose URL contains the text get the status.
-    failures: Vec<(String, StatusCode)>,
+    /// Reads whose URL contains the text get the response.
+    failures: Vec<(String, Refusal)>,
+    refuses_deletions: bool,
     /// The patterns of [`BucketProxy::hold_repeated_reads`].
     holds: Vec<String>,
     /// The paths that match a hold, and were read once.
@@ -55,15 +59,23 @@ impl State {
         request.method() == Method::GET && matches && !self.read.insert(path.to_owned())
     }
 
-    /// Returns the status with which the proxy refuses `request`, if it does.
-    fn refusal(&mut self, request: &Request<Incoming>) -> Option<StatusCode> {
+    /// Returns the response with which the proxy refuses `request`, if it does.
+    fn refusal(&mut self, request: &Request<Incoming>) -> Option<Refusal> {
         let now = Instant::now();
         let is_old = |at: &mut Instant| now - *at >= Duration::from_secs(1);
         while self.recent.pop_front_if(is_old).is_some() {}
         self.recent.push_back(now);
         if self.limit.is_some_and(|limit| self.recent.len() > limit) {
             self.counts.throttled += 1;
-            return Some(StatusCode::SERVICE_UNAVAILABLE);
+            return Some((StatusCode::SERVICE_UNAVAILABLE, "SlowDown"));
+        }
+
+        let is_bulk_deletion = request
+            .uri()
+            .query()
+            .is_some_and(|query| query.starts_with("delete"));
+        if self.refuses_deletions && (is_bulk_deletion || request.method() == Method::DELETE) {
+            return Some((StatusCode::FORBIDDEN, "AccessDenied"));
         }
 
         let url = request.uri().to_string();
@@ -71,7 +83,7 @@ impl State {
         let mut failures = self.failures.iter();
         let failure = failures.find(|(pattern, _)| is_read && url.contains(pattern));
         self.counts.forwarded += u64::from(failure.is_none());
-        failure.map(|(_, status)| *status)
+        failure.map(|(_, refusal)| *refusal)
     }
 }
 
@@ -110,8 +122,25 @@ impl BucketProxy {
     /// Answers each read whose URL contains `pattern` with `status`, until [`BucketProxy::heal`].
     /// A 503 says `SlowDown`. Writes and deletions still reach the server.
     pub fn fail_reads(&self, pattern: &str, status: u16) {
+        let code = match status {
+            403 => "AccessDenied",
+            503 => "SlowDown",
+            _ => "InternalError",
+        };
+        self.fail_reads_with_code(pattern, status, code);
+    }
+
+    /// Like [`BucketProxy::fail_reads`], with the error code `code`.
+    pub fn fail_reads_with_code(&self, pattern: &str, status: u16, code: &'static str) {
         let status = StatusCode::from_u16(status).unwrap();
-        self.state().failures.push((pattern.to_owned(), status));
+        self.state()
+            .failures
+            .push((pattern.to_owned(), (status, code)));
+    }
+
+    /// Answers each deletion with 403, until [`BucketProxy::heal`].
+    pub fn refuse_deletions(&self) {
+        self.state().refuses_deletions = true;
     }
 
     /// Serves each object whose path contains `pattern` once, and delays its further reads until
@@ -120,8 +149,9 @@ impl BucketProxy {
         self.state().holds.push(pattern.to_owned());
     }
 
-    /// Ends the failures and the delays of reads.
+    /// Ends the failures and the delays.
     pub fn heal(&self) {
+        self.state().refuses_deletions = false;
         self.state().holds.clear();
         self.state().failures.clear();
     }
@@ -182,13 +212,13 @@ async fn serve(client: TcpStream, server: SocketAddr, state: Arc<Mutex<State>>) 
 
 async fn respond(
     request: Request<Incoming>,
-    refusal: Option<StatusCode>,
+    refusal: Option<Refusal>,
     sender: Arc<tokio::sync::Mutex<SendRequest<Incoming>>>,
 ) -> hyper::Result<Response<Body>> {
-    if let Some(status) = refusal {
+    if let Some((status, code)) = refusal {
         // The connection cannot be used again before the body is read.
         let _ = to_bytes(Body::new(request.into_body()), usize::MAX).await;
-        return Ok(error_response(status));
+        return Ok(error_response(status, code));
     }
 
     let mut sender = sender.lock().await;
@@ -196,12 +226,7 @@ async fn respond(
     Ok(sender.send_request(request).await?.map(Body::new))
 }
 
-fn error_response(status: StatusCode) -> Response<Body> {
-    let code = match status {
-        StatusCode::FORBIDDEN => "AccessDenied",
-        StatusCode::SERVICE_UNAVAILABLE => "SlowDown",
-        _ => "InternalError",
-    };
+fn error_response(status: StatusCode, code: &str) -> Response<Body> {
     let mut response = Response::new(format!("<Error><Code>{code}</Code></Error>").into());
     *response.status_mut() = status;
     response

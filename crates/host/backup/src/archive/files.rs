@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef, chunk_len};
+use store::{Store, StoreError};
 use tar::Entry;
 
 use super::ArchiveError;
@@ -34,8 +35,10 @@ pub struct FileExportStats {
     /// Files that are corrupt or partly missing in the bucket. The archive may contain their
     /// damaged content, which an import skips.
     pub corrupt: u64,
-    /// Referenced files that are not in the bucket, because they are lost or not yet uploaded.
+    /// Referenced files that are not in the bucket, and that may be lost.
     pub missing: u64,
+    /// Referenced files that no device has uploaded. See [`ArchiveWriter::classify_missing`].
+    pub not_uploaded: u64,
 }
 
 impl<W: Write> ArchiveWriter<W> {
@@ -115,9 +118,32 @@ impl<W: Write> ArchiveWriter<W> {
             }
         }
         stats.corrupt = corrupt.len() as u64;
-        stats.missing = missing.difference(&corrupt).count() as u64;
+        self.missing_files = missing.difference(&corrupt).copied().collect();
+        stats.missing = self.missing_files.len() as u64;
         self.set_file_count(entries);
         Ok(stats)
+    }
+
+    /// Moves the files that the host never had from `stats.missing` to `stats.not_uploaded`.
+    /// `stats` is the result of the last call of [`ArchiveWriter::add_files`].
+    ///
+    /// # Errors
+    /// The database failed.
+    pub async fn classify_missing(
+        &mut self,
+        store: &Store,
+        space: &ContentId,
+        stats: &mut FileExportStats,
+    ) -> Result<(), StoreError> {
+        for id in std::mem::take(&mut self.missing_files) {
+            let next = store.kept_files(space, Bound::Included(id), 1).await?;
+            let was_stored = next.iter().any(|kept| kept.file.file_ref.id == id);
+            if !was_stored && !store.may_file_reappear(space, &id).await? {
+                stats.missing -= 1;
+                stats.not_uploaded += 1;
+            }
+        }
+        Ok(())
     }
 
     /// Copies a file from the bucket to the archive, and returns whether the file matches its chunk

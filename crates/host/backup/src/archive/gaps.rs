@@ -23,8 +23,11 @@ pub struct ExportGaps {
     pub damaged_versions: u64,
     /// Files that are damaged in the bucket.
     pub damaged_files: u64,
-    /// Referenced files that are not in the bucket.
+    /// Referenced files that the bucket has lost, or that were already missing at a restore.
     pub missing_files: u64,
+    /// Referenced files that no device has uploaded. They do not make the export incomplete.
+    #[serde(default)]
+    pub files_not_uploaded: u64,
     /// The backup's segments that the last scrub could neither read nor rebuild.
     #[serde(default)]
     pub lost_segments: u64,
@@ -38,6 +41,7 @@ impl ExportGaps {
             damaged_versions: versions.damaged,
             damaged_files: files.corrupt,
             missing_files: files.missing,
+            files_not_uploaded: files.not_uploaded,
             lost_segments,
         }
     }
@@ -63,7 +67,16 @@ impl ExportGaps {
             .sum())
     }
 
-    /// Whether the export is complete.
+    /// Whether the export has everything that the host was given.
+    pub fn is_complete(&self) -> bool {
+        let others = ExportGaps {
+            files_not_uploaded: 0,
+            ..*self
+        };
+        others.is_empty()
+    }
+
+    /// Whether all counts are 0.
     pub fn is_empty(&self) -> bool {
         *self == ExportGaps::default()
     }
@@ -74,6 +87,7 @@ impl AddAssign for ExportGaps {
         self.damaged_versions += other.damaged_versions;
         self.damaged_files += other.damaged_files;
         self.missing_files += other.missing_files;
+        self.files_not_uploaded += other.files_not_uploaded;
         self.lost_segments += other.lost_segments;
     }
 }
@@ -91,7 +105,12 @@ impl fmt::Display for ExportGaps {
             (
                 self.missing_files,
                 "file",
-                "missing from the bucket (lost, or not uploaded yet)",
+                "missing from the bucket (lost, or not uploaded before a restore)",
+            ),
+            (
+                self.files_not_uploaded,
+                "file",
+                "that no device has uploaded",
             ),
             (
                 self.lost_segments,

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use futures::{Stream, StreamExt};
 use minca_record::content_id::ContentId;
-use minca_record::files::{FileRef, file_refs};
+use minca_record::files::{FileId, FileRef, file_refs};
 use minca_record::json::{self, Object, Value};
 use minca_record::segment::SegmentName;
 use minca_record::version::Version;
@@ -46,6 +46,8 @@ pub struct ArchiveWriter<W: Write> {
     pub(super) now: u64,
     /// The files referenced by the most recently added space.
     pub(super) referenced_files: BTreeSet<FileRef>,
+    /// The files that the last call of `add_files` did not find in the bucket.
+    pub(super) missing_files: Vec<FileId>,
     spaces: Vec<Object>,
 }
 
@@ -56,6 +58,7 @@ impl<W: Write> ArchiveWriter<W> {
             tar: Builder::new(out),
             now,
             referenced_files: BTreeSet::new(),
+            missing_files: Vec::new(),
             spaces: Vec::new(),
         }
     }

@@ -1,6 +1,5 @@
 //! Runs the selected command.
 
-use std::io::{stderr, stdout};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -11,7 +10,8 @@ use terminal::escape_control;
 
 use super::{Cli, Command, ConfigCommand, manuals};
 use crate::commands::failed_objects::failed_key;
-use crate::commands::output::{eprint_line, format_error, print};
+use crate::commands::output::{Stderr, Stdout, eprint_line, format_error, print};
+use crate::commands::progress::StatusLine;
 #[cfg(feature = "client")]
 use crate::commands::try_out;
 use crate::commands::{
@@ -45,11 +45,23 @@ fn run(matches: &ArgMatches) -> Result<bool> {
     let runtime = tokio::runtime::Runtime::new()?;
     let matches = innermost(matches);
     let config = || load_config(matches);
+    let may_take_long = matches!(
+        command,
+        Command::Admin(_)
+            | Command::Bucket(_)
+            | Command::Doctor(_)
+            | Command::Export(_)
+            | Command::Import(_)
+            | Command::Migrate(_)
+            | Command::Restore(_)
+            | Command::Verify(_)
+    );
+    let _status_line = may_take_long.then(StatusLine::start);
 
     match command {
         Command::Serve(args) => return runtime.block_on(serve::run(&args, matches)),
         Command::Doctor(_) => {
-            let is_healthy = runtime.block_on(doctor::run(matches, &mut stdout()));
+            let is_healthy = runtime.block_on(doctor::run(matches, &mut Stdout));
             // A check that timed out may still be blocked in a system call.
             runtime.shutdown_background();
             return Ok(is_healthy?);
@@ -69,7 +81,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
                 // A repair may run a worker, which reports some errors only in its log.
                 telemetry::init_errors_only()?;
             }
-            let report = runtime.block_on(verify::run(&args, &config, &mut stderr()))?;
+            let report = runtime.block_on(verify::run(&args, &config, &mut Stderr))?;
             print(&report.render(args.json)?)?;
             return Ok(report.has_passed());
         }
@@ -88,7 +100,9 @@ fn run(matches: &ArgMatches) -> Result<bool> {
         #[cfg(feature = "client")]
         Command::Try(args) => runtime.block_on(try_out::run(args, &config()?))?,
         #[cfg(feature = "client")]
-        Command::Member(args) => runtime.block_on(client_cli::member::run(args, &mut stdout()))?,
+        Command::Member(args) => {
+            runtime.block_on(client_cli::member::run(args, &mut std::io::stdout()))?
+        }
         #[cfg(feature = "client")]
         Command::Load(args) => return runtime.block_on(client_cli::load::run(args)),
     }

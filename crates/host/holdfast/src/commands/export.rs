@@ -11,6 +11,7 @@ use clock::unix_seconds;
 use minca_record::content_id::ContentId;
 
 use super::output::{eprint_line, print_line};
+use super::progress::ByteCounter;
 use server::config::{Config, ConfigArgs};
 use server::random::random;
 use server::storage::bucket::CommandBucket;
@@ -51,7 +52,7 @@ struct Exported {
 }
 
 /// Exports the spaces and prints a summary of each. Returns false if a version or a file is
-/// damaged, or if a file is missing.
+/// damaged, or if a file is lost.
 ///
 /// # Errors
 /// A space is not hosted or still needs a restore, or the database, the bucket or the output
@@ -74,8 +75,8 @@ pub async fn run(args: &ExportArgs, config: &Config) -> Result<bool> {
         let gaps = ExportGaps::new(&versions, &files, exported.lost_segments);
         if !gaps.is_empty() {
             summary += &format!("; {gaps}");
-            is_intact = false;
         }
+        is_intact &= gaps.is_complete();
         if args.is_to_stdout() {
             eprint_line(summary)
         } else {
@@ -106,14 +107,21 @@ async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
             Some(_) => {}
         }
     }
+    let written = ByteCounter::default();
+    written.show("Exporting", None);
     if args.is_to_stdout() {
-        let (exported, _) =
-            write_archive(&spaces, config, BufWriter::new(std::io::stdout())).await?;
+        let (exported, _) = write_archive(
+            &spaces,
+            config,
+            BufWriter::new(written.count(std::io::stdout())),
+        )
+        .await?;
         return Ok(exported);
     }
     let file = create_archive(&args.to)?;
-    let (exported, out) = write_archive(&spaces, config, BufWriter::new(file)).await?;
-    let file = out.into_inner()?;
+    let out = BufWriter::new(written.count(&file));
+    let (exported, mut out) = write_archive(&spaces, config, out).await?;
+    out.flush()?;
     durable_fs::sync_file(&file)?;
     Ok(exported)
 }
@@ -147,7 +155,7 @@ async fn write_archive<W: Write>(
         let versions =
             versions.with_context(|| format!("space {space} was removed during the export"))?;
         // The bucket is opened only if the space has files.
-        let files = if archive.has_file_references() {
+        let mut files = if archive.has_file_references() {
             let opened = CommandBucket::open(config).await?;
             let bucket = opened.bucket.for_bulk_jobs();
             let added = archive.add_files(&bucket, space, writer).await;
@@ -156,6 +164,14 @@ async fn write_archive<W: Write>(
         } else {
             FileExportStats::default()
         };
+        if files.missing > 0 {
+            let database = Database::open_unlocked(config).await?;
+            let classified = archive
+                .classify_missing(database.store(), space, &mut files)
+                .await;
+            database.close().await;
+            classified?;
+        }
         exported.push(Exported {
             space: *space,
             versions,

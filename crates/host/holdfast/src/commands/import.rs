@@ -15,6 +15,7 @@ use minca_record::content_id::ContentId;
 
 use super::offline::{has_owner, open_for_change, wait_for_owner};
 use super::output::print_line;
+use super::progress::{self, ByteCounter, Counted};
 use crate::admin_client::{AdminClient, CallError};
 use server::config::{Config, ConfigArgs};
 use server::random::random;
@@ -42,7 +43,7 @@ struct Imported {
 }
 
 /// An archive that passed its integrity check.
-type CheckedArchive = ArchiveReader<BufReader<File>>;
+type CheckedArchive = ArchiveReader<BufReader<Counted<File>>>;
 
 /// Hosts the archive's spaces and merges their versions with any that are already stored.
 /// An interrupted import can be repeated.
@@ -91,7 +92,12 @@ pub async fn run(args: &ImportArgs, config: &Config) -> Result<()> {
 async fn import(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = open_seekable(file).with_context(in_file)?;
-    let mut archive = ArchiveReader::open(BufReader::new(opened)).with_context(in_file)?;
+    let size = opened.metadata().with_context(in_file)?.len();
+    let read = ByteCounter::default();
+    read.show("Checking the archive", Some(size));
+    let reader = BufReader::new(read.count(opened));
+    let mut archive = ArchiveReader::open(reader).with_context(in_file)?;
+    read.show("Importing", Some(size));
 
     let client = AdminClient::from_config(config);
     match client.get::<Vec<CarriedView>>("/admin/spaces").await {
@@ -112,7 +118,8 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
             command_bucket.close().await;
             let spaces = uploaded?;
 
-            for archived in archive.spaces() {
+            for (index, archived) in archive.spaces().enumerate() {
+                show_scheduling(index, spaces.len());
                 let space = archived.constitution.to_object_with_id().canonical();
                 let request = CarryRequest {
                     space: String::from_utf8(space)?,
@@ -138,7 +145,7 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
 /// Opens `path` as a regular file, because the archive is read twice. Standard input or a pipe is
 /// first copied to a temporary file.
 fn open_seekable(path: &Path) -> Result<File> {
-    let mut input: Box<dyn Read> = if path.as_os_str() == "-" {
+    let input: Box<dyn Read> = if path.as_os_str() == "-" {
         ensure!(
             !stdin().is_terminal(),
             "expected an archive on standard input"
@@ -151,8 +158,10 @@ fn open_seekable(path: &Path) -> Result<File> {
         }
         Box::new(file)
     };
+    let read = ByteCounter::default();
+    read.show("Reading the archive", None);
     let copy = tempfile::tempfile().and_then(|mut copy| {
-        std::io::copy(&mut input, &mut copy)?;
+        std::io::copy(&mut read.count(input), &mut copy)?;
         Ok(copy)
     });
     copy.context(
@@ -174,7 +183,8 @@ async fn import_directly(
         refuse_if_taken_down(&space, store.is_suspended(&target).await?)?;
     }
     let spaces = upload(archive, &open_bucket(config).await?).await?;
-    for archived in archive.spaces() {
+    for (index, archived) in archive.spaces().enumerate() {
+        show_scheduling(index, spaces.len());
         let space = archived.to_new_space();
         let is_scheduled = store.import_space(&space, unix_seconds()).await?;
         if !is_scheduled && has_owner(database, space.space).await? {
@@ -183,6 +193,10 @@ async fn import_directly(
         is_running |= wait_for_owner(database, space.space).await?;
     }
     Ok(Imported { spaces, is_running })
+}
+
+fn show_scheduling(done: usize, total: usize) {
+    progress::show(format!("Added {done} of {}", plural(total, "space")));
 }
 
 fn refuse_if_taken_down(space: &ContentId, is_taken_down: bool) -> Result<()> {

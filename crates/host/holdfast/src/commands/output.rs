@@ -1,16 +1,53 @@
 //! Helpers for the text that commands print.
 
-use std::fmt::Display;
-use std::io::Write;
+use std::fmt::{self, Display};
+use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, Result};
+
+use super::progress;
+
+/// Standard output, for text that must not mix with the status line.
+pub struct Stdout;
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if progress::is_shown() && !io::stdout().is_terminal() {
+            // The reader, such as a pager, may write to the terminal from now on.
+            progress::stop();
+        }
+        progress::suspend(|| io::stdout().write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
+/// Standard error, for text that must not mix with the status line.
+pub struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        progress::suspend(|| io::stderr().write(bytes))
+    }
+
+    /// Writes the text in one piece, because the status line would erase an unfinished line.
+    fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
+        self.write_all(text.to_string().as_bytes())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// Writes a command's result to standard output.
 ///
 /// # Errors
 /// Standard output is closed.
 pub fn print(text: &str) -> Result<()> {
-    std::io::stdout()
+    Stdout
         .write_all(text.as_bytes())
         .context("cannot write to standard output")
 }
@@ -22,7 +59,7 @@ pub(super) fn print_line(line: impl Display) -> Result<()> {
 
 /// Writes a line to standard error. Unlike `eprintln!`, it does not panic if that is closed.
 pub fn eprint_line(line: impl Display) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let _ = writeln!(Stderr, "{line}");
 }
 
 /// Joins an error and its causes with colons, skipping a cause that the message already ends with.

@@ -35,7 +35,16 @@ pub struct RestoreArgs {
 pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
     let progress = RestoreProgress::default();
     let steps = Box::pin(run_steps(args, config, &progress));
-    let print = |status: RestoreStatus| eprint_line(format!("Progress: {status}"));
+    let followed = progress.clone();
+    super::progress::follow(move || match followed.status() {
+        Some(status) => format!("Progress: {status}"),
+        None => "Checking the database and the bucket".to_owned(),
+    });
+    let print = |status: RestoreStatus| {
+        if !super::progress::is_shown() {
+            eprint_line(format!("Progress: {status}"));
+        }
+    };
     progress.report_during(steps, print).await
 }
 

@@ -68,7 +68,7 @@ async fn serve(args: &ServeArgs, mut loaded: LoadedConfig) -> Result<bool> {
         );
     }
 
-    let status = StatusMonitor::new(&loaded.config);
+    let status = StatusMonitor::of_loaded(&loaded);
     let mut notifier = Notifier::start(status.clone());
     let mut host = tokio::select! {
         started = Host::start_monitored(&loaded.config, args.local_link, status) => started?,

@@ -13,6 +13,8 @@ mod costs;
 mod explain_bundles;
 mod host_key;
 mod metrics_server;
+#[cfg(target_os = "linux")]
+mod progress;
 #[cfg(feature = "client")]
 mod smoke;
 mod status;

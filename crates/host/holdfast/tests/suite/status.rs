@@ -515,3 +515,34 @@ async fn anonymous_status_requests_share_a_check_and_learn_no_identity() {
     }
     assert!(requests.load(Ordering::Relaxed) < 50);
 }
+
+#[tokio::test]
+async fn doctor_names_the_settings_that_were_edited_without_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("data");
+    let file = folder.path().join("holdfast.toml");
+    let config = format!("--config={}", file.display());
+    let write = |text: &str| std::fs::write(&file, text).unwrap();
+    let restart_line = async |flags: &[&str]| {
+        let (_, text) = run("doctor", &data, flags).await;
+        assert!(text.contains("Ready: host"), "{text}");
+        let line = text.lines().find(|line| line.starts_with("warn  restart"));
+        line.map(str::to_owned)
+    };
+
+    write("[limits]\nsockets = 500\nnew-sockets-burst = 70\nnew-sockets-per-second = 7\n");
+    let flags = [&config, "--limits-new-sockets-per-second=9"];
+    let host = RunningHost::start(&data, &flags);
+    assert_eq!(restart_line(&[&config]).await, None);
+    assert_eq!(restart_line(&[]).await, None);
+
+    // One setting is changed, one removed and one added. The host's flag overrides the fourth.
+    write("[limits]\nsockets = 600\nnew-sockets-per-second = 8\n[hosting]\nname = 'Other'\n");
+    let line = restart_line(&[&config]).await.unwrap();
+    let expected = "for hosting.name, limits.new-sockets-burst, limits.sockets: restart it";
+    assert!(line.contains(expected), "{line}");
+
+    assert!(host.stop());
+    let _host = RunningHost::start(&data, &flags);
+    assert_eq!(restart_line(&[&config]).await, None);
+}

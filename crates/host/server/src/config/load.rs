@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use minca_record::hash::sha256;
 use store::postgres::has_password;
 
 use super::environment::Environment;
@@ -65,6 +66,10 @@ impl FromArgMatches for ConfigArgs {
     }
 }
 
+/// The source and the SHA-256 of each setting's text, by name. Omits settings that have their
+/// default.
+pub(crate) type GivenSettings = BTreeMap<String, (Source, [u8; 32])>;
+
 /// The effective settings and their sources.
 #[derive(Clone, Debug, Default)]
 pub struct LoadedConfig {
@@ -72,8 +77,7 @@ pub struct LoadedConfig {
     pub config: Config,
     /// The configuration file, if any.
     pub file: Option<PathBuf>,
-    /// Omits settings that have their default.
-    sources: BTreeMap<String, Source>,
+    sources: GivenSettings,
     /// `HOLDFAST_` variables that were ignored because they resemble no setting.
     pub unknown_variables: Vec<String>,
 }
@@ -128,7 +132,7 @@ impl LoadedConfig {
             if let Some((source, text, flag)) = effective {
                 check(&key, text, source).map_err(|reason| source.invalid(&key, reason))?;
                 flags.push(flag);
-                sources.insert(key, source);
+                sources.insert(key, (source, sha256(text.as_bytes())));
             }
         }
 
@@ -158,7 +162,13 @@ impl LoadedConfig {
 
     /// The source of the setting's value.
     pub fn source(&self, key: &str) -> Source {
-        self.sources.get(key).copied().unwrap_or(Source::Default)
+        self.sources
+            .get(key)
+            .map_or(Source::Default, |(source, _)| *source)
+    }
+
+    pub(crate) fn given(&self) -> &GivenSettings {
+        &self.sources
     }
 }
 

@@ -26,6 +26,7 @@ pub use environment::Environment;
 pub use error::ConfigError;
 pub use help::{hide_settings, list_settings};
 pub use keys::nearest_flag;
+pub(crate) use load::GivenSettings;
 pub use load::{ConfigArgs, LoadedConfig};
 pub(crate) use resources::bucket_descriptors;
 pub use resources::{DescriptorLimitError, LimitReport, Resources, raise_descriptor_limit};

@@ -17,6 +17,8 @@ pub(crate) struct Health {
     pub(crate) bucket: BucketHealth,
     /// Returns why the worker's database operations are failing.
     pub(crate) database_fault: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
+    /// Returns [`store::ProcessReport::deletion_failure`].
+    pub(crate) deletion_failure: Option<Arc<dyn Fn() -> Option<String> + Send + Sync>>,
     /// See [`store::ProcessReport::is_drain_suspended`]. The value is read for each report. `None`
     /// if the process has no worker.
     pub(crate) drain_suspension: Option<watch::Receiver<bool>>,

@@ -159,6 +159,7 @@ impl Reporter {
                 .own
                 .differences(self.others.iter().map(|(settings, _)| settings)),
             is_drain_suspended,
+            deletion_failure: health.deletion_failure.and_then(|failure| failure()),
         };
 
         let store = &self.store;

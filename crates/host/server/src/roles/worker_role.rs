@@ -74,6 +74,8 @@ impl WorkerRole {
         let reported = Arc::downgrade(&worker);
         services.membership.health().send_modify(|health| {
             health.database_fault = Some(Arc::new(move || reported.upgrade()?.database_fault()));
+            let jobs = job_metrics.clone();
+            health.deletion_failure = Some(Arc::new(move || worker::deletion_failure(&jobs)));
             health.drain_suspension = Some(worker.drain_suspension());
         });
 

@@ -90,6 +90,9 @@ pub struct ProcessReport {
     /// Whether an operator drained the process's worker, but the worker takes shards because the
     /// other workers have a fault. The worker is not marked as draining meanwhile.
     pub is_drain_suspended: bool,
+    /// Why the process's worker fails to erase or delete a space, or `None` if it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_failure: Option<String>,
 }
 
 /// The result of a process's latest test of the bucket.

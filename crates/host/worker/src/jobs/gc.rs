@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backup::{HostBucket, delete_dropped_files, delete_space};
 use clock::unix_seconds;
-use jobs::{Error, Job, Next, Queue, Runner};
+use jobs::{Error, Job, JobMetrics, Next, Queue, Runner};
 use minca_record::content_id::ContentId;
 use store::{
     Deletion, DeletionPermit, Lease, RetentionClock, Shard, Store, StoreError, may_delete,
@@ -25,6 +25,15 @@ pub(super) const BLOCKED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How often abandoned uploads are removed.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(3_600);
+
+const SPACE_DELETION: &str = "delete_space";
+
+/// The last error of the job that erases and deletes spaces, while that job fails for any space.
+pub fn deletion_failure(jobs: &JobMetrics) -> Option<String> {
+    let mut failures = jobs.failures().into_iter();
+    let failure = failures.find(|failure| failure.job == SPACE_DELETION)?;
+    Some(failure.error.to_string())
+}
 
 /// The settings of a job that deletes data and scans every `interval`.
 pub(super) fn deletion_job(name: &'static str, interval: Duration) -> Job {
@@ -102,7 +111,7 @@ impl SpaceJob for SpaceDeletion {
     const SCAN_NAME: &'static str = "delete_space_scan";
 
     fn settings(&self) -> Job {
-        deletion_job("delete_space", self.scan_interval()).concurrency(2)
+        deletion_job(SPACE_DELETION, self.scan_interval()).concurrency(2)
     }
 
     fn scan_interval(&self) -> Duration {

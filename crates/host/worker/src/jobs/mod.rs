@@ -29,6 +29,8 @@ mod scan;
 mod scrub;
 mod suspensions;
 
+pub use gc::deletion_failure;
+
 use std::sync::Arc;
 
 use jobs::{Job, Queue, Runner};

@@ -5,6 +5,9 @@ use std::str::FromStr;
 use minca_hosting::billing::Money;
 use minca_record::json::MAX_SAFE_INTEGER;
 
+/// A smaller number without a unit was probably meant in a larger unit than bytes.
+const MIN_PLAIN_BYTES: u64 = 1_000_000;
+
 /// A subscription's storage quota, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quota {
@@ -20,6 +23,9 @@ impl FromStr for Quota {
     fn from_str(text: &str) -> Result<Quota, Self::Err> {
         if text == "default" {
             return Ok(Quota::Default);
+        }
+        if let Ok(1..MIN_PLAIN_BYTES) = text.parse() {
+            return Err("the unit is missing: write a size such as 20GB, or 20B if you mean bytes");
         }
         // A size with a unit saturates when it overflows, so only a plain number may be this large.
         let is_plain_number = text.parse::<u64>().is_ok();
@@ -56,6 +62,9 @@ mod tests {
             ("10GiB", Some(Quota::Bytes(10 << 30))),
             ("2TiB", Some(Quota::Bytes(2 << 40))),
             ("512k", Some(Quota::Bytes(512_000))),
+            ("20B", Some(Quota::Bytes(20))),
+            ("1000000", Some(Quota::Bytes(1_000_000))),
+            ("999999", None),
             ("", None),
             ("GB", None),
             ("1.5", None),
@@ -67,5 +76,7 @@ mod tests {
         ] {
             assert_eq!(text.parse().ok(), expected, "{text}");
         }
+        let error = "20".parse::<Quota>().unwrap_err();
+        assert!(error.starts_with("the unit is missing"), "{error}");
     }
 }

@@ -10,6 +10,7 @@ use tabwriter::TabWriter;
 
 use super::render::Render;
 use crate::admin_client::AdminClient;
+use crate::commands::progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -45,6 +46,8 @@ pub(super) async fn drain(client: &AdminClient, path: &str) -> Result<WorkerView
             cluster.workers.iter().any(|other| !other.draining),
             "no worker is left to take over the shards; start one, or repeat with --undo"
         );
+        let shards = units::plural(worker.shards.len(), "shard");
+        progress::show(format!("Draining: {shards} left"));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

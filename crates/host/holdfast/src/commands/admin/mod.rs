@@ -19,7 +19,7 @@ use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 
-use super::output::print_line;
+use super::output::{Stdout, print_line};
 use crate::admin_client::AdminClient;
 use amounts::Quota;
 use render::Render;
@@ -232,10 +232,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
         AdminCommand::ReminderAddresses(_) => {
             ensure!(!args.json, "the export of reminder addresses is CSV");
             let path = "/admin/reminder-addresses.csv";
-            Ok(runner
-                .client
-                .download(Method::POST, path, std::io::stdout())
-                .await?)
+            Ok(runner.client.download(Method::POST, path, Stdout).await?)
         }
         AdminCommand::Subscription { id, .. } => {
             let path = subscription(id);
@@ -294,7 +291,7 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             );
             Ok(runner
                 .client
-                .download(Method::GET, "/admin/usage.csv", std::io::stdout())
+                .download(Method::GET, "/admin/usage.csv", Stdout)
                 .await?)
         }
         AdminCommand::Top { by, count, .. } => {

@@ -22,6 +22,7 @@ use super::{CommandRunner, url_encode};
 use crate::admin_client::CallError;
 use crate::commands::export::create_archive;
 use crate::commands::output::{eprint_line, print_line};
+use crate::commands::progress::{self, ByteCounter};
 
 #[derive(Subcommand)]
 pub(super) enum SupportCommand {
@@ -43,6 +44,9 @@ pub(super) enum SupportCommand {
         /// Archive to create, which must not exist, or `-` for standard output
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
+        /// Succeed even if versions or files are damaged or lost
+        #[arg(long)]
+        allow_incomplete: bool,
         #[command(flatten)]
         config: ConfigArgs,
     },
@@ -154,7 +158,12 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
                 .print_all::<StalledView>("stalled", "No space is stalled.")
                 .await
         }
-        SupportCommand::Export { id, to, .. } => export(runner, id, to).await,
+        SupportCommand::Export {
+            id,
+            to,
+            allow_incomplete,
+            ..
+        } => export(runner, id, to, *allow_incomplete).await,
         SupportCommand::Erase { id, yes, .. } => {
             let path = format!("subscriptions/{}/erasure", url_encode(id));
             let preview: ErasureView = client.get(&format!("/admin/{path}")).await?;
@@ -249,12 +258,13 @@ fn confirm(effects: &str, is_confirmed: bool) -> Result<()> {
         stdin().is_terminal(),
         "nothing was changed: add --yes to confirm"
     );
-    ensure!(terminal::confirm()?, "nothing was changed");
+    ensure!(progress::suspend(terminal::confirm)?, "nothing was changed");
     Ok(())
 }
 
-/// Keeps an incomplete archive, because the missing data may never come back, but fails.
-async fn export(runner: &CommandRunner, id: &str, to: &Path) -> Result<()> {
+/// Keeps an incomplete archive, because the missing data may never come back, but fails unless
+/// `allow_incomplete` is set.
+async fn export(runner: &CommandRunner, id: &str, to: &Path, allow_incomplete: bool) -> Result<()> {
     let gaps = if to.as_os_str() == "-" {
         download_account(runner, id, stdout()).await?
     } else {
@@ -272,17 +282,23 @@ async fn export(runner: &CommandRunner, id: &str, to: &Path) -> Result<()> {
         gaps
     };
     ensure!(
-        gaps.is_empty(),
+        gaps.is_complete() || allow_incomplete,
         "the archive is incomplete: {gaps}. Before you erase the account, run `holdfast verify \
-         --repair`, let its devices resend what is lost, and export again"
+         --repair`, let its devices resend what is lost, and export again. If no device has it, add \
+         --allow-incomplete"
     );
+    if !gaps.is_empty() {
+        eprint_line(format!("Not in the archive: {gaps}."));
+    }
     Ok(())
 }
 
 async fn download_account(runner: &CommandRunner, id: &str, out: impl Write) -> Result<ExportGaps> {
     let id = url_encode(id);
     let path = format!("/admin/subscriptions/{id}/export?allow_incomplete=true");
-    let mut scanner = AccountScanner::new(out);
+    let received = ByteCounter::default();
+    received.show("Exporting", None);
+    let mut scanner = AccountScanner::new(received.count(out));
     match runner
         .client
         .download(Method::POST, &path, &mut scanner)

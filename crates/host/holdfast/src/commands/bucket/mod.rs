@@ -47,7 +47,7 @@ pub enum BucketCommand {
 pub async fn run(command: BucketCommand, config: &Config) -> Result<bool> {
     let (is_paused, state) = match command {
         BucketCommand::Check { json, .. } => {
-            return check::run(config, json, &mut std::io::stdout()).await;
+            return check::run(config, json, &mut super::output::Stdout).await;
         }
         BucketCommand::TakeOver(_) => return Box::pin(take_over(config)).await.map(|()| true),
         BucketCommand::Pause(_) => (true, "paused until `holdfast bucket resume`"),

@@ -211,6 +211,15 @@ impl Storage {
             return Ok(None);
         };
 
+        for (_, report) in database.store().cluster_snapshot().await?.processes {
+            if let Some(cause) = report.deletion_failure {
+                bail!(
+                    "the worker on {} cannot erase or delete a space, and keeps trying: {cause}",
+                    report.name
+                );
+            }
+        }
+
         let time = units::describe_duration_roughly(stall);
         Ok(Some(if stall > DELETION_WARNING {
             Finding::Warn(format!(

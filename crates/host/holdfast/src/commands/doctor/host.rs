@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::ops::Range;
 
 use anyhow::{Result, bail, ensure};
+use server::applied_settings;
 use server::certificate::CertificateSource;
 use server::config::{Config, LoadedConfig};
 use server::roles::{HostError, check_settings, listen};
@@ -24,6 +25,21 @@ pub(super) fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
             "unknown variables are ignored: correct or unset {}",
             names.join(", ")
         )),
+    })
+}
+
+/// Returns `None` unless the running host has yet to apply some of the settings.
+pub(super) fn check_restart(loaded: &LoadedConfig, host: &LocalHost) -> Option<Finding> {
+    let LocalHost::Running(status) = host else {
+        return None;
+    };
+    let edited = applied_settings::edited(loaded, status.settings.as_ref()?);
+    (!edited.is_empty()).then(|| {
+        Finding::Warn(format!(
+            "the host still runs with other values for {}: restart it to apply them. The checks \
+             below use the new values",
+            edited.join(", ")
+        ))
     })
 }
 

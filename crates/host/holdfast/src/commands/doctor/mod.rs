@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 
 use self::backups::check_bucket;
 use self::database::{check_data_folder, check_database};
-use self::host::{check_certificate, check_configuration, check_host, check_ports};
+use self::host::{check_certificate, check_configuration, check_host, check_ports, check_restart};
 use self::services::check_mail;
 use super::local_host::LocalHost;
 use super::output::format_error;
@@ -100,6 +100,9 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
             let found = with_timeout(async move { Ok(LocalHost::find(&config).await) }).await;
             let host = found.unwrap_or_else(|error| LocalHost::Absent(error.to_string()));
             report.line("host", check_host(&loaded.config, &host).await)?;
+            if let Some(finding) = check_restart(&loaded, &host) {
+                report.line("restart", Ok(finding))?;
+            }
             let mut has_wrong_clock = false;
             if let LocalHost::Running(status) = &host {
                 for symptom in &status.symptoms {

@@ -22,6 +22,7 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::{Database, DatabaseError};
 use server::storage::ownership::{OpenMode, Ownership};
 
+use super::progress;
 use spaces::SpaceVerifier;
 
 pub use records::RecordReport;
@@ -68,10 +69,13 @@ pub async fn run(
     // With `admin-url`, the other settings need not be those of the host.
     let is_local = !args.repair || config.admin_url.is_none();
     if is_local {
+        progress::show("Checking the database");
         check_sqlite_file(config, IntegrityCheck::PagesAndIndexes).await?;
     }
+    progress::show("Comparing the database with the bucket");
     let mut report = compare(args, config, requested, progress_out).await?;
     if is_local && args.spaces.is_empty() {
+        progress::show("Checking the names of the bucket's objects");
         report.strays = find_strays(config).await?;
     }
     Ok(report)

@@ -18,6 +18,7 @@ use units::plural;
 
 use super::{PROGRESS_INTERVAL, Report};
 use crate::admin_client::{AdminClient, CallError};
+use crate::commands::progress;
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -161,12 +162,18 @@ async fn wait(
             );
         }
 
+        let done = last.spaces - last.pending_spaces;
+        let text = format!(
+            "Checked and repaired {done} of {}",
+            plural(last.spaces, "space")
+        );
+        progress::show(&text);
         if printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
-            let done = last.spaces - last.pending_spaces;
-            let total = plural(last.spaces, "space");
-            // The pipe may be closed.
-            let _ = writeln!(out, "Checked and repaired {done} of {total}");
+            if !progress::is_shown() {
+                // The pipe may be closed.
+                let _ = writeln!(out, "{text}");
+            }
             for failure in &current.failures {
                 let _ = writeln!(out, "Retrying: {failure}");
             }

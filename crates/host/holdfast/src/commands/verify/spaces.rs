@@ -16,6 +16,7 @@ use store::{ConcurrencyLimit, Store};
 use units::plural;
 
 use super::{PROGRESS_INTERVAL, Report};
+use crate::commands::progress;
 
 /// A small space spends most of its time waiting for the bucket.
 const CONCURRENT_SPACES: usize = 16;
@@ -126,17 +127,19 @@ impl<'a> SpaceVerifier<'a> {
 
 impl Progress<'_> {
     fn print(&mut self) {
-        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+        let text = format!(
+            "Verified {}: {}, {}, {} MiB of files",
+            plural(self.report.spaces, "space"),
+            plural(self.report.versions, "version"),
+            plural(self.report.segments, "segment"),
+            self.report.file_bytes >> 20,
+        );
+        if progress::is_shown() {
+            progress::show(text);
+        } else if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
             self.printed_at = Instant::now();
             // The pipe may be closed.
-            let _ = writeln!(
-                self.out,
-                "Verified {}: {}, {}, {} MiB of files",
-                plural(self.report.spaces, "space"),
-                plural(self.report.versions, "version"),
-                plural(self.report.segments, "segment"),
-                self.report.file_bytes >> 20,
-            );
+            let _ = writeln!(self.out, "{text}");
         }
     }
 }
