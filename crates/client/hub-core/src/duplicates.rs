@@ -81,6 +81,11 @@ impl Duplicates {
         self.groups.is_empty()
     }
 
+    /// Returns the slots of all groups.
+    pub(crate) fn slots(&self) -> impl Iterator<Item = usize> {
+        self.groups.iter().flatten().copied()
+    }
+
     /// Returns the group of a slot, which is empty unless the slot is merged with others.
     pub(crate) fn group(&self, slot: usize) -> &[usize] {
         (self.group_of.get(&slot)).map_or(&[], |&group| &self.groups[group])

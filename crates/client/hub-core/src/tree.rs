@@ -204,6 +204,13 @@ impl Tree {
         }
     }
 
+    /// Whether a file shares its directory and name with another node. An edit can then change
+    /// which of them are [shown as one](Self::merged_nodes), and which have a suffix.
+    pub fn has_name_clash(&self) -> bool {
+        let mut merged = self.duplicates.slots();
+        !self.suffixed.is_empty() || merged.any(|slot| self.slots[slot].kind.has_content())
+    }
+
     /// The projected path of a live node. The root's path is empty.
     pub fn path(&self, id: NodeId) -> Option<String> {
         self.node(id).filter(|node| node.live)?;

@@ -1,13 +1,11 @@
-//! Terminal output: results, notices, errors with their remedies, and progress bars.
+//! Terminal output: results, notices, and errors with their remedies.
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use client_cli::member::{add_hint, format_error};
 use hub_core::Frontier;
-use indicatif::{ProgressBar, ProgressStyle};
 use minca_client::ClientError;
 use minca_client::error::WriteError;
 use rustix::io::Errno;
@@ -16,10 +14,8 @@ use terminal::escape_control;
 use units::plural;
 
 use crate::disks::Disks;
+use crate::progress;
 use crate::space::SpaceError;
-
-/// A progress bar appears only after the work that it tracks has run for this long.
-const PROGRESS_DELAY: Duration = Duration::from_millis(300);
 
 pub(crate) const MAX_LISTED_CONFLICTS: usize = 5;
 
@@ -69,20 +65,22 @@ impl Console {
     /// Prints a result to standard output. A slow reader can block this call, so release the
     /// repository's lock first.
     pub(crate) fn print(&self, report: &(impl Serialize + Display)) -> io::Result<()> {
-        let mut out = BufWriter::new(io::stdout().lock());
-        if self.json {
-            writeln!(out, "{}", serde_json::to_string(report)?)?
-        } else {
-            write!(out, "{report}")?
-        }
-        out.flush()
+        progress::suspend(|| {
+            let mut out = BufWriter::new(io::stdout().lock());
+            if self.json {
+                writeln!(out, "{}", serde_json::to_string(report)?)?
+            } else {
+                write!(out, "{report}")?
+            }
+            out.flush()
+        })
     }
 
     /// Prints lines to standard error.
     pub(crate) fn notify(&self, message: &str) {
         for line in self.adapt(message).lines() {
             // A closed standard error must not fail the command.
-            let _ = writeln!(io::stderr(), "{}", escape_control(line));
+            let _ = progress::suspend(|| writeln!(io::stderr(), "{}", escape_control(line)));
         }
     }
 
@@ -170,45 +168,6 @@ fn write_remedy(error: &WriteError) -> Option<&'static str> {
         }
         _ => return None,
     })
-}
-
-/// A progress bar on standard error, shown only if standard error is a terminal. Dropping the
-/// `Progress` removes the bar from the terminal.
-pub(crate) struct Progress {
-    template: String,
-    started: Instant,
-    bar: Option<ProgressBar>,
-}
-
-impl Progress {
-    pub(crate) fn files(label: &str) -> Progress {
-        Progress::new(label, "{pos} of {len} files")
-    }
-
-    pub(crate) fn bytes(label: &str) -> Progress {
-        Progress::new(label, "{bytes} of {total_bytes}")
-    }
-
-    fn new(label: &str, counts: &str) -> Progress {
-        Progress {
-            template: format!("{label} {{bar:30}} {counts}"),
-            started: Instant::now(),
-            bar: None,
-        }
-    }
-
-    pub(crate) fn set(&mut self, done: u64, total: u64) {
-        if self.bar.is_none() && self.started.elapsed() >= PROGRESS_DELAY {
-            let style = ProgressStyle::with_template(&self.template);
-            self.bar = style
-                .ok()
-                .map(|style| ProgressBar::new(total).with_style(style));
-        }
-        if let Some(bar) = &self.bar {
-            bar.set_length(total);
-            bar.set_position(done);
-        }
-    }
 }
 
 /// Abbreviates the id of a folder version to twelve digits. That is almost always unique, even in a

@@ -6,9 +6,10 @@
 //   fs          The state files in `.hub`
 //   file_time   The modification times of files
 //   disks       Free space, and the advice for a full disk
+//   progress    The progress line on a terminal
 //   worktree    The files: scan, ignore rules, index and checkout
 //   space       The log: batches, packs and published labels in a Minca space
-//   console     Terminal output: results, notices, errors and progress bars
+//   console     Terminal output: results, notices and errors
 //   repository  The files and the log under one lock: trees, record, checkout, labels and caches
 //   merge       Merges concurrent edits in a repository
 //   sync        Exchanges records and contents with hosts and mirrors
@@ -22,6 +23,7 @@ mod disks;
 pub mod file_time;
 pub mod fs;
 mod merge;
+mod progress;
 mod prune;
 mod repository;
 mod restore;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
-use std::io::{self, ErrorKind, IsTerminal};
+use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -11,11 +11,12 @@ use hub_core::{BlobId, Frontier, NodeId};
 use serde::Serialize;
 use terminal::{escape_control, escape_control_except};
 
-use crate::merge::text::unified_hunks;
-use crate::merge::{MAX_TEXT_BYTES, read_small};
+use crate::merge::MAX_TEXT_BYTES;
+use crate::merge::text::{is_text, unified_hunks};
+use crate::progress::Progress;
 use crate::repository::{Repository, parse_date, resolve_version};
 use crate::sync::require_contents;
-use crate::worktree::{read_link, read_regular};
+use crate::worktree::{open_regular, read_link};
 
 #[derive(Serialize)]
 pub(super) struct Diff {
@@ -188,17 +189,36 @@ pub(super) async fn diff(
         None => Ok(Some(Vec::new())),
         Some(Side {
             blob: Some(blob), ..
-        }) => Ok(read_small(store, &mut reader, blob)),
+        }) => {
+            let mut text = TextBuffer::default();
+            Ok(reader.read(blob, &mut text).is_ok().then_some(text.0))
+        }
         Some(Side { path, .. }) => read_from_disk(&root, path),
     };
+    let is_too_large = |side: &Side| {
+        let size = match side.blob {
+            Some(blob) => store.blob_size(&blob),
+            None => root
+                .join(&side.path)
+                .symlink_metadata()
+                .ok()
+                .map(|file| file.len()),
+        };
+        size > Some(MAX_TEXT_BYTES)
+    };
 
+    let progress = Progress::files("Comparing");
     let mut files = Vec::new();
-    for sides in &pairs {
-        let hunks = if is_changed(&sides) {
-            let contents = read(&sides[0])?.zip(read(&sides[1])?);
-            contents.and_then(|(old, new)| unified_hunks(&old, &new))
-        } else {
+    for (done, sides) in pairs.iter().enumerate() {
+        progress.set(done as u64, pairs.len() as u64);
+        let hunks = if !is_changed(&sides) {
             Some(String::new())
+        } else if sides.iter().flatten().any(is_too_large) {
+            None
+        } else if let Some(new) = read(&sides[1])? {
+            read(&sides[0])?.and_then(|old| unified_hunks(&old, &new))
+        } else {
+            None
         };
         let [from, to] = sides
             .each_ref()
@@ -250,15 +270,35 @@ fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     replaced
 }
 
-/// Returns the content of a file or the target of a symlink, or `None` if it exceeds
-/// `MAX_TEXT_BYTES`.
+/// Collects a content, but fails with [`ErrorKind::InvalidData`] as soon as it turns out to be
+/// binary or to exceed `MAX_TEXT_BYTES`.
+#[derive(Default)]
+struct TextBuffer(Vec<u8>);
+
+impl Write for TextBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !is_text(bytes) || (self.0.len() + bytes.len()) as u64 > MAX_TEXT_BYTES {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Returns the content of a file or the target of a symlink, or `None` if it is binary or too large.
 fn read_from_disk(root: &Path, path: &str) -> Result<Option<Vec<u8>>> {
     let file = root.join(path);
-    match read_link(&file).or_else(|_| read_regular(&file, MAX_TEXT_BYTES)) {
-        Err(error) if error.kind() == ErrorKind::FileTooLarge => Ok(None),
-        read => read
-            .map(Some)
-            .with_context(|| format!("cannot read {path:?}")),
+    if let Ok(target) = read_link(&file) {
+        return Ok(Some(target));
+    }
+    let mut text = TextBuffer::default();
+    match open_regular(&file).and_then(|mut file| io::copy(&mut file, &mut text)) {
+        Ok(_) => Ok(Some(text.0)),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {path:?}")),
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Serialize;
 use terminal::escape_control;
 
 use super::Session;
+use crate::progress::Progress;
 use crate::repository::{Location, state_from_environment};
 use crate::space::folder_name;
 
@@ -48,6 +49,7 @@ impl fmt::Display for Folders {
 /// Lists the folders, after syncing the account's records if its hosts can be reached.
 pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
     let client = Client::new(account_flags(session)?.open()?);
+    let _progress = Progress::activity("Working");
     Box::pin(sync_records(&client, session)).await?;
     let mut folders = Vec::new();
     for entry in client
@@ -77,6 +79,7 @@ pub(super) async fn sync_records(
     client: &Client,
     session: &Session<'_>,
 ) -> Result<Vec<SyncOutcome>> {
+    let _progress = Progress::activity("Syncing");
     let mut files = HashSet::new();
     for entry in client.folder().spaces()? {
         let complete = client

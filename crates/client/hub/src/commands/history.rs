@@ -18,9 +18,11 @@ use crate::console::{Console, short};
 use crate::repository::{Change, Repository, label_names, resolve_version};
 use crate::sync::require_contents;
 
-/// The size up to which `cat` buffers a content in memory. A larger content goes to a temporary
-/// file.
-const MAX_BUFFERED_BYTES: u64 = 32 << 20;
+/// The size up to which `cat` buffers a content in memory. A larger content goes through a temporary
+/// file, so that a slow reader does not keep the working directory locked.
+const MAX_BUFFERED_BYTES: u64 = 4 << 20;
+/// The size up to which the JSON output of `cat` includes a content.
+const MAX_JSON_TEXT_BYTES: u64 = 32 << 20;
 
 /// The maximum number of changes that `log` prints per entry. The JSON output lists all changes.
 const MAX_LOGGED_CHANGES: usize = 10;
@@ -135,7 +137,12 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
     };
 
     require_contents(repository, vec![blob]).await?;
-    let (size, buffer) = if repository.store.blob_size(&blob) > Some(MAX_BUFFERED_BYTES) {
+    let limit = if repository.console().is_json() {
+        MAX_JSON_TEXT_BYTES
+    } else {
+        MAX_BUFFERED_BYTES
+    };
+    let (size, buffer) = if repository.store.blob_size(&blob) > Some(limit) {
         let mut file = repository.location().temporary_file()?;
         (repository.read_blob(&blob, &mut file)?, Buffer::File(file))
     } else {

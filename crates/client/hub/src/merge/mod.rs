@@ -19,7 +19,7 @@ use hub_core::{BlobId, ConflictKind, Frontier, History, NodeId, Payload, Tree, s
 use minca_record::version::Version;
 
 use crate::repository::Repository;
-use crate::space::{BlobReader, Store, check_writable};
+use crate::space::check_writable;
 use crate::worktree::{fold_case, join, split};
 use file::{Content, ContentConflict, ContentStore, content_conflicts, merge_file};
 
@@ -219,19 +219,9 @@ impl ContentStore for Repository {
     }
 
     fn read_content(&mut self, blob: &BlobId) -> Option<Vec<u8>> {
-        read_small(&self.store, &mut self.store.reader(&mut self.replica), blob)
+        let mut content = Vec::new();
+        (!self.is_too_large(blob) && self.read_blob(blob, &mut content).is_ok()).then_some(content)
     }
-}
-
-/// Reads a content into memory. Returns `None` if it exceeds [`MAX_TEXT_BYTES`] or cannot be read.
-pub(crate) fn read_small(
-    store: &Store,
-    reader: &mut BlobReader<'_>,
-    blob: &BlobId,
-) -> Option<Vec<u8>> {
-    let size = store.blob_size(blob)?;
-    let mut content = Vec::new();
-    (size <= MAX_TEXT_BYTES && reader.read(blob, &mut content).is_ok()).then_some(content)
 }
 
 /// The last head whose concurrent edits were merged, as far as possible, since the repository was

@@ -20,7 +20,7 @@ use hub_core::{
 
 use super::contents::{Content, NewContents, OldContents};
 use super::correspondence::Correspondence;
-use crate::console::Progress;
+use crate::progress::Progress;
 use crate::repository::Untracked;
 use crate::space::{LedgerEntry, ShortId};
 use crate::worktree::split;
@@ -124,7 +124,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
             drafted: Drafted::default(),
         };
 
-        let mut progress = Progress::files("Moving");
+        let progress = Progress::files("Moving");
         // Parents precede their children, so each directory is in its final place before anything
         // moves into it.
         for (done, (path, entry)) in trees.paths.iter().enumerate() {

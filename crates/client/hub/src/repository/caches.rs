@@ -75,12 +75,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     let last = repository.summary.clone().unwrap_or_default();
     let target = repository.target();
     let head = repository.store.head().clone();
-    let sizes = if last.head == head && !last.is_outdated() {
-        last.sizes
-    } else {
-        let tree = repository.tree(&head)?;
-        repository.store.sizes(&repository.replica, &tree)
-    };
+    let sizes = repository.next_sizes(&last)?;
 
     // Open conflicts are described again even in the same version, because a member's name may have
     // changed.

@@ -18,7 +18,7 @@ use super::open::Repository;
 use super::set_aside::{keep_displaced_files, keep_omitted_files};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
-use crate::console::{Progress, short_id};
+use crate::console::short_id;
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
 use crate::worktree::{BlobSource, LocalChanges, Omissions, Reason, Target, is_ignore_file, split};
@@ -222,7 +222,6 @@ impl Repository {
             store: &self.store,
             cause,
             reader: self.store.reader(&mut self.replica),
-            progress: Progress::files("Checking out"),
         };
         let worktree = self.login.location.worktree();
         let checkout = worktree.checkout(
@@ -288,7 +287,6 @@ struct Blobs<'a> {
     store: &'a Store,
     cause: Cause,
     reader: BlobReader<'a>,
-    progress: Progress,
 }
 
 impl Blobs<'_> {
@@ -368,9 +366,5 @@ impl BlobSource for Blobs<'_> {
             }
         }
         originals
-    }
-
-    fn progress(&mut self, done: usize, total: usize) {
-        self.progress.set(done as u64, total as u64);
     }
 }

@@ -49,6 +49,7 @@ mod recording;
 mod removal;
 mod set_aside;
 mod setup;
+mod sizes;
 mod standing;
 mod summary;
 mod switch;

@@ -22,10 +22,12 @@ use super::members::MemberNames;
 use super::mirrors::MirrorReport;
 use super::packs::{MissingPacks, RefusedPacks};
 use super::private_labels::load_private_labels;
+use super::sizes::SizesSchedule;
 use super::standing::Standing;
 use super::summary::Summary;
 use super::switch::complete_switch;
 use crate::console::Console;
+use crate::progress::Progress;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
 use crate::worktree::{self, Index, Omissions, Target, Worktree, is_ignore_file, open_if_equal};
 
@@ -41,12 +43,15 @@ pub(crate) struct Repository {
     /// The summary that this process last read from or wrote to `.hub/summary`. `None` if that file
     /// was missing or damaged, and has not been written since.
     pub(super) summary: Option<Summary>,
+    pub(super) sizes: SizesSchedule,
     pub(crate) refused: RefusedPacks,
     pub(crate) missing_packs: MissingPacks,
     pub(super) mirrors: Vec<MirrorReport>,
     /// The statuses that `mirrors` describes.
     pub(super) reported_statuses: Vec<MirrorStatus>,
     pub(crate) standing: Standing,
+    /// Shows that the command is at work, whenever no step has progress of its own.
+    pub(crate) activity: Option<Progress>,
     // Fields are dropped in the order of their declaration. `_lock` must stay last, so that the
     // lock is released only after `replica` and `member` are closed.
     pub(crate) replica: Replica,
@@ -81,6 +86,7 @@ impl Repository {
     }
 
     pub(super) async fn open_without_index(login: &Login) -> Result<Repository> {
+        let activity = Some(Progress::activity("Working"));
         let lock = Lock::acquire(login).await?;
         let login = &complete_switch(login)?;
         let client = login.client()?;
@@ -98,6 +104,7 @@ impl Repository {
             store,
             index: Index::default(),
             trees: TreeCache::default(),
+            sizes: SizesSchedule::load(location),
             refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
             missing_packs: MissingPacks::load(location),
             mirrors: Vec::new(),
@@ -107,6 +114,7 @@ impl Repository {
                 summary.as_ref().is_some_and(Summary::has_moved),
             ),
             summary,
+            activity,
             replica,
             client,
             _lock: lock,

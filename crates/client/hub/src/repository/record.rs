@@ -18,11 +18,13 @@ use super::open::Repository;
 use super::recording::Recording;
 use super::standing::REMOVED;
 use super::untracked::Untracked;
-use crate::console::{Progress, short_id};
+use crate::console::short_id;
+use crate::progress::Progress;
 use crate::space::check_writable;
 use crate::text::path_word;
 use crate::worktree::{
-    self, LocalChanges, Reason, Scan, SkipReason, SkippedPath, has_rules, is_ignore_file, split,
+    self, ChangeKind, LocalChanges, Reason, Scan, Scope, SkipReason, SkippedPath, has_rules,
+    is_ignore_file, split,
 };
 
 /// A callback that returns whether to leave a changed file for a later recording. Its arguments are
@@ -47,6 +49,8 @@ pub(crate) struct RecordOptions<'a> {
     /// Whether to leave the new paths to a later recording if a checkout is about to bring an ignore
     /// file above them. See [`Recording::awaits_rules`].
     pub(crate) awaits_rules: bool,
+    /// The directories that may have changed.
+    pub(crate) scope: Scope,
     review: Option<Review<'a>>,
     /// The paths that the caller is about to untrack. Their contents stay unrecorded, and a rule
     /// that matches them causes no warning.
@@ -111,7 +115,7 @@ impl Repository {
         });
         let index = accepted.as_ref().unwrap_or(&self.index);
         let scan_files = |replica: &mut Replica| -> Result<Scan<'_>> {
-            let mut scan = worktree.scan(index)?;
+            let mut scan = worktree.scan_within(index, &options.scope)?;
             scan.detect_moves_by_content(|blob| {
                 let mut content = Vec::new();
                 let read = self.store.reader(replica).read(&blob, &mut content);
@@ -179,7 +183,7 @@ impl Repository {
         batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
         let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
 
-        let mut progress = Progress::files("Recording");
+        let progress = Progress::files("Recording");
         let mut done = 0;
         let mut recorded = scan.record(&mut draft, |file, size| {
             done += 1;
@@ -195,6 +199,8 @@ impl Repository {
             }
         })?;
         let ops = draft.finish();
+        let is_partial = scan.is_partial();
+        let keeps_paths = self.keeps_paths(&tree, &changes);
         drop((scan, tree, progress));
 
         for skipped in &recorded.skipped {
@@ -226,6 +232,8 @@ impl Repository {
         let mut recording = Recording {
             disk_advice: is_disk_full.then(|| self.login.disks().advice()),
             skipped: recorded.skipped,
+            is_partial,
+            next_scope: recorded.next_scope,
             unconfirmed_deletion,
             still_ignored,
             ignores_everything,
@@ -259,11 +267,24 @@ impl Repository {
 
         // Files with colliding names are told apart by a suffix. The recorded changes may have
         // altered those suffixes, so update the files on disk to match.
-        self.apply(&self.target(), LocalChanges::Keep)?;
+        if !keeps_paths || self.index.unmaterialized().next().is_some() {
+            self.apply(&self.target(), LocalChanges::Keep)?;
+        }
 
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
+    }
+
+    /// Whether `changes` to `base` leave every path as it is. Symlinks and ignore rules may not,
+    /// because they decide which other symlinks can be on disk.
+    fn keeps_paths(&self, base: &Tree, changes: &[worktree::Change]) -> bool {
+        let is_edit = |change: &worktree::Change| {
+            change.kind == ChangeKind::Modified
+                && self.index.has_regular_file(&change.path)
+                && !is_ignore_file(&change.path)
+        };
+        changes.iter().all(is_edit) && !base.has_name_clash()
     }
 
     /// Fails unless this working directory can record, and finishes what must precede a scan.

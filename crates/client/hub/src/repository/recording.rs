@@ -5,7 +5,7 @@ use minca_record::version::Version;
 use super::changes::Change;
 use super::files::{describe_ignored_deletions, list_files};
 use crate::text::path_word;
-use crate::worktree::{MassDeletion, Relaxation, SkipReason, SkippedPath};
+use crate::worktree::{MassDeletion, Relaxation, Scope, SkipReason, SkippedPath};
 
 /// The problem of a folder whose rules leave out everything.
 pub(crate) const EVERYTHING_IGNORED: &str = "the ignore rules match everything in the top directory, so no \
@@ -19,6 +19,10 @@ pub(crate) struct Recording {
     /// The number of files that `changes` delete, including those in deleted directories.
     pub(crate) deleted_files: usize,
     pub(crate) skipped: Vec<SkippedPath>,
+    /// Whether the scan has left out any directory.
+    pub(crate) is_partial: bool,
+    /// See [`RecordOutcome::next_scope`](crate::worktree::RecordOutcome::next_scope).
+    pub(crate) next_scope: Scope,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) unconfirmed_deletion: Option<MassDeletion>,
     /// The paths that only a former ignore rule holds back.

@@ -22,6 +22,7 @@ use sha2::{Digest, Sha256};
 
 use super::SpaceError;
 use super::format::{Record, RecordId};
+use crate::progress::Progress;
 
 /// The minimum uncompressed size, in bytes, of the blocks into which a file content is split. A
 /// content's last block may be smaller.
@@ -30,6 +31,9 @@ pub(super) const MAX_BLOCK_SIZE: usize = 256 << 10;
 
 /// The number of decrypted chunks, of 256 KiB each, that a reader caches.
 const CACHED_CHUNKS: usize = 256;
+/// The cache stops growing at this many chunks during the read of a content that has more blocks.
+/// Such a content seldom returns to a chunk.
+const CACHED_CHUNKS_OF_LARGE_BLOB: usize = 16;
 
 /// A pack that is stored as a Minca file, with its decryption key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -241,6 +245,15 @@ pub(super) struct ChunkCache {
     eviction_order: VecDeque<(Pack, u32)>,
 }
 
+impl ChunkCache {
+    fn shrink_to(&mut self, count: usize) {
+        let excess = self.eviction_order.len().saturating_sub(count);
+        for oldest in self.eviction_order.drain(..excess) {
+            self.chunks.remove(&oldest);
+        }
+    }
+}
+
 /// Reads blobs, with a bounded cache of decrypted chunks. Reuse one reader for many blobs.
 pub struct BlobReader<'a> {
     pub(super) index: &'a BlobIndex,
@@ -292,12 +305,19 @@ impl<'a> BlobReader<'a> {
         out: &mut dyn Write,
     ) -> Result<u64, SpaceError> {
         let mut hasher = Sha256::new();
-        let mut size = 0;
+        let size = blocks.iter().map(|block| u64::from(block.length)).sum();
+        let progress = Progress::within_file(size);
+        let max_cached = if blocks.len() > CACHED_CHUNKS_OF_LARGE_BLOB {
+            CACHED_CHUNKS_OF_LARGE_BLOB.max(self.cache.chunks.len())
+        } else {
+            CACHED_CHUNKS
+        };
         for block in blocks {
             let bytes = self.read_block(block)?;
+            self.cache.shrink_to(max_cached);
             hasher.update(&bytes);
             out.write_all(&bytes)?;
-            size += u64::from(block.length);
+            progress.advance(block.length.into());
         }
         if BlobId::from_bytes(hasher.finalize().into()) == *id {
             Ok(size)
@@ -347,11 +367,7 @@ impl<'a> BlobReader<'a> {
                     record.ok_or(SpaceError::InvalidBlob)?.inline
                 }
             };
-            if cache.chunks.len() == CACHED_CHUNKS
-                && let Some(oldest) = cache.eviction_order.pop_front()
-            {
-                cache.chunks.remove(&oldest);
-            }
+            cache.shrink_to(CACHED_CHUNKS - 1);
             cache.eviction_order.push_back(key);
             cache.chunks.insert(key, chunk);
         }

@@ -22,6 +22,7 @@ use super::packer::Packer;
 use super::times::{OpTime, assign_to_ops};
 use super::{Batch, Defect, RecordId, SpaceError, Store};
 use crate::file_time::FileTime;
+use crate::progress::Progress;
 
 /// The sizes at which a writer splits its output, in bytes. Readers do not depend on them.
 #[derive(Clone, Copy)]
@@ -132,7 +133,8 @@ impl Store {
     ) -> Result<BlobId, SpaceError> {
         let mut reader = self.reader(replica);
         std::mem::swap(&mut reader.cache, &mut batch.cache);
-        let added = batch.packer.add(&mut reader, content, size);
+        let mut content = Progress::within_file(size).counting(content);
+        let added = batch.packer.add(&mut reader, &mut content, size);
         batch.cache = reader.cache;
         added
     }

@@ -42,11 +42,13 @@ fn needed_contents(
                     .path(node)
                     .is_some_and(|path| omissions.contains(&path))
         };
-        let on_disk: HashSet<_> = index.files().collect();
+        // The files are mostly in order already, so sorting them is cheaper than hashing them.
+        let mut on_disk: Vec<_> = index.files().collect();
+        on_disk.sort();
         let files = tree
             .nodes()
             .filter(|node| node.live && node.kind.has_content());
-        let changed = files.filter(|node| !on_disk.contains(&(node.id, node.blob)));
+        let changed = files.filter(|node| on_disk.binary_search(&(node.id, node.blob)).is_err());
         let shown =
             changed.filter(|node| tree.merged_nodes(node.id)[0] == node.id && !is_omitted(node.id));
         wanted.extend(shown.map(|node| node.blob));

@@ -19,7 +19,7 @@ use minca_client::advanced::{nodes_to_dial, parse_node_url};
 use minca_client::{Client, ClientError};
 use minca_record::files::{FileId, FileRef};
 
-use crate::console::Progress;
+use crate::progress::Progress;
 use crate::repository::Repository;
 use crate::space::{BorrowedPack, Download, SpaceError, Store, check_writable};
 
@@ -249,7 +249,7 @@ impl<'a> Hosts<'a> {
     /// Runs a new `download` on each connection. It skips the chunks that this device has.
     async fn fetch(&mut self, node: &str, download: impl Fn() -> Download) -> Result<()> {
         let timeout = self.client.timeout();
-        let mut progress = Progress::bytes("Downloading");
+        let progress = Progress::bytes("Downloading");
         let fetched = self.with_connection(node, async |connection, replica, store| {
             let report = |done, total| progress.set(done, total);
             match download()
@@ -328,7 +328,7 @@ pub(super) async fn remaining_quota(client: &Client, node: &str) -> Option<u64> 
 /// Awaits `call`, and shows the progress of its uploads.
 pub(super) async fn with_upload_progress<T>(client: &Client, call: impl Future<Output = T>) -> T {
     let mut uploaded = client.upload_progress();
-    let mut progress = Progress::bytes("Uploading");
+    let progress = Progress::bytes("Uploading");
     let mut result = pin!(call);
     loop {
         tokio::select! {

@@ -76,6 +76,13 @@ pub(crate) async fn watch(login: &Login) -> Result<()> {
         () = stop_requested() => {}
     }
     if !watcher.recorder.has_pending_change() {
+        drop(watcher);
+        // The next command measures the sizes if this fails.
+        tokio::select! {
+            _ = Box::pin(Repository::update_outdated_sizes(login)) => {}
+            () = tokio::time::sleep(FINAL_SYNC_TIMEOUT) => {}
+            () = stop_requested() => {}
+        }
         return Ok(());
     }
     let mut reporter = watcher.reporter.clone();
@@ -208,7 +215,10 @@ impl<'a> Watcher<'a> {
         }
         let mut folder = repository.client.folder().monitor()?;
         self.session.detach();
+        self.recorder.note_reopened();
         self.updater.note_reopened();
+        repository.pace_sizes();
+        repository.activity = None;
         self.update_hosts(&mut repository)?;
         self.reporter.ready();
         if self.recorder.state() != RecordState::Complete {
@@ -253,7 +263,7 @@ impl<'a> Watcher<'a> {
             let deadline = if has_written || has_exchanged || has_transferred {
                 started
             } else {
-                self.next_timer(started)
+                self.next_timer(&repository, started)
             };
             self.sleep(&mut repository, &mut folder, deadline).await?;
         }
@@ -318,7 +328,10 @@ impl<'a> Watcher<'a> {
             self.uploader.note_write();
         }
 
-        if is_changed || base != repository.target() {
+        let are_sizes_due = repository
+            .sizes_due_at()
+            .is_some_and(|time| time <= Instant::now());
+        if is_changed || base != repository.target() || are_sizes_due {
             let summary = repository.save_caches()?;
             let open = summary.conflicts().cloned().collect();
             self.reporter.set_conflicts(open);
@@ -477,10 +490,11 @@ impl<'a> Watcher<'a> {
 
     /// Returns the earliest timer that had not expired when the pass `started`. That pass has
     /// handled the others.
-    fn next_timer(&self, started: Instant) -> Instant {
+    fn next_timer(&self, repository: &Repository, started: Instant) -> Instant {
         let mut timers = self.recorder.timers();
         timers.extend(self.updater.timers());
         timers.extend(self.uploader.timers());
+        timers.extend(repository.sizes_due_at());
         timers.push(self.downloader.timer());
         timers.push(self.resume_backoff.due_at());
         timers.push(self.maintenance_backoff.due_at());

@@ -1,7 +1,8 @@
-//! Turns file system events into the moments at which `watch` scans the working directory.
+//! Turns file system events into the moments at which `watch` scans the working directory, and
+//! into the directories that it scans.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -11,6 +12,7 @@ use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, Recurs
 use tokio::sync::Notify;
 
 use crate::repository::{Login, Repository};
+use crate::worktree::Scope;
 
 /// A scan is due once no file has changed for this long, and at the latest `MAX_DEBOUNCE` after the
 /// first change.
@@ -48,8 +50,12 @@ pub(super) struct Monitor {
     not_before: Instant,
     /// The number of times that the pending scan was postponed.
     deferrals: u32,
-    /// When the next scan is due if no file changes.
-    rescan_at: Instant,
+    /// The directories that the next scan examines.
+    scope: Scope,
+    /// When the next full scan is due. Partial scans do not postpone it.
+    full_scan_at: Instant,
+    /// When the first deferred file is due.
+    deferred_until: Option<Instant>,
 }
 
 impl Monitor {
@@ -115,7 +121,9 @@ impl Monitor {
             expects_change: true,
             not_before: now,
             deferrals: 0,
-            rescan_at: now,
+            scope: Scope::ALL,
+            full_scan_at: now,
+            deferred_until: None,
         }
     }
 
@@ -129,30 +137,53 @@ impl Monitor {
     ) -> bool {
         let paths: HashSet<PathBuf> = self.paths.try_iter().take(MAX_PATHS).collect();
         let worktree = repository.location().worktree();
+        let index = repository.index();
+        for path in &paths {
+            let relative = path.strip_prefix(worktree.root()).unwrap_or(Path::new(""));
+            self.scope.add_event(index, &relative.to_string_lossy());
+        }
+
         let paths: Vec<_> = paths
             .iter()
             .filter_map(|path| path.strip_prefix(worktree.root()).ok()?.to_str())
             .filter(|path| !path.is_empty())
             .filter(|path| !(is_deferred(path) && worktree.root().join(path).is_file()))
             .collect();
-        if self.has_lost_events.swap(false, Ordering::Relaxed)
-            || (!paths.is_empty()
-                && (self.expects_change || !worktree.matches_index(repository.index(), &paths)))
+        let now = Instant::now();
+        if self.has_lost_events.swap(false, Ordering::Relaxed) {
+            self.request_full_scan();
+        } else if !paths.is_empty()
+            && (self.expects_change || !worktree.matches_index(index, &paths))
         {
             self.request_scan();
-        } else if self.pending.is_none() && Instant::now() >= self.rescan_at {
-            let now = Instant::now();
+        } else if self.pending.is_none() && now >= self.due_at() {
             self.pending = Some((now, now));
+        }
+
+        if now >= self.full_scan_at || self.failure.get().is_some() {
+            self.select_all();
         }
         self.pending.is_some() && Instant::now() >= self.due_at()
     }
 
-    /// Returns when the pending scan is due, or else the next periodic scan.
+    /// Returns the directories that the scan which is due must examine.
+    pub(super) fn scope(&self) -> Scope {
+        self.scope.clone()
+    }
+
+    /// Makes the next scan a full one, without requesting it.
+    pub(super) fn select_all(&mut self) {
+        self.scope = Scope::ALL;
+    }
+
+    /// Returns when the pending scan is due, or else the next periodic scan or deferred file.
     pub(super) fn due_at(&self) -> Instant {
-        self.pending.map_or(self.rescan_at, |(first, last)| {
-            let settled_at = (last + DEBOUNCE).min(first + MAX_DEBOUNCE);
-            settled_at.max(self.not_before)
-        })
+        let timer = self.deferred_until.unwrap_or(self.full_scan_at);
+        self.pending
+            .map_or(timer.min(self.full_scan_at), |(first, last)| {
+                let settled_at = (last + DEBOUNCE).min(first + MAX_DEBOUNCE);
+                settled_at.max(self.not_before)
+            })
     }
 
     /// Returns once there are events for [`is_due`](Monitor::is_due). Call that after cancelling
@@ -175,10 +206,16 @@ impl Monitor {
     /// Requests a scan if any event is queued, without examining the event.
     pub(super) fn flush_events(&mut self) {
         if self.paths.try_recv().is_ok() || self.has_lost_events.load(Ordering::Relaxed) {
-            self.request_scan();
+            self.request_full_scan();
         }
     }
 
+    pub(super) fn request_full_scan(&mut self) {
+        self.select_all();
+        self.request_scan();
+    }
+
+    /// Requests a scan of the directories that have had events, or have deferred files.
     pub(super) fn request_scan(&mut self) {
         self.expects_change = true;
         let now = Instant::now();
@@ -194,21 +231,25 @@ impl Monitor {
         self.not_before = Instant::now() + delay.clamp(4 * DEBOUNCE, MIN_RESCAN_INTERVAL);
     }
 
-    /// Marks the pending scan as done, and schedules the next periodic scan of a folder with this
-    /// number of `files`. That scan comes early if a deferred file is due before it, at
-    /// `deferred_until`.
-    pub(super) fn scanned(&mut self, files: usize, deferred_until: Option<Instant>) {
+    /// Marks the pending scan as done. `scope` has the directories that it has left work in, and
+    /// `deferred_until` is when the first deferred file is due.
+    pub(super) fn scanned(&mut self, scope: Scope, deferred_until: Option<Instant>) {
         self.deferrals = 0;
         self.expects_change = false;
         self.pending = None;
+        self.scope = scope;
+        self.deferred_until = deferred_until;
+    }
+
+    /// Schedules the next periodic scan, after a full scan of a folder with this number of `files`.
+    pub(super) fn schedule_full_scan(&mut self, files: usize) {
         let interval = match self.failure.get() {
             Some(_) => POLL_INTERVAL,
             None => RESCAN_INTERVAL_PER_FILE
                 .mul_f64(files as f64)
                 .clamp(MIN_RESCAN_INTERVAL, MAX_RESCAN_INTERVAL),
         };
-        let periodic = Instant::now() + interval;
-        self.rescan_at = deferred_until.map_or(periodic, |due_at| due_at.min(periodic));
+        self.full_scan_at = Instant::now() + interval;
     }
 
     /// Returns a warning for the user if file system events are unavailable, so that changes are

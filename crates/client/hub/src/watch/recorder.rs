@@ -13,7 +13,7 @@ use super::pacer::{Decisions, Pacer};
 use super::reporter::{Reporter, Task};
 use crate::repository::{Login, RecordOptions, Repository, UnstablePathError};
 use crate::space::SpaceError;
-use crate::worktree::{SkipReason, SkippedPath};
+use crate::worktree::{Scope, SkipReason, SkippedPath};
 
 /// The longest time for which a checkout waits for local changes to be recorded.
 const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
@@ -75,7 +75,12 @@ impl Recorder {
     }
 
     pub(super) fn request_scan(&mut self) {
-        self.monitor.request_scan();
+        self.monitor.request_full_scan();
+    }
+
+    /// Makes the next scan a full one, because another command may have changed the ignore rules.
+    pub(super) fn note_reopened(&mut self) {
+        self.monitor.select_all();
     }
 
     /// Returns whether a change is waiting to be recorded, even one whose event has only just
@@ -155,13 +160,14 @@ impl Recorder {
         };
         let mut options = RecordOptions::default();
         options.recent_deletions = recent_deletions;
+        options.scope = self.monitor.scope();
         options.deferral = Some(&mut deferral);
         options.awaits_rules = self
             .awaits_rules_since
             .is_none_or(|since| since.elapsed() < MAX_RULES_WAIT);
 
         repository.adopt_files()?;
-        let recording = match repository.record(options) {
+        let mut recording = match repository.record(options) {
             Ok(recording) => recording,
             // If the account is read-only, report the error without failing, so that `watch` stays
             // connected and receives updates.
@@ -196,7 +202,6 @@ impl Recorder {
         }
         self.pacer.note_recording(decisions, Instant::now());
 
-        let files = repository.index().files().count();
         self.awaits_rules_since = recording
             .awaits_rules
             .then(|| self.awaits_rules_since.unwrap_or(started));
@@ -204,7 +209,12 @@ impl Recorder {
             .awaits_rules
             .then(|| Instant::now() + RULES_CHECK_INTERVAL);
         let due_at = self.pacer.due_at().into_iter().chain(rules_check).min();
-        self.monitor.scanned(files, due_at);
+        let scope = std::mem::take(&mut recording.next_scope);
+        self.monitor.scanned(scope, due_at);
+        if !recording.is_partial {
+            let files = repository.index().files().count();
+            self.monitor.schedule_full_scan(files);
+        }
         self.last_scan = if due_at.is_some() {
             RecordState::Pending
         } else if recording.is_complete() {
@@ -244,8 +254,9 @@ impl Recorder {
     fn check_pinned(&mut self, repository: &Repository, reporter: &mut Reporter<'_>) -> Result<()> {
         self.pacer = Pacer::default();
         self.backoff.reset();
-        self.monitor
-            .scanned(repository.index().files().count(), None);
+        self.monitor.scanned(Scope::ALL, None);
+        let files = repository.index().files().count();
+        self.monitor.schedule_full_scan(files);
         self.last_scan = RecordState::Incomplete;
         match repository.first_unrecorded_path()? {
             Some(_) => reporter.error_message(PINNED.to_owned()),

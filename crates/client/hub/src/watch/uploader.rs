@@ -1,8 +1,10 @@
 //! Uploads file contents to the connected host, and finds out which current files that host lacks.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use hub_core::BlobId;
 use minca_client::advanced::Session;
 use minca_record::files::FileRef;
 
@@ -35,6 +37,9 @@ pub(super) struct Uploader {
     confirm_backoff: Backoff,
     /// The backoff for asking the host again which files it lacks.
     recheck_backoff: Backoff,
+    /// The content of each node, in the order of the tree, when the host last had all of them. The
+    /// host is asked about those again only on the next connection.
+    stored: Vec<BlobId>,
 }
 
 impl Uploader {
@@ -47,6 +52,7 @@ impl Uploader {
             running: None,
             confirm_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(2)),
             recheck_backoff: Backoff::new(Duration::from_millis(250), Duration::from_secs(30)),
+            stored: Vec::new(),
         }
     }
 
@@ -160,10 +166,19 @@ impl Uploader {
             }
         }
         self.running = None;
-        let blobs = repository.head_contents()?;
-        let packs = repository.store.packs_of(&blobs);
+        let tree = repository.head_tree()?;
+        let contents: Vec<BlobId> = tree
+            .nodes()
+            .map(|node| if node.live { node.blob } else { BlobId::EMPTY })
+            .collect();
+        let new = contents.iter().enumerate();
+        let new = new.filter(|&(position, blob)| self.stored.get(position) != Some(blob));
+        let packs = repository.store.packs_of(new.map(|(_, blob)| blob));
         let missing = connection.missing_files(&mut repository.replica, &packs, timeout);
-        let missing = missing.await?.iter().map(|pack| pack.id).collect();
+        let missing: HashSet<_> = missing.await?.iter().map(|pack| pack.id).collect();
+        if missing.is_empty() {
+            self.stored = contents;
+        }
         repository.missing_packs.set(&url, &missing);
         let unsent = unsent_report(repository)?;
         // If a host lacks files that this device cannot upload, another device may upload them.

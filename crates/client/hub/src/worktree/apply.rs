@@ -35,6 +35,7 @@ use super::times::created_files;
 use super::writers::OpenWriters;
 use super::{BlobSource, Checkout, Error, INDEX, Index, MARKER, Reason, Worktree};
 use crate::file_time::FileTime;
+use crate::progress::Progress;
 
 const STAGING: &str = "tmp/checkout";
 /// The name that a file gets when a checkout removes it by moving it into the staging directory.
@@ -98,7 +99,9 @@ pub(super) fn apply(
         applier.find_originals(&old, blobs.sibling_originals());
         applier.stage(&mut steps, blobs)?;
 
-        for step in &steps {
+        let progress = Progress::files("Updating");
+        for (done, step) in steps.iter().enumerate() {
+            progress.set(done as u64, steps.len() as u64);
             before_change(NextChange::Tree)?;
             if let Err(reason) = applier.run(step) {
                 let path = step.path(&applier.checkout.index).to_owned();
@@ -240,14 +243,14 @@ impl Applier<'_, '_> {
             .iter()
             .filter(|step| matches!(step, Step::Write { .. }))
             .count();
-        let mut done = 0;
+        let progress = Progress::files("Checking out");
+        progress.set(0, total as u64);
         steps.retain(|step| {
             let &Step::Write { entry, .. } = step else {
                 return true;
             };
-            done += 1;
-            blobs.progress(done, total);
             let result = self.stage_file(entry, blobs);
+            progress.advance(1);
             if let Err(reason) = result {
                 // Remove the partial file, because the other files may need the disk space.
                 unlinkat(self.staging, entry.to_string(), AtFlags::empty()).ok();

@@ -38,7 +38,7 @@ pub(super) fn is_mount_point(path: &Path) -> bool {
 }
 
 /// Opens a regular file for reading. Fails if the last component of `path` is a symlink.
-pub(super) fn open_regular(path: &Path) -> io::Result<File> {
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     let file = File::from(rustix::fs::open(path, READ, Mode::empty())?);
     if file.metadata()?.is_file() {
         Ok(file)

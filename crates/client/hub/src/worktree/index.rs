@@ -300,6 +300,12 @@ impl Index {
         kept
     }
 
+    /// Whether `path` is a tracked regular file.
+    pub fn has_regular_file(&self, path: &str) -> bool {
+        let entry = self.entry_at(path);
+        entry.is_some_and(|entry| !entry.is_directory() && !entry.is_link())
+    }
+
     /// The node id of the tracked file or directory at `path`, or `None` if the index has no entry
     /// for `path`.
     pub fn node_at(&self, path: &str) -> Option<NodeId> {

@@ -13,7 +13,7 @@ use std::collections::{HashMap, HashSet};
 use hub_core::BlobId;
 
 use super::names::{join, split};
-use super::walk::Item;
+use super::walk::{Item, Listing};
 use super::{Index, parallel};
 
 /// A one-to-one pairing of the items found on disk with index entries. Files pair with files, symlinks
@@ -24,6 +24,8 @@ pub(super) struct Matching {
     pub(super) item_of: Vec<Option<usize>>,
     /// Whether the inode numbers seem to have changed since the index was written.
     pub(super) is_renumbered: bool,
+    /// Whether each entry is in the scope of the scan. The others stay unpaired.
+    pub(super) is_examined: Vec<bool>,
     is_item_link: Vec<bool>,
     is_entry_link: Vec<bool>,
 }
@@ -34,11 +36,13 @@ pub(super) type ProvenMoves = HashMap<String, usize>;
 impl Matching {
     pub(super) fn new(
         index: &Index,
-        items: &[Item],
+        listing: &Listing,
         proven_moves: &ProvenMoves,
         hash: impl Fn(&Item) -> Option<BlobId> + Sync,
     ) -> Self {
+        let items = &listing.items;
         let mut matching = Self {
+            is_examined: listing.examined_entries(index),
             entry_of: vec![None; items.len()],
             item_of: vec![None; index.entries.len()],
             is_renumbered: items.iter().any(|item| is_renumbered(index, item)),
@@ -53,12 +57,17 @@ impl Matching {
 
         matching.pair_by_inode(index, items, &hash);
         matching.pair_by_position(index, items);
-        if matching.entry_of.contains(&None) && matching.item_of.contains(&None) {
+        if matching.entry_of.contains(&None) && matching.missing().next().is_some() {
             matching.pair_by_content(index, items, hash);
             matching.pair_by_children(index, items);
             matching.pair_by_position(index, items);
         }
         matching
+    }
+
+    /// The positions of the entries that the scan has looked for, and that have no item.
+    pub(super) fn missing(&self) -> impl Iterator<Item = usize> {
+        unpaired(&self.item_of).filter(|&entry| self.is_examined[entry])
     }
 
     /// Whether the item's directory or name differs from that of its entry.
@@ -127,7 +136,8 @@ impl Matching {
             }
         }
 
-        let mut missing: HashMap<_, _> = unpaired(&self.item_of)
+        let mut missing: HashMap<_, _> = self
+            .missing()
             .map(|position| (&index.entries[position], position))
             .map(|(entry, position)| ((entry.stat.identity, entry.is_directory()), position))
             .collect();
@@ -193,7 +203,8 @@ impl Matching {
         items: &[Item],
         hash: impl Fn(&Item) -> Option<BlobId> + Sync,
     ) {
-        let missing: Vec<_> = unpaired(&self.item_of)
+        let missing: Vec<_> = self
+            .missing()
             .filter(|&entry| {
                 index.entries[entry]
                     .blob

@@ -43,10 +43,8 @@ pub(super) struct Findings<'a, 's> {
 impl<'a> Findings<'a, '_> {
     /// With `postpones_deletions`, the entries that would be deleted are unseen instead.
     pub(super) fn classify(&self, postpones_deletions: bool) -> Missing<'a> {
-        let entries = self.index.entries.iter().zip(&self.matching.item_of);
-        let entries: Vec<&Entry> = entries
-            .filter_map(|(entry, item)| item.is_none().then_some(entry))
-            .collect();
+        let positions = self.matching.missing();
+        let entries: Vec<&Entry> = positions.map(|entry| &self.index.entries[entry]).collect();
         let mut missing = Missing::default();
         if entries.is_empty() {
             return missing;

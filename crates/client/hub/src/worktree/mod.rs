@@ -33,6 +33,7 @@ mod plan;
 mod probes;
 mod record;
 mod scan;
+mod scope;
 mod set_aside;
 mod stat;
 #[cfg(test)]
@@ -52,7 +53,7 @@ use serde::{Deserialize, Serialize};
 use self::apply::NextChange;
 use self::directory::Cursor;
 pub use self::error::{BoxError, Error};
-pub(crate) use self::files::{open_if_equal, read_link, read_regular};
+pub(crate) use self::files::{open_if_equal, open_regular, read_link};
 use self::ignore_rules::IgnoreRules;
 pub use self::ignore_rules::{
     FILE_NAME as IGNORE_FILE, Flaw, MAX_GIT_RULES, MAX_RULES, Relaxation, Rule, RuleName,
@@ -68,6 +69,7 @@ pub use self::omissions::Omissions;
 use self::plan::Plan;
 pub use self::record::RecordOutcome;
 pub use self::scan::{BlockedPath, Change, ChangeKind, MassDeletion, Scan, ScannedPath};
+pub use self::scope::Scope;
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use crate::file_time::FileTime;
 use crate::fs::{self, StateError};
@@ -135,9 +137,6 @@ pub trait BlobSource {
     fn is_created_after(&self, _file: NodeId, _rules: BlobId) -> bool {
         true
     }
-
-    /// Reports that `done` of `total` files have been read.
-    fn progress(&mut self, _done: usize, _total: usize) {}
 }
 
 /// The result of a checkout. Its warnings are [`Index::unmaterialized`],
@@ -265,7 +264,16 @@ impl Worktree {
 
     /// Compares the tree with `index`.
     pub fn scan<'a>(&'a self, index: &'a Index) -> Result<Scan<'a>, Error> {
-        Scan::new(self, index, ProvenMoves::new())
+        Scan::new(self, index, &Scope::ALL, ProvenMoves::new())
+    }
+
+    /// Like [`scan`](Self::scan), but assumes that nothing has changed outside `scope`.
+    pub fn scan_within<'a>(&'a self, index: &'a Index, scope: &Scope) -> Result<Scan<'a>, Error> {
+        let scan = Scan::new(self, index, &scope.for_index(index), ProvenMoves::new())?;
+        if scan.needs_full_scan() {
+            return self.scan(index);
+        }
+        Ok(scan)
     }
 
     /// Whether a scan would find no change at any of `paths`. Much cheaper than a scan, and `false`

@@ -19,7 +19,7 @@ use super::occupant::Occupant;
 use super::scan::{self, Content};
 use super::stat::Stat;
 use super::walk::walk;
-use super::{Error, IGNORE_FILE, Index, LocalChanges, Reason, Target, Worktree, probes};
+use super::{Error, IGNORE_FILE, Index, LocalChanges, Reason, Scope, Target, Worktree, probes};
 
 /// One change to the working tree. Each `usize` is the position of an entry in the new index.
 pub(super) enum Step {
@@ -225,7 +225,7 @@ pub(super) fn rebuild_index(
     );
 
     let mut rules = IgnoreRules::load(worktree, &index)?;
-    let listing = walk(worktree.root(), &index, &mut rules)?;
+    let listing = walk(worktree.root(), &index, &Scope::ALL, &mut rules)?;
     let mut stats = vec![None; index.entries.len()];
     for item in listing.items {
         if let Some(entry) = item.tracked {

@@ -14,7 +14,7 @@ use super::names::split;
 use super::scan::Content;
 use super::stat::Stat;
 use super::walk::Item;
-use super::{BoxError, Error, Index, Reason, Scan, SkipReason, SkippedPath, Target};
+use super::{BoxError, Error, Index, Reason, Scan, Scope, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
 /// The result of [`Scan::record`].
@@ -30,6 +30,8 @@ pub struct RecordOutcome {
     pub skipped: Vec<SkippedPath>,
     /// The modification times of the files that were recorded as new or with a new content.
     pub times: Vec<(NodeId, FileTime)>,
+    /// What the next scan must examine, even if nothing changes until then.
+    pub next_scope: Scope,
 }
 
 impl Scan<'_> {
@@ -72,13 +74,14 @@ impl Scan<'_> {
                 index,
                 skipped,
                 times: Vec::new(),
+                next_scope: Scope::ALL,
             });
         }
         let root = self.worktree.root();
         let mut cursor = Cursor::new(root).map_err(Error::io("."))?;
         let items = &self.listing.items;
         let mut nodes = vec![ROOT; items.len()];
-        let mut entries = Vec::with_capacity(items.len());
+        let mut entries = Vec::with_capacity(items.len().max(self.index.entries.len()));
         let mut times = Vec::new();
 
         // Process the items in path order, which puts parents before their children. Each directory
@@ -166,11 +169,17 @@ impl Scan<'_> {
                     .path,
             )
         });
+        let unexamined = self.index.mounts.iter().filter(|mount| {
+            let position = self.index.find_directory(mount);
+            position.is_some_and(|position| !self.matching.is_examined[position])
+        });
         let mounts = mounted
             .map(|item| &item.path)
             .chain(hidden)
+            .chain(unexamined)
             .cloned()
             .collect();
+        entries.extend(self.unexamined_entries().cloned());
         entries.extend_from_slice(&self.missing.unseen);
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         entries.dedup_by(|unseen, seen| unseen.path == seen.path);
@@ -197,6 +206,7 @@ impl Scan<'_> {
         let announced = self.new_rules().into_keys();
         rules.finish_recording(&renamed, &self.listing, announced, &index)?;
         Ok(RecordOutcome {
+            next_scope: self.next_scope(&index, &skipped),
             index,
             skipped,
             times,

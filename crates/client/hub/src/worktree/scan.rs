@@ -15,8 +15,9 @@ use super::matching::{Matching, ProvenMoves, is_extension};
 use super::missing::{Findings, Missing, skip_excluded_names};
 use super::names::{ancestors, fold_case};
 use super::walk::{Item, Listing, SkipReason, SkippedPath, walk};
-use super::{Error, Index, Reason, Worktree, parallel, probes, stat};
+use super::{Error, Index, Reason, Scope, Worktree, parallel, probes, stat};
 use crate::file_time::FileTime;
+use crate::progress::Progress;
 
 /// The minimum number of deleted files that can count as a mass deletion.
 const MIN_MASS_DELETION: usize = 10;
@@ -121,7 +122,7 @@ pub struct Scan<'a> {
     /// place.
     moved_to_excluded: HashSet<NodeId>,
     /// Whether deletions are left unrecorded.
-    postpones_deletions: bool,
+    pub(super) postpones_deletions: bool,
     /// See [`Index::is_deletion_pending`].
     pub(super) needs_confirmation: bool,
 }
@@ -130,21 +131,23 @@ impl<'a> Scan<'a> {
     pub(super) fn new(
         worktree: &'a Worktree,
         index: &'a Index,
+        scope: &Scope,
         proven_moves: ProvenMoves,
     ) -> Result<Self, Error> {
+        let _progress = Progress::activity("Scanning");
         let started = SystemTime::now();
         let mut rules = IgnoreRules::load(worktree, index)?;
-        let mut listing = walk(worktree.root(), index, &mut rules)?;
+        let mut listing = walk(worktree.root(), index, scope, &mut rules)?;
 
-        let pair = |items: &[Item]| {
-            Matching::new(index, items, &proven_moves, |item| {
+        let pair = |listing: &Listing| {
+            Matching::new(index, listing, &proven_moves, |item| {
                 hash(worktree, item).ok()
             })
         };
-        let mut matching = pair(&listing.items);
+        let mut matching = pair(&listing);
         let moved_to_excluded = skip_excluded_names(worktree, index, &mut listing, &matching);
         if moved_to_excluded.is_some() {
-            matching = pair(&listing.items);
+            matching = pair(&listing);
         }
 
         let mut scan = Self {
@@ -182,6 +185,7 @@ impl<'a> Scan<'a> {
         let is_changed = |item: usize| self.contents[item] == Content::Different;
         let entries = self.index.entries.iter().enumerate();
         let departed: Vec<(usize, &Entry)> = entries
+            .filter(|&(position, _)| self.matching.is_examined[position])
             .filter(|&(position, _)| self.matching.item_of[position].is_none_or(is_changed))
             .collect();
 
@@ -227,7 +231,7 @@ impl<'a> Scan<'a> {
         }
 
         if !moves.is_empty() {
-            *self = Scan::new(self.worktree, self.index, moves)?;
+            *self = Scan::new(self.worktree, self.index, &Scope::ALL, moves)?;
         }
         Ok(())
     }
@@ -466,6 +470,7 @@ impl<'a> Scan<'a> {
             .missing
             .unseen
             .iter()
+            .chain(self.unexamined_entries())
             .filter(|entry| !entry.is_directory());
         present.chain(unseen.map(|entry| (entry.path.as_str(), Some(entry.node), entry.blob)))
     }
@@ -541,7 +546,7 @@ impl<'a> Scan<'a> {
             .filter(|(path, _)| is_being_saved(self.worktree.root(), path));
         let mut paths: BTreeSet<_> = saving.map(|(path, _)| path.clone()).collect();
         let proven_moves = self.proven_moves.clone();
-        let mut second = Scan::new(self.worktree, self.index, proven_moves)?;
+        let mut second = Scan::new(self.worktree, self.index, &Scope::ALL, proven_moves)?;
         if self.postpones_deletions {
             second.postpone_unconfirmed_deletions();
         }
@@ -593,8 +598,19 @@ impl<'a> Scan<'a> {
     /// The index entries for which the scan found no file or directory on disk, even under another
     /// name.
     fn missing_entries(&self) -> impl Iterator<Item = &'a Entry> {
-        let entries = self.index.entries.iter().zip(&self.matching.item_of);
-        entries.filter_map(|(entry, item)| item.is_none().then_some(entry))
+        let positions = self.matching.missing();
+        positions.map(|entry| &self.index.entries[entry])
+    }
+
+    /// The index entries that are outside the scope of the scan, sorted.
+    pub(super) fn unexamined_entries(&self) -> impl Iterator<Item = &'a Entry> {
+        let entries = self.index.entries.iter().zip(&self.matching.is_examined);
+        entries.filter_map(|(entry, is_examined)| (!is_examined).then_some(entry))
+    }
+
+    /// Whether a tracked file or directory has left its path.
+    pub(super) fn has_departures(&self) -> bool {
+        !self.moved_to_excluded.is_empty() || !self.departures(&self.changes()).is_empty()
     }
 
     /// Returns each size and modification time that several different files without a birth time
@@ -653,7 +669,10 @@ impl<'a> Scan<'a> {
             self.contents.push(content);
         }
 
+        let progress = Progress::files("Scanning");
+        progress.set(0, uncertain.len() as u64);
         let hashes = parallel::map(&uncertain, |&(item, _)| {
+            progress.advance(1);
             hash(self.worktree, &self.listing.items[item])
         });
         for ((item, recorded), hash) in uncertain.into_iter().zip(hashes) {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::file_time::FileTime;
+use crate::progress::Progress;
 
 const SECOND: i64 = 1_000_000_000;
 /// The mode of every symlink. Unlike the others, it includes the file type.
@@ -150,7 +151,8 @@ fn nanoseconds(time: SystemTime) -> i64 {
 }
 
 /// Hashes the rest of a file.
-pub(super) fn hash(mut file: &File) -> io::Result<BlobId> {
+pub(super) fn hash(file: &File) -> io::Result<BlobId> {
+    let mut file = Progress::within_file(file.metadata()?.len()).counting(file);
     let mut hasher = Sha256::new();
     let mut buffer = [0; 32 * 1024];
     loop {

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirEntry};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::{fmt, io};
@@ -14,7 +15,7 @@ use super::ignore_rules::{Flaw, IgnoreRules, Rule};
 use super::index::MOUNT_CHANGED;
 use super::names::{self, join};
 use super::stat::{Identity, Stat};
-use super::{Error, Index, Reason, STATE_DIRECTORY, links, parallel};
+use super::{Error, Index, Reason, STATE_DIRECTORY, Scope, links, parallel};
 
 const IS_MIRROR: &str =
     "the directory is a mirror, which hub never syncs; move the mirror out of the folder";
@@ -138,12 +139,17 @@ pub(super) struct Listing {
     /// The deleted directories that a checkout could not remove, and that still contain nothing to
     /// record. They are not in `items`.
     pub(super) kept: Vec<String>,
+    /// The tracked directories whose contents are outside the scope.
+    pub(super) unlisted: Vec<String>,
+    /// The ignored files that have another name.
+    pub(super) ignored_hard_links: Vec<Identity>,
 }
 
-/// Lists the tree, and adds the `.gitignore` files that it finds to `rules`.
+/// Lists the part of the tree in `scope`, and adds the `.gitignore` files that it finds to `rules`.
 pub(super) fn walk(
     root: &Path,
     index: &Index,
+    scope: &Scope,
     rules: &mut IgnoreRules<'_>,
 ) -> Result<Listing, Error> {
     let directories = index.entries.iter().filter(|entry| entry.is_directory());
@@ -169,9 +175,13 @@ pub(super) fn walk(
     walker.list(None, &mut all).map_err(Error::io("."))?;
     let mut level_start = 0;
     while level_start < all.items.len() {
-        let level: Vec<_> = (level_start..all.items.len())
+        let (level, unlisted): (Vec<_>, Vec<_>) = (level_start..all.items.len())
             .filter(|&item| all.items[item].is_directory)
-            .collect();
+            .partition(|&item| {
+                all.items[item].tracked.is_none() || scope.contains(&all.items[item].path)
+            });
+        let unlisted = unlisted.iter().map(|&item| all.items[item].path.clone());
+        all.unlisted.extend(unlisted);
         level_start = all.items.len();
 
         rules.discover(level.iter().map(|&position| &*all.items[position].path));
@@ -196,9 +206,13 @@ pub(super) fn walk(
             all.skipped.extend(listing.skipped);
             all.held_back.extend(listing.held_back);
             all.followed.extend(listing.followed);
+            all.ignored_hard_links.extend(listing.ignored_hard_links);
         }
     }
 
+    if !scope.is_all() {
+        all.followed.extend(scope.followed_below(&all.unlisted));
+    }
     if !index.kept.is_empty() {
         all.hide_kept_directories(index);
     }
@@ -212,6 +226,15 @@ pub(super) fn walk(
 impl Listing {
     pub(super) fn skip(&mut self, path: String, reason: SkipReason) {
         self.skipped.push(SkippedPath { path, reason });
+    }
+
+    /// Returns for each entry of `index` whether the walk has looked for it.
+    pub(super) fn examined_entries(&self, index: &Index) -> Vec<bool> {
+        let mut is_examined = vec![true; index.entries.len()];
+        for directory in &self.unlisted {
+            is_examined[index.range_below(directory)].fill(false);
+        }
+        is_examined
     }
 
     fn hide_kept_directories(&mut self, index: &Index) {
@@ -368,7 +391,9 @@ impl Walker<'_> {
             is_same.then_some(position)
         };
         let is_tracked = tracked.or_else(was_tracked).is_some();
-        let stat = child.metadata().map(|metadata| Stat::of(&metadata));
+        let metadata = child.metadata();
+        let is_hard_link = !is_directory && metadata.as_ref().is_ok_and(|file| file.nlink() > 1);
+        let stat = metadata.map(|metadata| Stat::of(&metadata));
         let found = stat.as_ref().copied().unwrap_or_default();
         let identity = Some(found.identity).filter(|identity| identity.has_birth_time());
         let origin = identity.and_then(|identity| self.rules.origin(identity));
@@ -410,6 +435,9 @@ impl Walker<'_> {
                 && let Some(old) = self.tracked_path(found.identity)
             {
                 listing.skip(old.to_owned(), SkipReason::AwaitsRules);
+            }
+            if is_hard_link {
+                listing.ignored_hard_links.push(found.identity);
             }
             listing.ignored.push(IgnoredPath {
                 path,

@@ -5,6 +5,7 @@ mod ignore_rules;
 mod links;
 mod properties;
 mod scan;
+mod scope;
 mod times;
 
 use std::collections::{BTreeMap, HashMap};

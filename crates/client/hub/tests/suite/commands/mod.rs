@@ -21,6 +21,8 @@ mod omissions;
 #[cfg(target_os = "linux")]
 mod open_files;
 mod ownership;
+#[cfg(target_os = "linux")]
+mod progress;
 mod removals;
 mod siblings;
 #[cfg(target_os = "linux")]

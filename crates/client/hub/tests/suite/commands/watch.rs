@@ -284,3 +284,40 @@ async fn watch_names_a_rule_when_it_first_leaves_a_file_out() {
     let notice = "\"*.pdf\" in .gitignore (added on this device) leaves out thesis.pdf";
     eventually!(directory.read("../first.errors").unwrap().contains(notice));
 }
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_save_leaves_other_directories_to_a_full_scan() {
+    let (first, second) = Directory::pair(&["saved/file", "other/file"]);
+    // A write through a link outside the folder causes no event.
+    first.shell("ln other/file ../link");
+    let watcher = Watcher::start(&first).await;
+    let _receiver = Watcher::start(&second).await;
+    first.write("saved/file", "1");
+    eventually_eq!(second.read("saved/file").unwrap(), "1");
+
+    first.write("../link", "missed");
+    first.write("saved/file", "2");
+    eventually_eq!(second.read("saved/file").unwrap(), "2");
+    assert_eq!(second.read("other/file").unwrap(), "other/file");
+
+    first.write(".hubignore", "*.log");
+    eventually_eq!(second.read("other/file").unwrap(), "missed");
+    watcher.stop("TERM");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn the_sizes_of_a_large_folder_are_current_once_watch_has_stopped() {
+    let directory = Directory::with_files(&[]);
+    for number in 0..1000 {
+        directory.write(&format!("files/{number}"), "");
+    }
+    let watcher = Watcher::start(&directory).await;
+    eventually_eq!(watcher.count("recorded"), 1);
+    directory.write("saved", "12345");
+    eventually_eq!(watcher.count("recorded"), 2);
+    assert_eq!(directory.status()["sizes"]["files"], 0);
+    watcher.stop("TERM");
+    assert_eq!(directory.status()["sizes"]["files"], 5);
+}
