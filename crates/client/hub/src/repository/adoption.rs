@@ -8,14 +8,17 @@
 
 use anyhow::{Context, Result, ensure};
 use clock::UnixTime;
-use hub_core::{Frontier, Tree};
+use hub_core::{BlobId, Frontier, Kind, Tree};
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
 use super::open::Repository;
 use super::set_aside::{OldFiles, label};
 use crate::fs::{self, StateError};
-use crate::worktree::{IGNORE_FILE, LocalChanges, Omissions, Reason, Target, is_at_or_below};
+use crate::worktree::{
+    IGNORE_FILE, LocalChanges, MAX_GIT_RULES, Omissions, Reason, Target, has_rules, is_at_or_below,
+    is_ignore_file,
+};
 
 const FILE: &str = "adoption";
 const FORMAT: &str = "hub/adoption/1";
@@ -160,6 +163,28 @@ impl Repository {
         Ok(worktree.flush()?)
     }
 
+    /// Applies each `.gitignore` of `tree` whose path this directory's own file has taken.
+    fn adopt_unwritten_rules(&mut self, tree: &Tree) -> Result<()> {
+        let projection = tree.projection();
+        let unwritten: Vec<(String, BlobId)> = self
+            .index
+            .unmaterialized()
+            .filter(|(path, _)| is_ignore_file(path) && !has_rules(path))
+            .filter_map(|(path, _)| Some((path, projection.get(path)?)))
+            .filter(|(_, entry)| entry.kind == Kind::File && entry.blob != BlobId::EMPTY)
+            .filter(|(_, entry)| self.store.blob_size(&entry.blob) <= Some(MAX_GIT_RULES))
+            .map(|(path, entry)| (path.to_owned(), entry.blob))
+            .collect();
+
+        let mut files = Vec::new();
+        for (path, blob) in unwritten {
+            let mut content = Vec::new();
+            self.read_blob(&blob, &mut content)?;
+            files.push((path, content));
+        }
+        Ok(self.worktree().adopt_rules(&self.index, &files)?)
+    }
+
     fn match_files(&mut self, adoption: &mut Adoption) -> Result<()> {
         self.check_base()?;
         if adoption.version.is_empty() || !self.store.history().has_version(&adoption.version) {
@@ -200,6 +225,7 @@ impl Repository {
         }
 
         let tree = self.base_tree()?;
+        self.adopt_unwritten_rules(&tree)?;
         let found = OldFiles::find(&self.login, &self.index, &self.store, &tree)?;
         adoption.old_files.extend(&found);
         adoption.save(self.location())?;

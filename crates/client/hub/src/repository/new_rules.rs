@@ -44,7 +44,7 @@ pub(crate) fn announce_new_rules(
 
     for (RuleName { file, line }, paths) in &rules {
         let source = if file.is_empty() {
-            "that git no longer has (it stays in force here: see `hub status`)".to_owned()
+            "from another version of git's ignore files (see `hub status`)".to_owned()
         } else if is_local_ignore_file(file) {
             format!("in {file} (only on this device: a rule in .hubignore covers the others too)")
         } else {

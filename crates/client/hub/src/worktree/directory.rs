@@ -1,7 +1,7 @@
 //! Access to the tree through directory descriptors, so that no symlink is ever followed.
 
 use std::fs::{File, Metadata, TryLockError};
-use std::io;
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -17,6 +17,9 @@ use super::ignore_rules::IgnoreRules;
 use super::names::{ancestors, split};
 use super::stat::Stat;
 use super::{Error, Index, Reason, Worktree, probes};
+
+/// The suffixes of an SQLite database's journals.
+const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
 
 impl Worktree {
     /// Creates the directory `path` and its parents, and stops at the first one that is obstructed.
@@ -206,18 +209,35 @@ impl Cursor {
         }
     }
 
-    /// Returns whether the system reports that another process has a lock on the file at `path`.
-    /// SQLite locks a database on behalf of its journals.
+    /// Returns whether the system reports that another process has a lock on the file at `path`, or
+    /// the file is an SQLite database that is not closed. SQLite locks a database on behalf of its
+    /// journals.
     pub(super) fn is_locked(&mut self, path: &str) -> bool {
-        self.has_lock(path) || self.is_open_journal(path)
+        self.is_unclosed(path) || database_of(path).is_some_and(|database| self.has_lock(database))
     }
 
-    /// Returns whether `path` is a journal of an SQLite database on which another process has a
-    /// lock.
+    /// Returns whether `path` is a journal of an SQLite database that is not closed.
     pub(super) fn is_open_journal(&mut self, path: &str) -> bool {
-        let suffixes = ["-wal", "-shm", "-journal"];
-        let database = suffixes.iter().find_map(|suffix| path.strip_suffix(suffix));
-        database.is_some_and(|database| self.has_lock(database))
+        database_of(path).is_some_and(|database| self.is_unclosed(database))
+    }
+
+    /// A killed program leaves a journal, which SQLite applies to whatever file then has the
+    /// database's name.
+    fn is_unclosed(&mut self, database: &str) -> bool {
+        const WAL_MAGIC: &[u8] = &[0x37, 0x7f, 0x06];
+        const JOURNAL_MAGIC: &[u8] = &[0xd9, 0xd5, 0x05, 0xf9];
+        self.has_lock(database)
+            || (self.starts_with(database, b"SQLite format 3\0")
+                && (self.starts_with(&format!("{database}-wal"), WAL_MAGIC)
+                    || self.starts_with(&format!("{database}-journal"), JOURNAL_MAGIC)))
+    }
+
+    fn starts_with(&mut self, path: &str, magic: &[u8]) -> bool {
+        let mut start = vec![0; magic.len()];
+        let read = self
+            .open(path)
+            .and_then(|mut file| file.read_exact(&mut start));
+        read.is_ok() && start == magic
     }
 
     fn has_lock(&mut self, path: &str) -> bool {
@@ -259,4 +279,10 @@ impl Cursor {
         }
         Ok(())
     }
+}
+
+/// Returns the database whose journal `path` is, judging by its name.
+fn database_of(path: &str) -> Option<&str> {
+    let mut suffixes = JOURNAL_SUFFIXES.iter();
+    suffixes.find_map(|suffix| path.strip_suffix(suffix))
 }

@@ -346,6 +346,12 @@ impl Worktree {
         Ok(!renamed.is_empty() && IgnoreRules::load(self, index)?.copy_rules(renamed))
     }
 
+    /// Applies the folder's versions of `.gitignore` files, given by path and content, in addition
+    /// to those on disk.
+    pub fn adopt_rules(&self, index: &Index, files: &[(String, Vec<u8>)]) -> Result<(), Error> {
+        IgnoreRules::load(self, index)?.adopt(files)
+    }
+
     /// Returns the changes of the ignore rules that the user has not accepted, sorted.
     pub fn relaxations(&self, index: &Index) -> Result<Vec<Relaxation>, Error> {
         Ok(IgnoreRules::load(self, index)?.relaxations())

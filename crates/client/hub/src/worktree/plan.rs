@@ -338,8 +338,15 @@ impl Planner<'_> {
             ) {
                 (Some(old), Some(_)) if is_current => Action::Keep(old.stat),
                 (_, Some(reason)) => Action::Skip(reason),
-                // The checkout's last phase writes and replaces symlinks.
-                (Some(old), _) if entry.is_link() && old.is_link() => Action::Keep(old.stat),
+                // The checkout's last phase writes and replaces symlinks. A forced checkout may keep a
+                // changed one, which the next scan must still see.
+                (Some(old), _) if entry.is_link() && old.is_link() => {
+                    Action::Keep(if old.blob == entry.blob {
+                        old.stat
+                    } else {
+                        old.stat.untrusted()
+                    })
+                }
                 _ if entry.is_link() => continue,
                 (Some(old), _) if !changed.contains(path) && !self.was_removed(entry) => {
                     Action::Keep(old.stat)

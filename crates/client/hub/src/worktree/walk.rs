@@ -70,7 +70,7 @@ pub enum SkipReason {
     /// The file has changed, but another device added its path to the folder while it was ignored
     /// here. Its last recorded state is kept.
     HeldBack,
-    /// The file is the journal of a database that another process has locked.
+    /// The file is the journal of a database that is locked, or was not closed.
     InUse,
     /// The directory is a mirror. Syncing it would change the mirror, and so go on without end.
     Mirror,
@@ -93,7 +93,7 @@ impl fmt::Display for SkipReason {
                 "this device was ignoring its path when it arrived; see `hub status` to sync it, or run `hub rm --cached` on it",
             ),
             Self::InUse => formatter.write_str(
-                "its database is open, so the latest changes to that are not synced; close the program",
+                "its database is open, so the latest changes to that are not synced; close the program, or open and close the database if the program was killed",
             ),
             Self::Mirror => formatter.write_str(IS_MIRROR),
             Self::Excluded => formatter.write_str(

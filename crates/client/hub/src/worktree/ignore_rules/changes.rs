@@ -7,9 +7,9 @@ use std::os::unix::fs::MetadataExt;
 
 use hub_core::{NodeId, Projection};
 
-use super::clause::Clause;
+use super::clause::{Clause, Clauses};
 use super::editors::is_editor_file;
-use super::files::{FILE_NAME, MAX_RULES, has_rules};
+use super::files::{FILE_NAME, MAX_RULES, has_rules, with_literal_braces};
 use super::patterns::{Patterns, strip_directory};
 use super::{IgnoreRules, Rule, RuleName, renames};
 use crate::worktree::files::read_regular;
@@ -97,6 +97,21 @@ impl IgnoreRules<'_> {
                 || (self.exists(path) && !self.matches_a_pattern(path))
         });
         self.retain_held(|path| needed.contains(path));
+    }
+
+    /// Puts the rules of `.gitignore` files in force that the disk has another version of. `files`
+    /// has their paths and contents.
+    pub(in crate::worktree) fn adopt(&mut self, files: &[(String, Vec<u8>)]) -> Result<(), Error> {
+        let mut texts = self.state.seen.clone();
+        for (path, content) in files {
+            let text = String::from_utf8_lossy(content);
+            let text = with_literal_braces(text.trim_start_matches('\u{feff}'));
+            texts.insert(path.clone(), text);
+        }
+        let current = self.current_clauses().clone();
+        self.state
+            .retire(&Clauses::parse(&texts, self.folds_case), &current);
+        self.save()
     }
 
     /// Adds lines to `.hubignore`, so that its rules also apply below the new paths of the

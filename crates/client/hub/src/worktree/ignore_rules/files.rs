@@ -113,7 +113,7 @@ fn exclude_file(directory: &Path) -> Option<PathBuf> {
 }
 
 /// Escapes the braces in `text`, which the matcher would take for alternatives, and git does not.
-fn with_literal_braces(text: &str) -> String {
+pub(super) fn with_literal_braces(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut is_in_class = false;
     let mut characters = text.chars();

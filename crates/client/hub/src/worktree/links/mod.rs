@@ -117,6 +117,7 @@ impl LinkPlan {
                 plan.gone.insert(entry.node);
                 continue;
             }
+            let mut blob = entry.blob;
             if let Some(target) = target {
                 let is_expendable =
                     (is_intact && !is_own) || disk.resolves(rules, &entry.path, target);
@@ -135,24 +136,37 @@ impl LinkPlan {
                     plan.leaving.push(entry.path.clone());
                     continue;
                 }
+                // Under a name that another member chooses, the user might write through the link,
+                // or publish what it leads to. A `~` marks a conflict's suffix.
+                let is_renamed_by_other = |from: &Entry, to: &Entry| {
+                    let has_suffix =
+                        split(&from.path).0 == split(&to.path).0 && split(&to.path).1.contains('~');
+                    let is_carried = split(&from.path).1 == split(&to.path).1
+                        && old.node_at(split(&from.path).0) == wanted.node_at(split(&to.path).0);
+                    from.is_link() && !is_carried && !has_suffix && !blobs.is_requested()
+                };
                 let harmful = moves.filter(|(from, to)| {
-                    is_harmful_move(rules, wanted, &entry.path, target, from, to)
+                    (!is_expendable && is_renamed_by_other(from, to))
+                        || is_harmful_move(rules, wanted, &entry.path, target, from, to)
                 });
                 plan.immovable.extend(harmful.map(|(from, _)| from.node));
+                if local_changes == LocalChanges::Discard && is_expendable && !is_moving {
+                    blob = Some(BlobId::of(target));
+                }
                 match new {
                     Some(new) if is_expendable => _ = plan.replaceable.insert(new.node),
                     None if !is_expendable => plan.protected.push(entry.path.clone()),
                     _ => {}
                 }
             }
-            staying.extend(new.map(|new| (new.node, *entry)));
+            staying.extend(new.map(|new| (new.node, (blob, entry.form))));
         }
 
         plan.wanted
             .entries
             .retain_mut(|entry| match staying.get(&entry.node) {
-                Some(old) => {
-                    (entry.blob, entry.form) = (old.blob, old.form);
+                Some(&present) => {
+                    (entry.blob, entry.form) = present;
                     true
                 }
                 None => !entry.is_link(),

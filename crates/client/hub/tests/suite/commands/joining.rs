@@ -39,3 +39,19 @@ fn a_directory_that_a_clone_creates_is_private() {
         (0o700, 0o755)
     );
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_clone_leaves_out_what_either_version_of_a_gitignore_ignores() {
+    // The directory's own version is an outdated one, or an unrelated one.
+    for own_rules in ["*.log\n", "*.log\n*.o\n"] {
+        let alice = Directory::with_files(&["readme"]);
+        alice.shell("echo '*.log' > .gitignore && hub sync && echo .env > .gitignore && hub sync");
+        let old = alice.sibling("old");
+        old.write(".gitignore", own_rules);
+        old.shell("touch .env a.log note");
+        old.run(&["clone", alice.status()["space"].as_str().unwrap(), "."]);
+        old.sync();
+        assert_eq!(old.shell("hub ls | grep -v gitignore"), "note\nreadme\n");
+    }
+}

@@ -110,3 +110,25 @@ fn links_survive_a_prune_an_exclusion_and_a_lost_index() {
     b.run(&["exclude", "d"]);
     assert!(!b.root.join("d").exists());
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn only_its_user_renames_a_link_to_something_private() {
+    let (a, b) = Directory::pair(&["notes", "d/file"]);
+    a.shell("echo secret > ../outside && ln -s ~/outside d/ext && hub sync && hub mv d/ext ext");
+    b.shell("hub sync && hub rm notes && hub mv ext notes");
+    assert_contains(&a.run(&["sync"]), "remove that link yourself");
+    assert_eq!(a.read("ext").unwrap(), "secret\n");
+    assert!(!a.root.join("notes").is_symlink());
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_forced_checkout_reverts_a_changed_link_or_leaves_it_modified() {
+    let a = Directory::with_files(&["f", "g"]);
+    a.shell("ln -s f in && ln -s f out && hub sync && ln -sf g in && ln -sf /opt/z out");
+    // The link's metadata must be old enough to be trusted.
+    a.shell("sleep 3 && hub checkout --force");
+    assert_eq!(links(&a), "in>f out>/opt/z");
+    assert_eq!(column(&a.status()["changes"], "path"), ["out"]);
+}

@@ -56,3 +56,33 @@ async fn watch_updates_a_file_once_it_is_closed() {
     drop(log);
     eventually_eq!(b.read("log").as_deref(), Some("new\n"));
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_database_is_not_replaced_under_a_leftover_journal_which_is_not_synced() {
+    for (journal, magic) in [
+        ("db-wal", [0x37, 0x7f, 0x06, 0x82]),
+        ("db-journal", [0xd9, 0xd5, 0x05, 0xf9]),
+    ] {
+        let database = |rows: &str| format!("SQLite format 3\0{rows}");
+        let (a, b) = Directory::pair(&[]);
+        a.write("db", database("first"));
+        a.sync();
+        b.sync();
+        a.write(journal, magic);
+        b.write("db", database("theirs"));
+        b.sync();
+
+        assert_contains(&a.error(&["sync"]), "open and close it");
+        assert_eq!(a.read("db").unwrap(), database("first"));
+        assert_eq!(a.run(&["ls"]), "db\n");
+
+        // SQLite applies and removes the journal.
+        a.write("db", database("ours"));
+        a.shell(&format!("rm {journal} && hub sync"));
+        assert_eq!(
+            a.shell("cat db* | grep -aoE 'ours|theirs' | sort"),
+            "ours\ntheirs\n"
+        );
+    }
+}
