@@ -15,6 +15,7 @@
 mod accounts;
 mod data_folder;
 pub(crate) mod entry;
+mod entry_cache;
 mod mirror_list;
 mod monitor;
 mod spaces;
@@ -182,6 +183,7 @@ pub struct MemberFolder {
     device_key: Mutex<SigningKey>,
     locks: SpaceLocks,
     registry: Registry,
+    entries: entry_cache::EntryCache,
     /// `None` for an account in memory.
     disk: Option<DiskLocation>,
     /// See [`extend_mirrors`](MemberFolder::extend_mirrors).
@@ -232,6 +234,7 @@ impl MemberFolder {
             account,
             device_key: Mutex::new(device_key),
             locks: SpaceLocks::default(),
+            entries: entry_cache::EntryCache::new(),
             registry: Registry::new(entries, state.spaces(), key),
             disk: Some(DiskLocation {
                 data: data.clone(),
@@ -249,6 +252,7 @@ impl MemberFolder {
         Ok(MemberFolder {
             device_key: Mutex::new(device.key().clone()),
             locks: SpaceLocks::default(),
+            entries: entry_cache::EntryCache::new(),
             registry: Registry::in_memory(LocalKey::new(&account)),
             account,
             disk: None,
@@ -406,20 +410,9 @@ impl MemberFolder {
         let is_shown = |entry: &SpaceEntry| {
             entry.space.constitution().object().str_member("nonce") != Some(&contacts)
         };
-        let mut entries = Vec::new();
-        for id in spaces::ids(&self.registry)? {
-            if self.is_retired(id)? {
-                continue;
-            }
-            match spaces::load(&self.registry, id) {
-                Ok(entry) => entries.extend(entry.filter(is_shown)),
-                Err(error) => self
-                    .disk()?
-                    .data
-                    .warnings
-                    .report("a space was skipped", &error),
-            }
-        }
+        let on_skipped = |error| self.warn("a space was skipped", &error);
+        let mut entries = self.entries.list(&self.registry, on_skipped)?;
+        entries.retain(is_shown);
         Ok(entries)
     }
 
@@ -428,7 +421,9 @@ impl MemberFolder {
     /// # Errors
     /// [`FolderError::NoSpace`] if the space is not in the folder, or [`FolderError::Storage`].
     pub fn space(&self, id: ContentId) -> Result<SpaceEntry, FolderError> {
-        spaces::load(&self.registry, id)?.ok_or(FolderError::NoSpace(id))
+        self.entries
+            .load(&self.registry, id)?
+            .ok_or(FolderError::NoSpace(id))
     }
 
     /// Returns `false` only if the space is known not to be in the folder.

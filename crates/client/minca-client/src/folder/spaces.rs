@@ -41,6 +41,9 @@ const PREFIXES: [&str; 9] = [
     "spacerelays:",
 ];
 
+/// The entries that [`load`] reads.
+pub(super) const LOADED: [&str; 5] = [SPACE, SETTINGS, KEYS, INVITE, NODE_HINTS];
+
 /// The field of the settings with an account space's constitution.
 const CONSTITUTION: &str = "space";
 

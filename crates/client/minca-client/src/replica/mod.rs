@@ -55,13 +55,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clock::UnixTime;
+use limits::Cache;
 use minca_access::BOXES;
+use minca_access::Invitation;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Value;
 use minca_record::version::Version;
 use minca_sync::message::Holds;
+use parking_lot::Mutex;
 
 use crate::model::identity::randomness::{Randomness, RandomnessError, SystemRandomness};
 use crate::model::identity::{Account, Device};
@@ -95,7 +98,11 @@ pub struct Replica {
     mirrors: Option<Box<mirrors::Mirrors>>,
     /// The prefix of the collections that the app rescues itself.
     pub(crate) unrescued_prefix: Option<&'static str>,
+    /// In the account registry, the verified invitation of each membership, by its version.
+    pub(crate) invitations: Box<Mutex<Cache<ContentId, Invitation>>>,
 }
+
+const CACHED_INVITATIONS: usize = 4096;
 
 impl Replica {
     /// Creates a replica that syncs every collection.
@@ -145,6 +152,7 @@ impl Replica {
             has_unannounced: false,
             mirrors: None,
             unrescued_prefix: None,
+            invitations: Box::new(Mutex::new(Cache::new(CACHED_INVITATIONS))),
         };
         replica.key_writer().learn_keys();
         replica

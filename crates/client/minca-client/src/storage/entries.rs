@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::StorageError;
-use super::directory::Directory;
+use super::directory::{Directory, Stamp};
 
 /// Clones share their values.
 #[derive(Clone, Debug)]
@@ -28,6 +28,17 @@ impl Entries {
         match self {
             Entries::Directory(directory) => Ok(directory.open_file(name)?.is_some()),
             Entries::Memory(values) => Ok(values.lock().contains_key(name)),
+        }
+    }
+
+    /// Returns the stamps of those of `names` that exist. Values in memory have none.
+    pub(super) fn stamps(
+        &self,
+        names: Vec<String>,
+    ) -> Result<BTreeMap<String, Stamp>, StorageError> {
+        match self {
+            Entries::Directory(directory) => directory.stamps(names),
+            Entries::Memory(_) => Ok(BTreeMap::new()),
         }
     }
 

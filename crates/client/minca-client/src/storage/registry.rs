@@ -4,8 +4,11 @@
 //! A space's first key may exist nowhere else, so the device also keeps a sealed copy of each key
 //! ring, and merges the two.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use clock::UnixTime;
 use minca_record::base64url;
@@ -17,7 +20,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use zeroize::Zeroizing;
 
 use super::StorageError;
-use super::directory::Directory;
+use super::directory::{Directory, Stamp};
 use super::entries::Entries;
 use crate::model::identity::Account;
 use crate::model::identity::randomness::{SystemRandomness, random_bytes};
@@ -65,6 +68,16 @@ pub(crate) struct Registry {
     /// `None` for an account in memory.
     local_spaces: Option<Directory>,
     key: LocalKey,
+    /// Counts the writes through this value and its clones.
+    writes: Arc<AtomicU64>,
+}
+
+/// While this stays the same, so do the entries that it was taken of.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    writes: u64,
+    /// These show the writes of other clients.
+    stamps: BTreeMap<String, Stamp>,
 }
 
 impl Registry {
@@ -73,6 +86,7 @@ impl Registry {
             entries: Entries::Directory(entries),
             local_spaces: Some(local_spaces),
             key,
+            writes: Arc::default(),
         }
     }
 
@@ -81,6 +95,7 @@ impl Registry {
             entries: Entries::Memory(Default::default()),
             local_spaces: None,
             key,
+            writes: Arc::default(),
         }
     }
 
@@ -93,6 +108,28 @@ impl Registry {
 
     pub(crate) fn contains(&self, prefix: &str, id: ContentId) -> Result<bool, StorageError> {
         self.entries.contains(&file_name(prefix, id))
+    }
+
+    /// Returns the fingerprint of all entries.
+    pub(crate) fn fingerprint(&self) -> Result<Fingerprint, StorageError> {
+        self.fingerprint_of_files(self.entries.names()?)
+    }
+
+    /// Returns the fingerprint of a space's entries with these prefixes.
+    pub(crate) fn fingerprint_of(
+        &self,
+        prefixes: &[&str],
+        id: ContentId,
+    ) -> Result<Fingerprint, StorageError> {
+        let names = prefixes.iter().map(|prefix| file_name(prefix, id));
+        self.fingerprint_of_files(names.collect())
+    }
+
+    fn fingerprint_of_files(&self, names: Vec<String>) -> Result<Fingerprint, StorageError> {
+        Ok(Fingerprint {
+            writes: self.writes.load(Ordering::SeqCst),
+            stamps: self.entries.stamps(names)?,
+        })
     }
 
     /// Reads, decrypts and parses an entry. It is damaged if `parse` returns `None`.
@@ -136,12 +173,16 @@ impl Registry {
         let name = file_name(prefix, id);
         let sealed = self.key.seal(&format!("{prefix}{id}"), value);
         let sealed = sealed.map_err(StorageError::at(&self.entries.path(&name)))?;
-        self.entries.write(&name, &sealed)
+        let written = self.entries.write(&name, &sealed);
+        self.writes.fetch_add(1, Ordering::SeqCst);
+        written
     }
 
     pub(crate) fn remove(&self, prefixes: &[&str], id: ContentId) -> Result<(), StorageError> {
-        self.entries
-            .remove(prefixes.iter().map(|prefix| file_name(prefix, id)))
+        let names = prefixes.iter().map(|prefix| file_name(prefix, id));
+        let removed = self.entries.remove(names);
+        self.writes.fetch_add(1, Ordering::SeqCst);
+        removed
     }
 
     /// Returns a space's keys in the folder, with the current one last, followed by those that only

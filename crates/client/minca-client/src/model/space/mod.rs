@@ -4,6 +4,7 @@
 pub(crate) mod draft;
 
 use std::borrow::Cow;
+use std::sync::{Arc, OnceLock};
 
 use clock::UnixTime;
 use minca_access::{BOXES, MEMBER_KEYS};
@@ -70,7 +71,8 @@ struct DerivedKeys {
     space_key: SpaceKey,
     key_id: String,
     seal_key: [u8; 32],
-    read_key: SigningKey,
+    /// Derived on first use, and shared by clones, because that is slow and a listing needs none.
+    read_key: Arc<OnceLock<SigningKey>>,
 }
 
 impl DerivedKeys {
@@ -78,9 +80,13 @@ impl DerivedKeys {
         DerivedKeys {
             key_id: space_key.key_id(),
             seal_key: space_key.seal_key(),
-            read_key: space_key.read_key(),
+            read_key: Arc::default(),
             space_key,
         }
+    }
+
+    fn read_key(&self) -> &SigningKey {
+        self.read_key.get_or_init(|| self.space_key.read_key())
     }
 }
 
@@ -244,7 +250,7 @@ impl Space {
 
     /// Returns all read keys, newest first.
     pub fn read_keys(&self) -> impl Iterator<Item = &SigningKey> {
-        self.keys.iter().rev().map(|keys| &keys.read_key)
+        self.keys.iter().rev().map(DerivedKeys::read_key)
     }
 
     /// Returns the read keys in handshake order: the newest, the oldest, then the rest from newest

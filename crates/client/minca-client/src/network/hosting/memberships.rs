@@ -2,7 +2,7 @@
 
 use clock::UnixTime;
 use minca_access::history::Verdict;
-use minca_access::{Invite, check_invitation, encode_invite};
+use minca_access::{Invitation, Invite, check_invitation, encode_invite};
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use minca_record::derive::SpaceKey;
@@ -12,7 +12,7 @@ use minca_record::url::{MAX_URLS, NodeUrl};
 use super::{dropped_addresses, retirements};
 use crate::folder::entry::{SpaceEntry, string_list};
 use crate::model::space::Space;
-use crate::replica::{Replica, WriteError};
+use crate::replica::{Record, Replica, WriteError};
 
 const MEMBERSHIPS: &str = "sys.joined";
 const KEY_PREFIX: &str = "space:";
@@ -31,10 +31,11 @@ const OTHER_KEYS: &str = "otherKeys";
 pub(crate) fn list(registry: &Replica, now: UnixTime) -> Vec<SpaceEntry> {
     let retired = retirements::list(registry);
     let records = registry.records(Some(MEMBERSHIPS)).into_iter();
-    let ids = records.filter_map(|record| space_of(&record.key));
-    ids.filter(|id| !retired.contains(id))
-        .filter_map(|id| find(registry, id, now))
-        .collect()
+    let mut entries: Vec<SpaceEntry> = records
+        .filter_map(|record| parse(registry, &record, now))
+        .collect();
+    entries.retain(|entry| !retired.contains(&entry.space.id()));
+    entries
 }
 
 /// Returns the spaces that the account has left, each with the time at which it left.
@@ -125,10 +126,27 @@ pub(crate) fn delete(
 
 /// Returns a space with the key and nodes of its membership.
 pub(crate) fn find(registry: &Replica, space: ContentId, now: UnixTime) -> Option<SpaceEntry> {
-    let record = registry.record(&record_key(space))?;
+    parse(registry, &registry.record(&record_key(space))?, now)
+}
+
+/// Verifies the invitation of a membership, once for each version.
+fn invitation(registry: &Replica, record: &Record, now: UnixTime) -> Option<Invitation> {
+    if let Some(invitation) = registry.invitations.lock().get(&record.id) {
+        return Some(invitation);
+    }
+    let invite = Invite::parse(record.body.as_object()?.str_member("invite")?).ok()?;
+    let invitation = check_invitation(invite, now.seconds()).ok()?;
+    registry
+        .invitations
+        .lock()
+        .insert(record.id, invitation.clone(), 1);
+    Some(invitation)
+}
+
+fn parse(registry: &Replica, record: &Record, now: UnixTime) -> Option<SpaceEntry> {
+    let space = space_of(&record.key)?;
     let body = record.body.as_object()?;
-    let invite = Invite::parse(body.str_member("invite")?).ok()?;
-    let mut entry = SpaceEntry::from_invitation(check_invitation(invite, now.seconds()).ok()?);
+    let mut entry = SpaceEntry::from_invitation(invitation(registry, record, now)?);
     // The account itself wrote this invite, so its nodes may be passed on.
     entry.nodes = entry.invited_nodes;
     entry.invited_nodes = string_list(body.get(INVITED_NODES));

@@ -41,6 +41,9 @@ const CACHED_STATEMENTS: usize = 160;
 /// Exclusive locking needs no shared memory, which some file systems lack. The library syncs the
 /// log itself, after it has saved the change stamp, because a process that is killed is most likely
 /// waiting for that sync.
+///
+/// Ids are hashes, so a download changes pages all over the indexes. A cache of 16 MiB keeps them
+/// until the commit, and a log of 32 MiB lets one checkpoint copy each of them once.
 const SETTINGS: &str = "
     PRAGMA locking_mode = EXCLUSIVE;
     PRAGMA fullfsync = ON;
@@ -48,6 +51,8 @@ const SETTINGS: &str = "
     PRAGMA secure_delete = ON;
     PRAGMA foreign_keys = ON;
     PRAGMA temp_store = MEMORY;
+    PRAGMA cache_size = -16384;
+    PRAGMA wal_autocheckpoint = 8192;
     PRAGMA journal_size_limit = 8388608;";
 
 /// The first failure of one open space.
