@@ -86,8 +86,8 @@ impl Record {
 
 impl Replica {
     /// Returns some of the [`records`](Replica::records) of an app's collection. The cost does not
-    /// depend on the number of other records, except that the first read after an access change or
-    /// a new key judges them all.
+    /// depend on the number of other records, except that the first read after a reduction of access
+    /// or a new key judges them all.
     pub fn records_in(&self, collection: &str, range: RecordRange<'_>) -> Vec<Record> {
         self.update_record_index();
         let mut records: Vec<Record> = Vec::new();
@@ -172,16 +172,27 @@ impl Replica {
     /// Judges the records that may have changed since the last call. The caller must then save the
     /// store's caches.
     pub(super) fn update_record_index(&self) {
-        let inputs = self.gatekeeper().verdict_inputs();
+        let inputs = self.gatekeeper().withdrawal_inputs();
         let conditions = match self.unrescued_prefix {
             Some(prefix) => format!("{inputs} except {prefix}"),
             None => inputs.to_string(),
         };
         let watermark = self.store.watermark("records", conditions);
-        let judged = watermark.get();
+        let mut judged = watermark.get();
         if judged == self.store.revision() {
             return;
         }
+
+        // While a record lacks its heads, any access change may decide it. This mark is one more
+        // than the history's length when such a record was judged, or else 0.
+        let undecided = self.store.watermark("undecided records", String::new());
+        let mark = self.gatekeeper().history().len() as u64 + 1;
+        if ![0, mark].contains(&undecided.get()) {
+            judged = 0;
+            watermark.set(0);
+            undecided.set(0);
+        }
+
         // If this is interrupted, the index mixes verdicts under the old and the new conditions.
         watermark.set(judged);
         let index = self.store.record_index();
@@ -193,7 +204,14 @@ impl Replica {
                 .store
                 .current(&key)
                 .filter(|current| self.is_indexed(current.collection()));
+            let current_id = current.as_ref().map(|current| current.id());
             let visible = current.and_then(|current| self.resolve(current));
+            if visible.as_ref().map(|visible| visible.id()) != current_id {
+                let mut versions = self.store.whole_versions_at(&key);
+                if versions.any(|version| self.gatekeeper().lacks_heads_of(&version)) {
+                    undecided.set(mark);
+                }
+            }
             match visible.and_then(|version| self.summarize(&version)) {
                 Some(summary) if index.contains(&summary) => {}
                 Some(summary) => index.put(&summary),

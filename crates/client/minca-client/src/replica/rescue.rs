@@ -25,6 +25,7 @@ use crate::replica::protocol::lost_edits::{
 };
 use crate::replica::protocol::replaced;
 use crate::storage::local_store::DatabaseError;
+use crate::storage::local_store::Watermark;
 
 const NEW_RECORDS_TASK: &str = "rescue of new records";
 
@@ -110,11 +111,7 @@ impl Replica {
     /// suffices.
     pub(crate) fn may_have_new_records_to_rescue(&self) -> bool {
         self.gatekeeper().has_reductions()
-            && self
-                .store
-                .watermark(NEW_RECORDS_TASK, conditions(self))
-                .get()
-                == 0
+            && progress(self, NEW_RECORDS_TASK, self.gatekeeper().verdict_inputs()).get() == 0
     }
 
     /// Does the part of the rescue that needs no sync: restores the withdrawn records that only
@@ -145,8 +142,7 @@ impl Replica {
         }
         self.store.commit()?;
         if !findings.awaits_key_change {
-            self.store
-                .watermark(NEW_RECORDS_TASK, conditions(self))
+            progress(self, NEW_RECORDS_TASK, self.gatekeeper().verdict_inputs())
                 .set(self.store.revision());
             self.store.save_caches();
         }
@@ -183,10 +179,10 @@ fn forbids_restore(change: &Version) -> bool {
     }
 }
 
-/// Returns the inputs whose change makes the rescue examine every record again.
-fn conditions(replica: &Replica) -> String {
-    let inputs = replica.gatekeeper().verdict_inputs();
-    format!("{inputs} {}", replica.device.did())
+/// Returns the rescue's progress for as long as `inputs` and the device key stay the same.
+fn progress(replica: &Replica, task: &str, inputs: ContentId) -> Watermark {
+    let conditions = format!("{inputs} {}", replica.device.did());
+    replica.store.watermark(task, conditions)
 }
 
 /// The keys of the records for each of the rescue's events.
@@ -214,11 +210,29 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
     }
     replica.collect_withdrawn_writes();
     let forks = OwnForks::new(replica);
-    let watermark = replica.store.watermark("rescue", conditions(replica));
+    let watermark = progress(replica, "rescue", replica.gatekeeper().withdrawal_inputs());
     let with_lost_edits: BTreeSet<String> = replica.store.lost_edits().keys();
-    let changed = replica
+    let mut changed = replica
         .store
         .keys_changed_after(watermark.get(), |name| !replica.is_rescued_by_app(name));
+
+    // Any access change may permit a restore, but only of a record that has a lost edit.
+    let permissions = progress(
+        replica,
+        "rescue permissions",
+        replica.gatekeeper().verdict_inputs(),
+    );
+    let has_access_changed = permissions.get() == 0;
+    if has_access_changed {
+        let mut unchanged = with_lost_edits.clone();
+        for key in &changed {
+            unchanged.remove(key);
+        }
+        changed.extend(unchanged.into_iter().filter(|key| {
+            let current = replica.store.current(key);
+            current.is_some_and(|current| !replica.is_rescued_by_app(current.collection()))
+        }));
+    }
 
     let mut findings = Findings::default();
     for key in changed {
@@ -237,13 +251,14 @@ pub(super) fn run(replica: &mut Replica, outcome: &mut Maintenance) -> Result<()
         findings.add_unreported(replica, &current);
     }
     outcome.events.extend(findings.into_events());
-    // Only another access change withdraws an access change, and it also resets the watermark.
-    if watermark.get() == 0 {
+    // Only another access change withdraws an access change.
+    if has_access_changed {
         report_access_changes(replica, &forks, &mut outcome.events);
     }
     replica.store.commit()?;
     replica.sync.remove_freed_files(&mut replica.store);
     watermark.set(replica.store.revision());
+    permissions.set(replica.store.revision());
     replica.store.save_caches();
     Ok(())
 }

@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use limits::Cache;
 use minca_access::history::{
     Admission, Body, History, Record, RecordInvocation, Requirement, State, Status, Verdict,
     VerdictDetails,
@@ -91,7 +92,12 @@ pub struct Gatekeeper {
     /// Cached results of `is_chain_refused`, valid until the keys or the history change.
     refused_chains: Mutex<HashMap<ContentId, bool>>,
     summaries: Box<Summaries>,
+    /// The verified notes in an account's own space, by their author and their JSON's hash.
+    notes: Box<Mutex<Cache<(Did, ContentId), Note>>>,
 }
+
+/// All versions that a device writes in one session have the same note.
+const CACHED_NOTES: usize = 256;
 
 /// An applied fork proof: the key, the collection, the first withdrawn position and the proof's id.
 type Fork = (Text, Text, u64, ContentId);
@@ -103,6 +109,7 @@ struct Summaries {
     state: Memo<usize, Arc<State>>,
     forks: Memo<usize, Arc<[Fork]>>,
     reductions_digest: Memo<usize, Option<ContentId>>,
+    overruled_digest: Memo<usize, ContentId>,
 }
 
 impl Gatekeeper {
@@ -114,6 +121,7 @@ impl Gatekeeper {
             history,
             refused_chains: Mutex::default(),
             summaries: Box::default(),
+            notes: Box::new(Mutex::new(Cache::new(CACHED_NOTES))),
         }
     }
 
@@ -152,8 +160,7 @@ impl Gatekeeper {
         let mut history = self.history();
         self.summaries.reductions_digest.get(history.len(), || {
             let ids = history.reductions();
-            let digests: Vec<&[u8]> = ids.iter().map(|id| id.digest().as_slice()).collect();
-            (!ids.is_empty()).then(|| ContentId::from_digest(sha256_of_parts(&digests)))
+            (!ids.is_empty()).then(|| digest_of(&ids))
         })
     }
 
@@ -171,6 +178,30 @@ impl Gatekeeper {
             self.space.key_ids().join(" ")
         );
         ContentId::of(inputs.as_bytes())
+    }
+
+    /// Like [`verdict_inputs`](Gatekeeper::verdict_inputs), for the records whose `seen` heads the
+    /// history has. Those are judged as of these heads, so a change that only gives access or
+    /// defines a collection leaves this digest unchanged.
+    pub(crate) fn withdrawal_inputs(&self) -> ContentId {
+        let reductions = self.reductions_digest().map(|digest| digest.to_string());
+        let mut history = self.history();
+        let memo = &self.summaries.overruled_digest;
+        let overruled = memo.get(history.len(), || digest_of(&history.overruled()));
+        let inputs = format!(
+            "{RELEASE} {} {overruled} {}",
+            reductions.unwrap_or_default(),
+            self.space.key_ids().join(" ")
+        );
+        ContentId::of(inputs.as_bytes())
+    }
+
+    /// Returns whether the history lacks one of the `seen` heads of a stored version, as after the
+    /// salvage of a damaged database.
+    pub(crate) fn lacks_heads_of(&self, version: &Version) -> bool {
+        let mut history = self.history();
+        let mut statuses = version.seen().iter().map(|head| history.status(head));
+        statuses.any(|status| matches!(status, None | Some(Status::Waiting)))
     }
 
     /// Runs the checks that need no local state (02 §9, steps 1 to 6).
@@ -434,9 +465,21 @@ impl Gatekeeper {
     ) -> Result<(), VersionError> {
         match (self.space.owner(), version.proof()) {
             (Some(owner), _) if *owner != *root.to_string() => Err(VersionError::NotForAccount),
-            (Some(_), Some(note)) => check_scope_in_own_space(version, &Note::check(note, author)?),
+            (Some(_), Some(note)) => {
+                check_scope_in_own_space(version, &self.check_note(note, author)?)
+            }
             _ => Ok(()),
         }
+    }
+
+    fn check_note(&self, json: &Value, author: &Did) -> Result<Note, VersionError> {
+        let key = (*author, ContentId::of(&json.canonical()));
+        if let Some(note) = self.notes.lock().get(&key) {
+            return Ok(note);
+        }
+        let note = Note::check(json, author)?;
+        self.notes.lock().insert(key, note.clone(), 1);
+        Ok(note)
     }
 
     /// Returns the definition in force for a collection as of the heads `seen`.
@@ -473,6 +516,11 @@ impl Gatekeeper {
     fn can_read(&self) -> bool {
         !self.space.is_private() || self.space.space_keys().next().is_some()
     }
+}
+
+fn digest_of(ids: &[ContentId]) -> ContentId {
+    let digests: Vec<&[u8]> = ids.iter().map(|id| id.digest().as_slice()).collect();
+    ContentId::from_digest(sha256_of_parts(&digests))
 }
 
 fn wait_for(dependency: Dependency) -> Decision {

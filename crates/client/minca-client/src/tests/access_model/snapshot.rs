@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use minca_access::history::Verdict;
 
 use crate::replica::protocol::gatekeeper::Gatekeeper;
@@ -51,8 +51,18 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn of(space: &SpaceHandle) -> Result<Snapshot> {
         let lost_edits = space.lost_edits()?.into_iter();
+        let records = space.records(NOTES)?;
+        let judged_now: Vec<Record> = space.inspect(|replica| {
+            let keys = replica.store().keys_in(NOTES);
+            keys.iter().filter_map(|key| replica.record(key)).collect()
+        })?;
+        ensure!(
+            records.len() == judged_now.len()
+                && judged_now.iter().all(|record| records.contains(record)),
+            "the index has an outdated verdict"
+        );
         Ok(Snapshot {
-            records: space.records(NOTES)?,
+            records,
             lost_edits: lost_edits
                 .map(|edit| (edit.record().clone(), edit.cause()))
                 .collect(),

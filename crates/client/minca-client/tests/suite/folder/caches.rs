@@ -33,13 +33,14 @@ fn records_that_an_earlier_release_hid_are_judged_again() {
     let mut replica = shared.replica("a");
     write_note(&mut replica, "one");
     assert_eq!(notes(&replica), ["one"]);
-    let changes = replica.gatekeeper().history().len();
+    // The space has no reduction, and no overruled change.
+    let overruled = ContentId::of(b"");
     let key = replica.space().space_keys().next().unwrap().key_id();
     drop(replica);
     execute(&shared, "DELETE FROM records");
 
     let notes_after = |release: &str| {
-        set_conditions(&shared, "records", &format!("{release} {changes} {key}"));
+        set_conditions(&shared, "records", &format!("{release}  {overruled} {key}"));
         notes(&shared.replica("a"))
     };
     assert!(notes_after(THIS_RELEASE).is_empty());

@@ -122,6 +122,17 @@ impl History {
         self.sorted_ids(self.validity.valid.iter().filter(is_reduction))
     }
 
+    /// The events that were allowed in their own views, but are struck or disarmed now, sorted.
+    /// While these and the [reductions](History::reductions) stay the same, so does the verdict on
+    /// every record whose `seen` heads are known.
+    pub fn overruled(&mut self) -> Vec<ContentId> {
+        self.settle();
+        let is_overruled = |index: &EventIndex| {
+            !self.validity.valid.contains(*index) || self.strike_index.disarmed.contains(*index)
+        };
+        self.sorted_ids(self.arena.allowed.iter().filter(is_overruled))
+    }
+
     /// Whether `seen` includes a disarmed stepdown, directly or not. Disarming is the only way
     /// a later event can change `seenAs(seen)` (03 §4.3 step 3).
     pub fn includes_disarmed_stepdown(&mut self, seen: &[ContentId]) -> bool {
