@@ -75,6 +75,19 @@ pub struct Status {
     pub deleted_at: Option<u64>,
     /// Whether reminders reach an address, in an account's status on a host that sends them.
     pub has_reminders: Option<bool>,
+    /// How a restore affects the space, in a space's status.
+    pub restore: RestoreState,
+}
+
+/// How the restore of a host's backup affects a space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestoreState {
+    /// Whether the space is still being restored, so that a refused handshake proves nothing.
+    pub is_space_restoring: bool,
+    /// Whether the host is still restoring any data, so that it may lack short links.
+    pub is_host_restoring: bool,
+    /// Whether a recent restore could not read some of the space's versions.
+    pub has_lost_versions: bool,
 }
 
 /// An entry of a status's `notices` (08 §11.2).
@@ -288,6 +301,7 @@ impl Status {
             quote: Quote::default(),
             deleted_at: None,
             has_reminders: None,
+            restore: RestoreState::default(),
         };
 
         let Some(subscription) = subscription else {
@@ -411,6 +425,13 @@ impl Status {
         out.add_optional("offer", offer);
         out.add_optional("deletedAt", self.deleted_at);
         out.add_optional("reminders", self.has_reminders);
+        for (name, is_set) in [
+            ("restoring", self.restore.is_space_restoring),
+            ("hostRestoring", self.restore.is_host_restoring),
+            ("lostVersions", self.restore.has_lost_versions),
+        ] {
+            out.add_optional(name, is_set.then_some(true));
+        }
         out.finish()
     }
 
@@ -460,6 +481,11 @@ impl Status {
             },
             deleted_at: number("deletedAt"),
             has_reminders: boolean("reminders"),
+            restore: RestoreState {
+                is_space_restoring: boolean("restoring") == Some(true),
+                is_host_restoring: boolean("hostRestoring") == Some(true),
+                has_lost_versions: boolean("lostVersions") == Some(true),
+            },
             subscription: SubscriptionId::parse(string("subscription")?).ok()?,
             host: Did::parse(string("host")?).ok()?,
             state: State::parse(string("state")?)?,

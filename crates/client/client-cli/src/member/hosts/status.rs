@@ -410,6 +410,7 @@ mod tests {
             allowances: None,
             quote: Default::default(),
             deleted_at: None,
+            restore: Default::default(),
             has_reminders: None,
         }
     }

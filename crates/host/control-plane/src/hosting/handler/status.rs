@@ -110,6 +110,9 @@ impl Handler {
             }
             _ => {}
         }
+        if let SubscriptionId::Space(space) = id {
+            status.restore = store.restore_state(&space).await?;
+        }
 
         if revision.is_some() || status.fund.is_some() {
             store.confirm_durable().await?;

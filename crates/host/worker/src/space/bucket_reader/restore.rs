@@ -140,6 +140,7 @@ async fn try_restore(feed: &SegmentFeed, restore_scope: RestoreScope) -> Result<
             "segments are missing or damaged; devices may still have their versions"
         );
         source.segments_lost.inc_by(lost);
+        segments.unrestorable.push(Store::LOST_SEGMENTS.to_owned());
     }
 
     // A slow or unreadable file must not keep devices from relying on the versions.

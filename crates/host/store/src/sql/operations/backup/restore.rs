@@ -1,6 +1,7 @@
 //! Spaces that must be restored from the bucket.
 
 use minca_hosting::pass::pass_key;
+use minca_hosting::status::RestoreState;
 use minca_record::content_id::ContentId;
 
 use super::deferrals;
@@ -13,6 +14,7 @@ use crate::sql::dialect::Sql;
 use crate::sql::operations::hosting::hosting_state;
 use crate::sql::operations::spaces::tombstones;
 use crate::sql::param::{Params, Repeated, column};
+use crate::sql::row::Row;
 use crate::sql::transaction::Transaction;
 
 /// Inserts the rows of unknown spaces, and schedules them for restore. If `$2` is true, also
@@ -77,8 +79,43 @@ const MARK_RESTORED: &str = "UPDATE spaces SET restore_priority = NULL, needs_li
         unflushed_since = (SELECT since FROM flush_queue WHERE space = $1 ORDER BY version LIMIT 1)
     WHERE space = $1";
 
+/// For this long after a restore has lost segments, their authors may not have sent the versions
+/// again.
+const LOSS_REPORT_SECONDS: u64 = 30 * 24 * 3600;
+
+/// Selects the fields of a [`RestoreState`] for the space `$1`, which need not have a row.
+const RESTORE_STATE: &str = "SELECT
+    (SELECT true FROM deferred_spaces WHERE id = $1) IS NOT NULL OR (
+        SELECT true FROM spaces WHERE id = $1 AND is_hosted AND restore_priority IS NOT NULL
+    ) IS NOT NULL,
+    EXISTS (SELECT 1 FROM host_properties WHERE name = 'restoring'),
+    (SELECT true FROM spaces WHERE id = $1 AND unrestorable_segments LIKE $2
+        AND restored_at + $3 > extract(epoch FROM now())::bigint) IS NOT NULL";
+
 /// Restoring spaces from the bucket.
 impl Store {
+    /// Stands in the list of [`Store::mark_restored`] for the segments that the restore could not
+    /// read. They are not named, so that a scrub tries them again.
+    pub const LOST_SEGMENTS: &str = "(lost)";
+
+    /// Returns how a restore affects a space.
+    pub fn restore_state<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, RestoreState> {
+        let op = Operation::new("restore_state", "lookup").with_kind(Read);
+        self.run(op, async move {
+            let pattern = format!("%{}%", Store::LOST_SEGMENTS);
+            let params: Params = &[space, &pattern, &LOSS_REPORT_SECONDS];
+            let row: Row = self.read_one(RESTORE_STATE, params).await?;
+            let is_recovering: bool = row.get(1)?;
+            let is_host_restoring =
+                is_recovering || self.read_one(deferrals::MAY_HIDE_REFERENCES, &[]).await?;
+            Ok(RestoreState {
+                is_space_restoring: row.get(0)?,
+                is_host_restoring,
+                has_lost_versions: row.get(2)?,
+            })
+        })
+    }
+
     /// Whether a space is scheduled for restore, so that its rows may be incomplete.
     pub fn needs_restore<'a>(&'a self, space: &'a ContentId) -> StoreFuture<'a, bool> {
         let op = Operation::new("needs_restore", "maintenance").with_kind(Read);
