@@ -17,6 +17,7 @@ pub use crate::account::nodes_to_dial;
 pub use crate::api::membership::resolve_invite;
 pub use crate::api::{Admission, ExclusiveFiles, Manual, Succession, Successor, is_guest_at};
 pub use crate::reports::parse_node_url;
+pub use crate::storage::work_done::WorkDone;
 pub use crate::sync::sessions::{Disconnection, Session, SessionEvent};
 
 /// Device keys, and sources of random bytes.

@@ -12,6 +12,7 @@ pub(crate) mod probe;
 pub(crate) mod registry;
 pub(crate) mod salvage;
 pub(crate) mod space_locks;
+pub(crate) mod work_done;
 pub(crate) mod writer;
 
 pub use error::StorageError;

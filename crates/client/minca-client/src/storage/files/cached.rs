@@ -10,6 +10,7 @@ use std::sync::mpsc::Sender;
 use minca_record::files::{ChunkList, FileId};
 
 use super::{DiskFileStore, FileAdder, FileMirror, FileStore, chunk_indexes, chunk_span};
+use crate::storage::work_done::READ_BYTES;
 
 /// The files of one space in the cache, the data folder and the extra mirrors.
 #[derive(Debug)]
@@ -213,7 +214,7 @@ impl FileStore for MirroredFileStore {
             }
             Ok(store.read_mirrored(list, index))
         })?;
-        Ok(chunk.flatten())
+        Ok(chunk.flatten().inspect(|chunk| READ_BYTES.add(chunk.len())))
     }
 
     /// Returns only the cached files.

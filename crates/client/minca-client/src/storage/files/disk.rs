@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use minca_record::files::{ChunkList, FileId};
 
 use super::{ChunkListBuilder, FileAdder, FileError, FileStore, chunk_span, unknown_file_error};
+use crate::storage::work_done::STORED_BYTES;
 use durable_fs::{ignore_not_found, rename_durably};
 
 const NEW: &str = "new";
@@ -213,6 +214,7 @@ impl FileStore for DiskFileStore {
         let mut writer = options.open(part)?;
         writer.seek(SeekFrom::Start(offset))?;
         writer.write_all(chunk)?;
+        STORED_BYTES.add(chunk.len());
         self.mark_present(file, index)
     }
 

@@ -6,6 +6,7 @@ use minca_record::files::{FileKey, FileRef, RECORD_CONTENT_SIZE, seal_record};
 
 use super::{FileAdder, FileError, SealedFile};
 use crate::model::identity::randomness::{Randomness, random_bytes};
+use crate::storage::work_done::STORED_BYTES;
 
 /// Encrypts `content` with a new key and passes it to `add`.
 pub(crate) fn seal_into(
@@ -39,6 +40,7 @@ fn sealed_records(
                 let following = read_record(content)?;
                 next = (!following.is_empty()).then_some(Ok(following));
             }
+            STORED_BYTES.add(record.len());
             seal_record(&key, index, next.is_none(), &record).map_err(io::Error::other)
         }))
     })

@@ -10,6 +10,7 @@ use rusqlite::{Result, Row, params};
 
 use crate::storage::database::sql::{Sql, malformed};
 use crate::storage::database::{DatabaseError, SpaceDatabase};
+use crate::storage::work_done::CONFIRMED_VERSIONS;
 
 /// The value of the column `collection` for a file.
 pub(super) const FILES: i64 = 0;
@@ -49,6 +50,7 @@ impl<'a> Confirmations<'a> {
         for id in ids {
             if let Some(peers) = self.with_peer(id, peer) {
                 is_new = true;
+                CONFIRMED_VERSIONS.add(1);
                 self.database
                     .write_cache(|sql, space| save(sql, space, id, &peers));
             }

@@ -34,6 +34,7 @@ use minca_sync::sum::Sum;
 
 pub use super::database::DatabaseError;
 use super::database::{Database, SpaceDatabase};
+use crate::storage::work_done::STORED_VERSIONS;
 pub use confirmations::Confirmations;
 pub use file_references::FileReferences;
 pub use gaps::Gap;
@@ -163,6 +164,7 @@ impl LocalStore {
         }
         let displaced = displaced.map(|version| to_stub(&version));
 
+        STORED_VERSIONS.add(1);
         self.revision += 1;
         let revision = self.revision;
         let collection = self
