@@ -208,6 +208,199 @@ fn a_host_that_is_loading_versions_never_counts_as_complete() {
 }
 
 #[test]
+fn a_removal_waits_for_a_host_that_recovers_from_a_rollback() {
+    let (site, proxy) = Site::with_proxy();
+    let database = site.path("host").join(store::DATABASE_FILE);
+    let host = site.start();
+    site.found("ann");
+    let bob = site.add_editor("bob");
+    site.add_editor("carol");
+    let notes: serde_json::Value = serde_json::from_str(&site.member("ann", "space")).unwrap();
+    assert!(host.stop());
+    fs::copy(&database, site.path("snapshot")).unwrap();
+
+    let host = site.start();
+    site.member("bob", r#"write app.note "confirmed""#);
+    site.member("bob", "sync");
+    assert!(host.stop());
+
+    fs::copy(site.path("snapshot"), &database).unwrap();
+    proxy.hold_repeated_reads(notes["id"].as_str().unwrap());
+    let _host = site.start();
+    thread::scope(|scope| {
+        scope.spawn(|| site.member("ann", &format!("remove {bob}")));
+        let error = expect_failure(&mut site.command("carol", "holdfast member sync --timeout 3s"));
+        assert!(error.contains("still restoring"), "{error}");
+        proxy.heal();
+    });
+    assert!(site.member("ann", "list").contains("confirmed"));
+}
+
+#[test]
+fn a_recovery_and_a_link_wait_for_a_deferred_account() {
+    let (site, proxy) = Site::with_proxy();
+    let host = site.start();
+    site.found("ann");
+    site.member("ann", r#"write app.note "deferred""#);
+    let link = site.field("ann", "invite open editor --link", "invite");
+    site.member("ann", "sync");
+    let code = site.field("ann", "recovery-code", "recoveryCode");
+    fs::write(site.path("code"), code).unwrap();
+    assert!(host.stop());
+
+    proxy.fail_reads("carried/", 403);
+    fs::remove_file(site.path("host").join(store::DATABASE_FILE)).unwrap();
+    let error = expect_failure(holdfast(&site.path("host"), "restore").args(&site.flags));
+    assert!(error.contains("the restore is incomplete"), "{error}");
+    let _host = site.start();
+    thread::scope(|scope| {
+        let recover = format!("recover {} --passphrase-file code", site.url());
+        let join = format!("join {link}");
+        for (device, line) in [("laptop", recover), ("bob", join)] {
+            let site = &site;
+            scope.spawn(move || site.member(device, &line));
+        }
+
+        // `script` gives the command a terminal, on which it shows that it is waiting.
+        let sync = site.command("ann", "holdfast");
+        let mut script = Command::new("script");
+        script.envs(sync.get_envs().map(|(name, value)| (name, value.unwrap())));
+        let line = format!("'{BINARY}' member sync --timeout 3s");
+        script
+            .env("TERM", "xterm")
+            .args(["-qec", &line, "/dev/null"]);
+        let screen = expect_failure(&mut script);
+        assert!(screen.contains("admits no device yet"), "{screen}");
+        assert!(screen.contains("Working for"), "{screen}");
+
+        let piped = expect_failure(&mut site.command("ann", "holdfast member sync --timeout 2s"));
+        assert!(!piped.contains("Working for"), "{piped}");
+        proxy.heal();
+    });
+    assert!(site.member("laptop", "list").contains("deferred"));
+    site.member("bob", "sync");
+    assert!(site.member("bob", "list").contains("deferred"));
+}
+
+#[test]
+fn a_removal_needs_force_after_a_restore_from_a_damaged_segment() {
+    let site = Site::new();
+    let host = site.start();
+    site.found("ann");
+    let bob = site.add_editor("bob");
+    assert!(host.stop());
+    let bucket = site.path("host/bucket");
+    let earlier_objects = files_below(&bucket);
+
+    let host = site.start();
+    let key = site.field("bob", r#"write app.note "confirmed""#, "key");
+    site.member("bob", "sync");
+    assert!(host.stop());
+    let mut segments = files_below(&bucket);
+    segments
+        .retain(|file| !earlier_objects.contains(file) && !file.starts_with(bucket.join("host")));
+    assert_eq!(segments.len(), 1, "{segments:?}");
+    fs::write(&segments[0], "damaged").unwrap();
+
+    site.restore_database();
+    let _host = site.start();
+    site.member("ann", "sync");
+    let error = expect_failure(&mut site.command("ann", &format!("holdfast member remove {bob}")));
+    assert!(
+        error.contains("damaged backup") && error.contains("--force"),
+        "{error}"
+    );
+    site.member("ann", &format!("remove {bob} --force"));
+    assert!(!site.member("ann", "list").contains("confirmed"));
+
+    // The host tells Bob's device nothing more, so it learns of the withdrawal with a new invite.
+    assert!(
+        site.member("bob", "sync")
+            .contains("is closed to this device")
+    );
+    assert!(site.member("bob", "list").contains("confirmed"));
+    let invite = site.field("ann", "invite open editor", "invite");
+    site.member("ann", "sync");
+    site.member("bob", &format!("join {invite}"));
+    let synced = site.member("bob", "sync");
+    assert!(synced.contains("lost list"), "{synced}");
+    site.member("bob", &format!("lost restore {key}"));
+    for device in ["bob", "ann"] {
+        site.member(device, "sync");
+    }
+    assert!(site.member("ann", "list").contains("confirmed"));
+}
+
+#[test]
+fn a_viewer_is_told_to_get_a_new_link_after_an_invite_is_closed() {
+    let site = Site::new();
+    let _host = site.start();
+    site.found("ann");
+    let invite = site.field("ann", "invite open editor", "invite");
+    let admit_viewer = || {
+        let view = site.field("ann", "invite view", "invite");
+        site.member("ann", "sync");
+        site.member("viewer", &format!("join {view}"));
+        site.member("viewer", "sync");
+    };
+    admit_viewer();
+    site.member("viewer", "mirror add mirror");
+
+    site.member("ann", &format!("invite close {invite}"));
+    site.member("ann", r#"write app.note "later""#);
+    site.member("ann", "sync");
+    for line in ["holdfast member sync", "holdfast member verify"] {
+        let error = expect_failure(&mut site.command("viewer", line));
+        assert!(
+            error.contains("key has changed") && error.contains("new link"),
+            "{error}"
+        );
+    }
+    let listed = site.member("viewer", "mirror list");
+    assert!(listed.contains("gets no new records"), "{listed}");
+
+    admit_viewer();
+    assert!(site.member("viewer", "list").contains("later"));
+    site.member("viewer", "verify");
+    let listed = site.member("viewer", "mirror list");
+    assert_eq!(listed.lines().count(), 1, "{listed}");
+
+    site.member("ann", "key change");
+    site.member("ann", "sync");
+    expect_failure(&mut site.command("viewer", "holdfast member sync"));
+    site.member("viewer", "leave --force");
+    site.member("viewer", "sync");
+}
+
+#[test]
+fn a_full_access_history_is_named_as_the_cause_of_a_timeout() {
+    let mut site = Site::new();
+    site.flags.push("--space-memory=16MiB".to_owned());
+    let _host = site.start();
+    for line in [
+        "init",
+        "found notes --public",
+        &format!("host use {}", site.url()),
+    ] {
+        site.member("ann", line);
+    }
+    for number in 0..5 {
+        let schema = serde_json::json!({"type": "object", "description": "x".repeat(4_000_000)});
+        let definition =
+            serde_json::json!({"name": format!("app.c{number}"), "version": 1, "schema": schema});
+        fs::write(site.path("definition"), definition.to_string()).unwrap();
+        let mut define = site.command("ann", "holdfast member define -");
+        expect_success(define.stdin(fs::File::open(site.path("definition")).unwrap()));
+    }
+
+    let error = expect_failure(&mut site.command("ann", "holdfast member sync --timeout 5s"));
+    assert!(
+        error.contains("size limit") && error.contains("space-memory"),
+        "{error}"
+    );
+}
+
+#[test]
 fn a_host_that_lacks_only_files_counts_as_complete() {
     let (site, proxy) = Site::with_proxy();
     let host = site.start();

@@ -1,6 +1,6 @@
 //! What a host's backup jobs store: an export, the scrubs' listings, and a restore's deferrals.
 
-use std::fs::{File, Permissions};
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::time::Duration;
@@ -114,15 +114,8 @@ impl Site {
         site.migrate();
         site.run("host", "holdfast bucket take-over");
         let host = site.serve(&[]);
-        // A deferred space admits no device until the host has read it again.
-        let mut devices = (0..100).map(|attempt| format!("laptop-{attempt}"));
-        let recovered = devices.find(|device| {
-            let mut recover =
-                site.command(device, &format!("holdfast member recover {}", site.url()));
-            let code = File::open(site.root.join("recovery-code")).unwrap();
-            recover.stdin(code).output().unwrap().status.success()
-        });
-        let records = site.run(&recovered.unwrap(), "holdfast member list");
+        site.recover("laptop", "recovery-code");
+        let records = site.run("laptop", "holdfast member list");
         assert!(records.contains("deferred"), "{records}");
         assert!(host.stop());
     }

@@ -9,6 +9,7 @@ use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 
 use super::program::default_space;
+use super::progress;
 use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
 use minca_client::advanced::replica::Replica;
 use minca_client::{Client, MemberFolder, SpaceHandle};
@@ -118,8 +119,7 @@ pub(super) fn parse_body(input: &str) -> Result<Value> {
     let mut text = input.to_owned();
     if input == "-" {
         text.clear();
-        std::io::stdin()
-            .read_to_string(&mut text)
+        progress::suspend(|| std::io::stdin().read_to_string(&mut text))
             .context("reading standard input")?;
     }
     from_slice(text.as_bytes(), MAX_MESSAGE_DEPTH)

@@ -5,6 +5,7 @@ use terminal::{escape_control, shell_word};
 
 use super::output::{Output, format_error};
 use super::program::{Advice, MEMBER};
+use super::progress;
 use minca_client::advanced::connection::ConnectError;
 use minca_client::advanced::hosts::CallError;
 use minca_client::error::{DialError, SpaceError, WriteError};
@@ -25,7 +26,7 @@ const LEAVE_ANYWAY: &str = "If the host has moved, first run `holdfast member ho
 /// The remedy for close code 4003, which has several causes.
 const ADMISSION_DENIED: &str = "The account may have been removed, or its invite predates a key change \
     (pass a new one to `holdfast member join`). Otherwise the host does not store the space (see \
-    `holdfast member host status`) or is still restoring it, or this device's clock is wrong. The \
+    `holdfast member host status`), or this device's clock is wrong. The \
     copy on this device is not affected";
 
 /// The remedy for a host that syncs only the space's access history.
@@ -79,7 +80,7 @@ pub(super) fn describe_notice(notice: &Notice) -> String {
 
 /// Prints the member's notices, to standard error if the output is JSON.
 pub(super) fn print_notices(client: &Client, json: bool, out: Output<'_>) -> Result<()> {
-    let mut stderr = std::io::stderr();
+    let mut stderr = progress::stderr();
     let out: Output<'_> = if json { &mut stderr } else { out };
     for message in take_messages(client) {
         writeln!(out, "{message}")?;
@@ -257,6 +258,12 @@ fn hint(error: &ClientError) -> Option<String> {
             "They stay on this device. After you join with a new invite, a sync delivers them, or `holdfast member \
              lost restore` if a removal has withdrawn them. To stop this error without deleting them, run `holdfast member lost acknowledge --space {space}`"
         ),
+        ClientError::ViewerKeyOutdated => {
+            "The copy on this device remains readable, but gets no new records. Ask a member for a new link, and \
+             pass it to `holdfast member join`. To delete the copy instead, run `holdfast member leave --force` for \
+             that space"
+                .to_owned()
+        }
         error if error.is_host_restoring() => "Try again once the host has finished".to_owned(),
         error if error.is_former_member() => {
             "This account is no longer a member. The copy on this device remains readable".to_owned()
@@ -312,6 +319,11 @@ fn obstacle_hint(obstacles: &[Obstacle]) -> String {
         let remedy = match obstacle {
             Obstacle::HostNotRead { cause, .. } | Obstacle::UploadFailed { cause, .. } => {
                 retry_hint(cause)
+            }
+            Obstacle::HostLostVersions(_) => {
+                "Have the affected members sync first. This device cannot tell whether they have, so the command \
+                 needs --force for 30 days after the restore"
+                    .to_owned()
             }
             Obstacle::MirrorNotRead(_) => "Connect the mirror's drive".to_owned(),
             Obstacle::LostEdits(_) => "See `holdfast member lost list`".to_owned(),

@@ -13,6 +13,7 @@ use super::args::CommonArgs;
 use super::hints::{explain, print_notices};
 use super::output::{Output, SAVED_LOCALLY, print_json, print_line, save_to_folder};
 use super::program::MEMBER;
+use super::progress;
 use super::records::{describe_body, print_record_json};
 
 /// `holdfast member lost`
@@ -238,7 +239,7 @@ fn skip_risky(edits: Vec<LostEdit>, json: bool, out: Output<'_>) -> Result<Vec<L
 
 /// Prints a line, to standard error if the output is JSON.
 fn warn(line: &str, json: bool, out: Output<'_>) -> Result<()> {
-    let mut stderr = std::io::stderr();
+    let mut stderr = progress::stderr();
     print_line(if json { &mut stderr } else { out }, line)
 }
 

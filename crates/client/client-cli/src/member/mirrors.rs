@@ -11,6 +11,7 @@ use super::FolderArgs;
 use super::hints::print_notices;
 use super::output::{Output, print_line};
 use super::program::MEMBER;
+use super::progress;
 use super::sync::print_space_summaries;
 use minca_client::advanced::replica::mirrors::{is_available, wait_until_awake};
 use minca_client::copies::ListedMirror;
@@ -86,6 +87,13 @@ fn print_mirror(mirror: &ListedMirror, foreign_bytes: u64, out: Output<'_>) -> R
     if !behind.is_empty() {
         writeln!(out, "  all other spaces: {}", state(newest))?;
     }
+    for space in &mirror.closed {
+        writeln!(
+            out,
+            "  The mirror gets no new records of the space {space}, because the account was removed or the space's \
+             key has changed. Pass a new invite to `{MEMBER} join`."
+        )?;
+    }
     if foreign_bytes > 0 {
         writeln!(
             out,
@@ -103,7 +111,7 @@ pub(super) fn wait_for_mirrors(client: &Client) -> Result<()> {
     wait_until_awake(&client.folder().mirrors()?, |path| {
         let line = format!("Waiting up to 30 s for the mirror {path:?} to answer");
         // A closed standard error must not fail the command.
-        let _ = print_line(&mut std::io::stderr(), &line);
+        let _ = print_line(&mut progress::stderr(), &line);
     });
     Ok(())
 }

@@ -10,6 +10,7 @@ mod lost_edits;
 mod mirrors;
 mod output;
 mod program;
+mod progress;
 mod records;
 mod restore;
 mod spaces;
@@ -33,6 +34,7 @@ use futures::future::BoxFuture;
 use access::{collections, invites, keys, membership, reduction, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
 use minca_client::Client;
+use progress::{Progress, Suspending};
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
@@ -198,7 +200,12 @@ impl Command {
 /// Runs a command and writes its output to `out`.
 pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture<'_, Result<()>> {
     // Boxed, so that the commands are compiled here and not in each binary.
-    Box::pin(async move { dispatch(&args, out).await.map_err(hints::add_hint) })
+    Box::pin(async move {
+        let is_watch = matches!(&args.command, Command::Sync(args) if args.watch);
+        let _progress = (!is_watch).then(Progress::start);
+        let result = dispatch(&args, &mut Suspending(out)).await;
+        result.map_err(hints::add_hint)
+    })
 }
 
 /// Like [`run`], with `client` as the device. The command must be one that
@@ -209,7 +216,8 @@ pub fn run_reduction<'a>(
     out: &'a mut (dyn std::io::Write + Send),
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
-        let result = change_access(client, &args.command, out).await;
+        let _progress = Progress::start();
+        let result = change_access(client, &args.command, &mut Suspending(out)).await;
         result.map_err(hints::add_hint)
     })
 }

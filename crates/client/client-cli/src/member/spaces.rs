@@ -1,6 +1,6 @@
 //! Space commands: `found`, `spaces`, `space` and `card`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -189,9 +189,6 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
         card.insert("account", base64url::encode(folder.account().seed()));
     }
     write_secret(&args.file, &card)?;
-    if args.with_account {
-        durable_fs::hide_file_from_git(&args.file);
-    }
 
     let warning = match (args.with_account, entry.space.read_key().is_some()) {
         (true, _) => "Keep it secret: it gives full control of this account.",
@@ -199,10 +196,29 @@ pub(super) fn card(folder: &MemberFolder, args: &CardArgs, out: Output<'_>) -> R
         (false, false) => "It contains no secrets because the space is public.",
     };
     writeln!(out, "Wrote {}. {warning}", args.file.display())?;
+    if args.with_account {
+        hide_from_git(&args.file, out)?;
+    }
     writeln!(
         out,
         "On the other device, run `{MEMBER} join {}`",
         args.file.display()
     )?;
+    Ok(())
+}
+
+/// Makes git ignore `file`, and says so if that has changed a `.gitignore`.
+fn hide_from_git(file: &Path, out: Output<'_>) -> Result<()> {
+    let rules = file.with_file_name(".gitignore");
+    let size = || std::fs::metadata(&rules).map_or(0, |metadata| metadata.len());
+    let size_before = size();
+    durable_fs::hide_file_from_git(file);
+    if size() > size_before {
+        writeln!(
+            out,
+            "Listed it in {}, so that git does not pick it up.",
+            rules.display()
+        )?;
+    }
     Ok(())
 }

@@ -15,8 +15,8 @@ use super::output::{Output, display_name, print_json, print_line};
 use super::program::{Advice, MEMBER};
 use minca_client::{Client, ClientError, Event, Events, Space, SyncOutcome};
 
-/// Follows the name of a space whose host refuses this device for good. That fails only a command
-/// for that one space.
+/// Follows the name of a space whose host refuses this device for good. After a removal, that fails
+/// only a command for that one space.
 pub(super) const LOST_ACCESS: &str = "is closed to this device, and no longer syncs";
 
 /// `holdfast member sync`
@@ -31,7 +31,7 @@ pub(super) struct SyncArgs {
     timeout: Duration,
     /// Stay connected and report changes. If a host fails, reconnect to it or to the next host.
     #[arg(long)]
-    watch: bool,
+    pub(super) watch: bool,
     #[command(flatten)]
     selector: SpaceSelector,
     /// Print one line of JSON per space and host.
@@ -114,11 +114,12 @@ pub(super) async fn sync(client: Client, args: &SyncArgs, out: Output<'_>) -> Re
     if args.watch {
         return watch_spaces(client, space, out).await;
     }
-    match outcomes
-        .iter()
-        .filter(|outcome| outcome.result.is_err() && (space.is_some() || !outcome.has_lost_access))
-        .count()
-    {
+    let has_failed = |outcome: &&SyncOutcome| match &outcome.result {
+        Ok(_) => false,
+        Err(ClientError::ViewerKeyOutdated) => true,
+        Err(_) => space.is_some() || !outcome.has_lost_access,
+    };
+    match outcomes.iter().filter(has_failed).count() {
         0 if is_incomplete => bail!("the sync is incomplete: see the messages above"),
         0 => Ok(()),
         failed => bail!(

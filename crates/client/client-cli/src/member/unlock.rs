@@ -12,6 +12,7 @@ use terminal::escape_control;
 use zeroize::Zeroizing;
 
 use super::output::{Output, print_json};
+use super::progress;
 use crate::member::program::{Advice, MEMBER};
 use minca_client::copies::ListedMirror;
 use minca_client::error::FolderError;
@@ -152,7 +153,7 @@ impl FolderArgs {
         json: bool,
         out: Output<'_>,
     ) -> Result<MemberFolder> {
-        let mut stderr = io::stderr();
+        let mut stderr = progress::stderr();
         let out: Output<'_> = if json { &mut stderr } else { out };
         let data = self.data_folder()?;
         let accounts = data.accounts()?;
@@ -194,8 +195,7 @@ impl FolderArgs {
         if io::stdin().is_terminal() {
             code = prompt("Recovery code")?.context("there is no terminal to prompt on")?;
         } else {
-            io::stdin()
-                .read_line(&mut code)
+            progress::suspend(|| io::stdin().read_line(&mut code))
                 .context("reading standard input")?;
         }
         Account::from_recovery_code(&code).map_err(|error| {
@@ -254,7 +254,7 @@ impl FolderArgs {
         summary: &AccountSummary,
         known: Option<Account>,
     ) -> Result<MemberFolder> {
-        let account = self.unlock(data, summary, known, &mut io::stderr())?;
+        let account = self.unlock(data, summary, known, &mut progress::stderr())?;
         Ok(data.open(summary, account)?)
     }
 
@@ -423,10 +423,11 @@ fn prompt(label: &str) -> Result<Option<Secret>> {
     if !terminal.is_term() {
         return Ok(None);
     }
-    terminal.write_str(&format!("{label}: "))?;
-    let line = terminal
-        .read_secure_line()
-        .context("reading from the terminal")?;
+    let line = progress::suspend(|| {
+        terminal.write_str(&format!("{label}: "))?;
+        terminal.read_secure_line()
+    });
+    let line = line.context("reading from the terminal")?;
     Ok(Some(Secret::new(line)))
 }
 
@@ -453,5 +454,5 @@ fn non_empty(text: &str) -> Option<&str> {
 /// Prints to standard error, which keeps JSON output parseable.
 fn notify(message: &str) {
     // A closed standard error must not fail the command.
-    let _ = writeln!(io::stderr(), "{}", escape_control(message));
+    let _ = writeln!(progress::stderr(), "{}", escape_control(message));
 }

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
-use minca_client::Client;
+use minca_client::advanced::replica::Replica;
 use minca_client::verification::{Coverage, Report};
+use minca_client::{Client, ClientError};
 use minca_record::json::{Object, Value};
 use units::{describe_size, plural};
 
 use super::args::SpaceSelector;
-use super::hints::print_notices;
+use super::hints::{explain, print_notices};
 use super::mirrors::wait_for_mirrors;
 use super::output::{Output, print_json, print_line};
 use super::program::default_space;
+use super::progress::{Progress, Suspending, Task};
 use super::sync::{LOST_ACCESS, space_name};
 
 /// `holdfast member verify`
@@ -43,6 +44,8 @@ pub struct VerifyArgs {
 /// # Errors
 /// A loss, a place that was not checked, or a local failure.
 pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Result<()> {
+    let _progress = Progress::start();
+    let out: Output<'_> = &mut Suspending(out);
     client.set_timeout(args.timeout);
     wait_for_mirrors(client)?;
     let mut space = None;
@@ -83,10 +86,9 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         )?;
     }
 
-    let style = ProgressStyle::with_template("  {bar:40} {percent}%, {eta} left")?;
-    let bar = ProgressBar::new(plan.total_bytes()).with_style(style);
-    let mut reports = plan.run(|bytes| bar.inc(bytes)).await?;
-    bar.finish_and_clear();
+    let task = Task::start(plan.total_bytes());
+    let mut reports = plan.run(|bytes| task.advance(bytes)).await?;
+    drop(task);
     ensure!(
         !reports.is_empty() || !plan.spaces_without_access().is_empty(),
         "there is no host or mirror to check"
@@ -130,6 +132,14 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         reports.iter().all(Report::is_intact),
         "the check is incomplete: sync each device, and try again"
     );
+    for closed in plan.spaces_without_access() {
+        ensure!(
+            !client.space(closed)?.inspect(Replica::is_viewer)?,
+            "the host of {} was not checked: {}",
+            space_name(client, closed),
+            explain(&ClientError::ViewerKeyOutdated)
+        );
+    }
     ensure!(
         space.is_none() || plan.spaces_without_access().is_empty(),
         "a host was not checked, because it refuses this device"

@@ -2,7 +2,7 @@
 
 use minca_record::json::{Object, Value};
 
-use crate::support::cli::{json_lines, open_folder, run_err, run_ok, str_field};
+use crate::support::cli::{device_with_notes, json_lines, open_folder, run_err, run_ok, str_field};
 use crate::support::fake_host::{Behavior, FakeHost};
 
 #[tokio::test]
@@ -154,4 +154,21 @@ async fn git_ignores_the_account_and_the_device() {
     let added = git(&["ls-files"]);
     let has_secrets = added.contains("first/accounts/") || added.contains("first.state/");
     assert!(!has_secrets, "{added}");
+}
+
+#[tokio::test]
+async fn a_card_with_the_account_names_the_gitignore_that_it_changes() {
+    let (temp_dir, folder) = device_with_notes().await;
+    let card = temp_dir.path().join("card.json");
+    let rules = temp_dir.path().join(".gitignore");
+    for is_new_rule in [true, false] {
+        let output = run_ok(&folder, &["card", "--with-account", card.to_str().unwrap()]).await;
+        assert_eq!(
+            output.contains(rules.to_str().unwrap()),
+            is_new_rule,
+            "{output}"
+        );
+        assert_eq!(std::fs::read_to_string(&rules).unwrap(), "/card.json\n");
+        std::fs::remove_file(&card).unwrap();
+    }
 }

@@ -1,7 +1,9 @@
 //! Tests of the commands that take access away, which read every place first and upload their
 //! change.
 
-use crate::support::cli::{json_lines, run_err, run_ok, run_with_output, str_field};
+use crate::support::cli::{
+    device_with_notes, json_lines, open_folder, run_err, run_ok, run_with_output, str_field,
+};
 use crate::support::fake_host::{Behavior, FakeHost};
 use crate::support::group::TestGroup;
 
@@ -208,4 +210,28 @@ async fn a_denial_by_another_key_is_not_taken_for_a_removal() {
     assert!(result.is_err());
     assert!(output.contains("Another key answers"), "{output}");
     assert!(!output.contains("removed"), "{output}");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn closing_an_invite_keeps_the_key_after_300_changes_and_says_so() {
+    let (_temp_dir, folder) = device_with_notes().await;
+    let client = minca_client::Client::new(open_folder(&folder));
+    let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
+    for _ in 0..299 {
+        space.members().change_key().unwrap();
+    }
+    drop((space, client));
+
+    for expected in [
+        "Changed the space's key",
+        "can still read the space. The key has changed 300 times",
+    ] {
+        let opened = run_ok(&folder, &["invite", "open", "editor", "--json"]).await;
+        let key = str_field(&json_lines(&opened)[0], "key").to_owned();
+        let closed = run_ok(&folder, &["invite", "close", &key]).await;
+        assert!(closed.contains(expected), "{closed}");
+    }
+    let entries = open_folder(&folder).spaces().unwrap();
+    assert_eq!(entries[0].space.space_keys().count(), 301);
 }

@@ -30,7 +30,9 @@ use crate::network::hosting::registry::{
 use crate::network::hosting::{account_spaces, memberships};
 use crate::replica::Replica;
 use crate::reports::{ClientError, Result, SyncOutcome, parse_node_url};
-use crate::sync::sessions::{PassAge, offline_error};
+use crate::sync::sessions::{
+    DEFAULT_TIMEOUT, PassAge, RestoreWait, explain_refusal, restore_state,
+};
 
 /// Maximum number of closed carry spaces that one call skips before it fails.
 const MAX_CLOSED_GENERATIONS: u64 = 8;
@@ -67,23 +69,39 @@ impl HostInfo {
         pinned_url(&self.peer, self.description.did)
     }
 
-    /// Checks that the host stores an account's registry, without touching the disk.
+    /// Checks that the host stores an account's registry, without touching the disk. Waits for up
+    /// to 60 s while the host is restoring it.
     ///
     /// # Errors
-    /// [`ClientError::AccountNotFound`], [`ClientError::Offline`] or [`ClientError::Connect`].
+    /// [`ClientError::AccountNotFound`], [`ClientError::AwaitingRestore`],
+    /// [`ClientError::Offline`] or [`ClientError::Connect`].
     pub async fn check_account(&self, account: &Account) -> Result<()> {
-        let mut registry = Replica::in_memory(&account_spaces::registry(account)?, account)?;
-        let url = parse_node_url(&self.node())?;
-        match Box::pin(Connection::open(&url, &mut registry, Options::default())).await {
-            Ok(connection) => connection.close(&mut registry).await,
-            Err(error) if error.is_admission_denied() => {
-                let offline = offline_error(&self.node(), registry.space().id()).await;
-                let not_found = || ClientError::AccountNotFound(self.origin.clone());
-                return Err(offline.unwrap_or_else(not_found));
+        let registry = account_spaces::registry(account)?;
+        let node = self.node();
+        let connect = || async {
+            let mut replica = Replica::in_memory(&registry, account)?;
+            let url = parse_node_url(&node)?;
+            match Box::pin(Connection::open(&url, &mut replica, Options::default())).await {
+                Ok(connection) => connection.close(&mut replica).await,
+                Err(error) => return Err(explain_refusal(&node, registry.id(), error).await),
             }
-            Err(error) => return Err(error.into()),
+            Ok(())
+        };
+        let is_denied = |error: &ClientError| matches!(error, ClientError::Connect(cause) if cause.is_admission_denied());
+
+        let mut result = RestoreWait::start(DEFAULT_TIMEOUT).run(connect).await;
+        // The registry may have been restored between the denial and its explanation.
+        if result.as_ref().is_err_and(is_denied)
+            && restore_state(&node, registry.id()).await.is_host_restoring
+        {
+            result = Box::pin(connect()).await;
         }
-        Ok(())
+        match result {
+            Err(error) if is_denied(&error) => {
+                Err(ClientError::AccountNotFound(self.origin.clone()))
+            }
+            result => result,
+        }
     }
 
     /// Checks that the address can answer with the key that its description claims. The host must

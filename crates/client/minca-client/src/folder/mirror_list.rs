@@ -1,6 +1,6 @@
 //! A device's list of extra mirrors, and when each was last complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
@@ -29,6 +29,8 @@ pub struct ListedMirror {
     /// The same for each space, including the account registry. A space that has never been
     /// complete has `None`.
     pub spaces: BTreeMap<ContentId, Option<UnixTime>>,
+    /// The spaces of which the mirror gets no new versions, because this device has lost access.
+    pub closed: BTreeSet<ContentId>,
 }
 
 impl ListedMirror {
@@ -37,6 +39,7 @@ impl ListedMirror {
             path,
             complete_at: None,
             spaces: BTreeMap::new(),
+            closed: BTreeSet::new(),
         }
     }
 
@@ -54,6 +57,15 @@ impl ListedMirror {
         self.spaces = spaces.iter().map(with_time).collect();
         let oldest = self.spaces.values().min().copied().flatten();
         self.complete_at = oldest.or(self.complete_at);
+    }
+
+    /// Records whether each of the `checked` spaces is closed to this device.
+    pub(crate) fn record_closed(&mut self, checked: &BTreeMap<ContentId, bool>) {
+        let is_closed = |space: &ContentId| {
+            let found = checked.get(space).copied();
+            found.unwrap_or_else(|| self.closed.contains(space))
+        };
+        self.closed = self.spaces.keys().copied().filter(is_closed).collect();
     }
 }
 
@@ -106,7 +118,9 @@ pub(super) fn load(state: &Path) -> Result<Vec<ListedMirror>, StorageError> {
         let spaces = spaces.filter_map(|(space, time)| {
             Some((ContentId::parse(space.as_str()?).ok()?, parse_time(time)))
         });
+        let closed = string_list(of_mirror("closed", &path)).into_iter();
         mirrors.push(ListedMirror {
+            closed: closed.filter_map(|id| ContentId::parse(&id).ok()).collect(),
             complete_at: of_mirror("completeAt", &path).and_then(parse_time),
             spaces: spaces.collect(),
             path: path.into(),
@@ -120,6 +134,7 @@ pub(super) fn save(state: &Path, mirrors: &[ListedMirror]) -> Result<(), Storage
     let mut paths = Vec::new();
     let mut times = Object::default();
     let mut spaces = Object::default();
+    let mut closed = Object::default();
     for mirror in mirrors {
         let path = mirror.path.to_str().unwrap_or_default();
         paths.push(path);
@@ -127,11 +142,16 @@ pub(super) fn save(state: &Path, mirrors: &[ListedMirror]) -> Result<(), Storage
         let fields = mirror.spaces.iter();
         let fields = fields.map(|(space, time)| (space.to_string(), format_time(*time)));
         spaces.insert(path, fields.collect::<Object>());
+        closed.insert(
+            path,
+            Value::array(mirror.closed.iter().map(ToString::to_string)),
+        );
     }
     let list = Object::from([
         ("mirrors", Value::array(paths)),
         ("completeAt", times.into()),
         ("spaces", spaces.into()),
+        ("closed", closed.into()),
     ]);
     write(&state.join(FILE_NAME), &list.canonical())
 }

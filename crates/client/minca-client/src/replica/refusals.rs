@@ -28,6 +28,14 @@ impl Replica {
             || urls.iter().any(|url| self.refusal(url).get() > 0)
     }
 
+    /// Returns whether the account only reads: by this device's access history, it is no member,
+    /// and never was one.
+    pub fn is_viewer(&self) -> bool {
+        let account = self.device.account().did();
+        let mut history = self.gatekeeper().history();
+        !history.is_member(&account) && !history.is_former_member(&account)
+    }
+
     /// Returns whether any host has refused this device for good. This needs no list of hosts.
     pub(crate) fn has_refusal(&self) -> bool {
         self.store.has_watermark_starting_with(REFUSAL_TASK)

@@ -109,6 +109,12 @@ pub enum ClientError {
     /// fails with this error, the host has this device's writes.
     #[error("{}", SyncStatus::Restoring)]
     HostRestoring,
+    /// The host admits no device to the space before it has restored more of it.
+    #[error("{}, and admits no device yet", SyncStatus::Restoring)]
+    AwaitingRestore,
+    /// The space's key has changed since this account, which is no member, got its invite.
+    #[error("the space's key has changed, so this viewer's invite no longer gives access")]
+    ViewerKeyOutdated,
     /// The host answers, but has not stored this device's access changes.
     #[error(
         "the host did not store this device's access changes, probably because the space's access \
@@ -262,8 +268,7 @@ pub enum ClientError {
     #[error(
         "the host at {0} has no data for this account: check the recovery code, in which a typo \
          gives another account, and the host's address. An account that never subscribed here is \
-         not stored, and needs new invites to its spaces. If the host has just had an outage, it may \
-         still be restoring the account: try again later"
+         not stored, and needs new invites to its spaces"
     )]
     AccountNotFound(String),
     /// This directory has neither the account's registry nor a space that the account can open.
@@ -314,10 +319,11 @@ pub enum ClientError {
     #[error("no mailbox is available for the link{}", describe_failures(.0))]
     NoMailbox(Vec<(RelayUrl, MailboxError)>),
     /// The link's invite is no longer stored, or is closed.
-    #[error(
-        "the link has expired, was closed or is mistyped: ask for a new one, or try again later if its host is still restoring a backup"
-    )]
+    #[error("the link has expired, was closed or is mistyped: ask for a new one")]
     LinkExpired,
+    /// A host that lacks the link is restoring, so the link may still be valid.
+    #[error("the link's host is still restoring its backup, and does not have the link so far")]
+    LinkAwaitsRestore,
     /// The host does not accept the key in the link's invite.
     #[error(
         "the link has ended, because the space's key has changed or its host no longer stores it: \
@@ -349,6 +355,9 @@ pub enum Obstacle {
         /// Why the sync failed.
         cause: ClientError,
     },
+    /// In the last 30 days, the host with this node URL has restored the space from a damaged
+    /// backup. Only their authors may have some of the writes and joins that it had confirmed.
+    HostLostVersions(String),
     /// This mirror is unplugged or unreadable, and may have writes and joins that this device
     /// lacks.
     MirrorNotRead(PathBuf),
@@ -390,6 +399,12 @@ impl fmt::Display for Obstacle {
             Obstacle::HostNotRead { url, cause } => write!(
                 f,
                 "the host {} could not be read ({cause}), and may have writes or joins that the change withdraws",
+                address(url)
+            ),
+            Obstacle::HostLostVersions(url) => write!(
+                f,
+                "the host {} has restored the space from a damaged backup, so the change may withdraw confirmed \
+                 writes or joins that their authors have not sent again",
                 address(url)
             ),
             Obstacle::MirrorNotRead(path) => write!(
@@ -489,6 +504,8 @@ impl ClientError {
         matches!(
             self,
             ClientError::HostRestoring
+                | ClientError::AwaitingRestore
+                | ClientError::LinkAwaitsRestore
                 | ClientError::Sync {
                     source: ConnectionError::TimedOut {
                         status: SyncStatus::Restoring,
@@ -500,7 +517,7 @@ impl ClientError {
     }
 
     /// Returns whether a host has ended the reconciliation without storing all versions.
-    pub(crate) fn leaves_versions_unacknowledged(&self) -> bool {
+    fn leaves_versions_unacknowledged(&self) -> bool {
         matches!(
             self,
             ClientError::Sync {
@@ -537,9 +554,12 @@ impl ClientError {
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
         match self {
             ClientError::Connect(ConnectError::Dial(error)) => Some(error.disconnect_reason()),
-            ClientError::Offline { .. } | ClientError::Deleted { .. } => {
+            ClientError::Offline { .. }
+            | ClientError::Deleted { .. }
+            | ClientError::ViewerKeyOutdated => {
                 Some(DisconnectReason::Closed(Close::NotAReader.code()))
             }
+            ClientError::AwaitingRestore => Some(DisconnectReason::Lost),
             ClientError::Sync { source, .. } => Some(source.disconnect_reason()),
             _ => None,
         }

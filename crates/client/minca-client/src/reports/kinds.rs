@@ -93,14 +93,18 @@ impl ClientError {
             Space(SpaceError::CurrentKeyMissing) | NoMailbox(_) | NotJoined | EndUnconfirmed => {
                 ErrorKind::Unavailable
             }
-            NotYetHosted | HostRestoring => ErrorKind::Unavailable,
+            NotYetHosted | HostRestoring | AwaitingRestore | LinkAwaitsRestore => {
+                ErrorKind::Unavailable
+            }
             Obstructed(_) | PaidTimeRemains(_) | NoOtherAddressAnswers(_) => {
                 ErrorKind::NeedsConfirmation
             }
             HostKeyChanged(_) | UnprovenKey(_) | KnownHost { .. } | DifferentHost { .. } => {
                 ErrorKind::Untrusted
             }
-            Leaving | UndeliveredWrites { .. } | AccessChangesRefused => ErrorKind::Denied,
+            Leaving | UndeliveredWrites { .. } | AccessChangesRefused | ViewerKeyOutdated => {
+                ErrorKind::Denied
+            }
             Encode(_) | Unfit(_) | InvalidCursor | Space(_) | AccountSpace | NoRuntime => {
                 ErrorKind::Invalid
             }

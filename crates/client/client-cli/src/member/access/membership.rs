@@ -10,6 +10,7 @@ use super::warnings;
 use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, print_json, print_line};
+use crate::member::progress;
 use minca_client::{Client, access};
 
 /// `holdfast member remove`
@@ -78,7 +79,7 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs, out: Output<'_>) ->
         let name = display_name(&entry);
         writeln!(out, "Left {name:?} and deleted its records and keys here.")?;
     }
-    let mut stderr = std::io::stderr();
+    let mut stderr = progress::stderr();
     let out: Output<'_> = if args.common.json { &mut stderr } else { out };
     print_overridden(&left.overridden, out)?;
     for (url, cause) in &left.unconfirmed_by {

@@ -9,6 +9,7 @@ use crate::member::args::CommonArgs;
 use crate::member::hints::explain;
 use crate::member::output::{Output, SAVED_LOCALLY, print_line, save_to_folder};
 use crate::member::program::Advice;
+use crate::member::progress;
 
 /// The options of a command that takes access away.
 #[derive(Clone, Debug, Args)]
@@ -72,7 +73,7 @@ impl ReduceArgs {
         reduced: &Reduced,
         out: Output<'_>,
     ) -> Result<()> {
-        let mut stderr = std::io::stderr();
+        let mut stderr = progress::stderr();
         let out: Output<'_> = if self.common.json { &mut stderr } else { out };
         print_overridden(&reduced.overridden, out)?;
         for url in &reduced.confirmed_by {

@@ -1,10 +1,10 @@
 //! Prints the progress of a file transfer, as a bar or as plain lines.
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use minca_record::files::CHUNK_SIZE;
 use units::describe_size;
 
 use crate::member::output::Output;
+use crate::member::progress::{self, Task};
 
 /// Number of progress lines printed over a whole transfer.
 const PROGRESS_LINES: u64 = 10;
@@ -12,7 +12,9 @@ const PROGRESS_LINES: u64 = 10;
 /// Reports the progress of one file transfer.
 pub(super) struct FileProgress<'a> {
     out: Output<'a>,
-    bar: ProgressBar,
+    task: Task,
+    /// The bytes transferred so far.
+    position: u64,
     /// The file's encrypted size in bytes.
     size: u64,
     /// Progress lines printed so far, or `None` if they are disabled.
@@ -25,24 +27,11 @@ impl<'a> FileProgress<'a> {
     /// Creates a reporter for a file of `size` bytes. Lines are written to `out` unless `json` is
     /// set.
     pub(super) fn new(size: u64, json: bool, out: Output<'a>) -> FileProgress<'a> {
-        FileProgress::with_draw_target(size, json, out, ProgressDrawTarget::stderr())
-    }
-
-    fn with_draw_target(
-        size: u64,
-        json: bool,
-        out: Output<'a>,
-        target: ProgressDrawTarget,
-    ) -> FileProgress<'a> {
-        let bar = ProgressBar::with_draw_target(Some(size), target);
-        let style = ProgressStyle::with_template(
-            "  {bar:40} {decimal_bytes} of {decimal_total_bytes}, {eta} left",
-        );
-        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
-        let lines_printed = (bar.is_hidden() && !json).then_some(0);
+        let lines_printed = (!progress::is_shown() && !json).then_some(0);
         FileProgress {
             out,
-            bar,
+            task: Task::start(size),
+            position: 0,
             size,
             lines_printed,
             connection_chunks: 0,
@@ -56,8 +45,9 @@ impl<'a> FileProgress<'a> {
         if added == 0 {
             return;
         }
-        let position = (self.bar.position() + added as u64 * CHUNK_SIZE).min(self.size);
-        self.bar.set_position(position);
+        let position = (self.position + added as u64 * CHUNK_SIZE).min(self.size);
+        self.task.advance(position - self.position);
+        self.position = position;
         let lines = position * PROGRESS_LINES / self.size.max(1);
         if self.lines_printed.is_some_and(|printed| printed < lines) {
             self.lines_printed = Some(lines);
@@ -69,12 +59,6 @@ impl<'a> FileProgress<'a> {
     }
 }
 
-impl Drop for FileProgress<'_> {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,9 +67,7 @@ mod tests {
     fn prints_progress_lines_without_a_terminal() {
         let render = |json| {
             let mut out = Vec::new();
-            let hidden = ProgressDrawTarget::hidden();
-            let mut progress =
-                FileProgress::with_draw_target(99 * CHUNK_SIZE + 1, json, &mut out, hidden);
+            let mut progress = FileProgress::new(99 * CHUNK_SIZE + 1, json, &mut out);
             (0..=50).for_each(|chunks| progress.update(chunks));
             (0..=50).for_each(|chunks| progress.update(chunks));
             drop(progress);

@@ -17,14 +17,17 @@ use crate::model::identity::randomness::SystemRandomness;
 use crate::network::connection::mailbox;
 use crate::reports::{ClientError, Notice, Result, parse_node_url};
 use crate::sync::driver::Syncer;
-use crate::sync::sessions::fetch_access_history;
+use crate::sync::sessions::{
+    DEFAULT_TIMEOUT, RestoreWait, fetch_access_history, is_relay_restoring, restore_state,
+};
 use crate::sync::space::find_invite;
 
 /// Validates an invite or a short link, bare or inside a URL, and returns its space. This needs no
 /// account and writes nothing.
 ///
 /// `nodes` are hosts to use in addition to the invite's. A link is fetched from the relays that it
-/// names, from those of `nodes` and from `relays`, and is then checked with the space's host.
+/// names, from those of `nodes` and from `relays`, and is then checked with the space's host. The
+/// call waits for up to 60 s if a host that lacks the link is restoring.
 ///
 /// # Errors
 /// [`ClientError::InvalidInvite`], [`ClientError::InvalidNodeUrl`], or an error about the link.
@@ -46,7 +49,8 @@ pub async fn resolve_invite(
                     places.push(relay);
                 }
             }
-            (fetch_link(&link, places).await?, true)
+            let wait = RestoreWait::start(DEFAULT_TIMEOUT);
+            (wait.run(|| fetch_link(&link, &places)).await?, true)
         }
     };
     let mut entry =
@@ -58,27 +62,38 @@ pub async fn resolve_invite(
     Ok(entry)
 }
 
-async fn fetch_link(link: &ShortLink, places: Vec<RelayUrl>) -> Result<Invite> {
+async fn fetch_link(link: &ShortLink, places: &[RelayUrl]) -> Result<Invite> {
     let topic = link.topic();
     let fetched = join_all(places.iter().map(|relay| mailbox::fetch(relay, &topic))).await;
     let mut blobs = Vec::new();
     let mut failures = Vec::new();
-    let mut is_answered = false;
-    for (relay, result) in places.into_iter().zip(fetched) {
+    let mut answered = Vec::new();
+    for (relay, result) in places.iter().zip(fetched) {
         // The account's own relays cannot tell whether another host's link has expired.
-        is_answered |=
-            result.is_ok() && (link.places().is_empty() || link.places().contains(&relay));
+        if result.is_ok() && (link.places().is_empty() || link.places().contains(relay)) {
+            answered.push(relay);
+        }
         match result {
             Ok(found) => blobs.extend(found),
-            Err(error) => failures.push((relay, error)),
+            Err(error) => failures.push((relay.clone(), error)),
         }
     }
-    link.open(blobs.iter().map(String::as_str))
-        .map_err(|error| match error {
-            OpenLinkError::NotFound if is_answered => ClientError::LinkExpired,
-            OpenLinkError::NotFound => ClientError::NoMailbox(failures),
-            error => ClientError::InvalidLink(error),
-        })
+
+    match link.open(blobs.iter().map(String::as_str)) {
+        Ok(invite) => Ok(invite),
+        Err(OpenLinkError::NotFound) if answered.is_empty() => {
+            Err(ClientError::NoMailbox(failures))
+        }
+        Err(OpenLinkError::NotFound) => {
+            let are_restoring = join_all(answered.into_iter().map(is_relay_restoring)).await;
+            if are_restoring.contains(&true) {
+                Err(ClientError::LinkAwaitsRestore)
+            } else {
+                Err(ClientError::LinkExpired)
+            }
+        }
+        Err(error) => Err(ClientError::InvalidLink(error)),
+    }
 }
 
 /// Fails if the space's hosts show that a link no longer works. A mailbox may outlast the link, and
@@ -88,7 +103,12 @@ async fn check_link(entry: &SpaceEntry) -> Result<()> {
     let mut is_denied = false;
     for node in entry.nodes.iter().chain(&entry.invited_nodes) {
         match fetch_access_history(entry.space.clone(), &account, node, None).await {
-            Err(error) => is_denied |= error.is_admission_denied(),
+            Err(error) if error.is_admission_denied() => {
+                is_denied |= !restore_state(node, entry.space.id())
+                    .await
+                    .is_space_restoring;
+            }
+            Err(_) => {}
             Ok(replica) => {
                 return match find_invite(entry, &replica) {
                     Some((_, false)) => Err(ClientError::LinkExpired),

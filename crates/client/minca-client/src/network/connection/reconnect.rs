@@ -55,27 +55,29 @@ impl ReconnectBackoff {
     /// delay.
     pub fn next_delay(&mut self, reason: DisconnectReason) -> Duration {
         let delay = self.delays.next().unwrap_or_default();
-        delay.max(min_delay(reason))
+        delay.max(reason.min_delay())
     }
 }
 
-/// Returns the minimum delay required after `reason`.
-fn min_delay(reason: DisconnectReason) -> Duration {
-    let seconds = match reason {
-        DisconnectReason::UpgradeRejected {
-            status: 429 | 503,
-            retry_after,
-        } => {
-            return retry_after.unwrap_or(Duration::from_secs(30));
-        }
-        DisconnectReason::Closed(4003 | 1013) => 30,
-        DisconnectReason::Closed(4009) => 10,
-        DisconnectReason::Closed(4000 | 4002) | DisconnectReason::UntrustedNode => 60,
-        DisconnectReason::Closed(_)
-        | DisconnectReason::UpgradeRejected { .. }
-        | DisconnectReason::Lost => 0,
-    };
-    Duration::from_secs(seconds)
+impl DisconnectReason {
+    /// Returns the minimum delay required before the next attempt.
+    pub(crate) fn min_delay(self) -> Duration {
+        let seconds = match self {
+            DisconnectReason::UpgradeRejected {
+                status: 429 | 503,
+                retry_after,
+            } => {
+                return retry_after.unwrap_or(Duration::from_secs(30));
+            }
+            DisconnectReason::Closed(4003 | 1013) => 30,
+            DisconnectReason::Closed(4009) => 10,
+            DisconnectReason::Closed(4000 | 4002) | DisconnectReason::UntrustedNode => 60,
+            DisconnectReason::Closed(_)
+            | DisconnectReason::UpgradeRejected { .. }
+            | DisconnectReason::Lost => 0,
+        };
+        Duration::from_secs(seconds)
+    }
 }
 
 /// Returns whether the host closed the connection because a message was too large.

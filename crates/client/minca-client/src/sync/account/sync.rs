@@ -201,6 +201,9 @@ impl AccountSync {
         };
         match visit.close(result).await {
             Err(error) if error.is_admission_denied() => Ok(false),
+            Err(ClientError::AwaitingRestore) if during_restore == DuringRestore::Proceed => {
+                Ok(false)
+            }
             synced => synced.map(|()| true),
         }
     }

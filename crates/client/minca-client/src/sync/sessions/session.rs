@@ -10,8 +10,8 @@ use futures::future::BoxFuture;
 use minca_record::version::Version;
 use tokio::time::Instant;
 
+use super::refusals::explain_refusal;
 use super::wake::WakeCheck;
-use super::warnings::offline_error;
 use crate::folder::entry::is_same_node;
 use crate::model::alarm::Alarm;
 use crate::network::connection::reconnect::{DisconnectReason, ReconnectBackoff};
@@ -356,6 +356,13 @@ impl Session {
         self.retry_now();
     }
 
+    /// Replaces the delay before the next attempt.
+    pub(super) fn retry_in(&mut self, delay: Duration) {
+        if let Some(host) = self.hosts.get_mut(self.current) {
+            host.retry_at = Instant::now() + delay;
+        }
+    }
+
     /// Ends the backoff of every host.
     pub(crate) fn retry_now(&mut self) {
         let now = Instant::now();
@@ -690,11 +697,8 @@ fn dial(node: &str, replica: &mut Replica) -> Dial {
     let node = node.to_owned();
     Box::pin(async move {
         match attempt?.await {
-            Err(error) if error.is_admission_denied() => {
-                let stated = offline_error(&node, space).await;
-                Err(stated.unwrap_or(ClientError::Connect(error)))
-            }
-            result => result.map_err(ClientError::Connect),
+            Ok(handshake) => Ok(handshake),
+            Err(error) => Err(explain_refusal(&node, space, error).await),
         }
     })
 }

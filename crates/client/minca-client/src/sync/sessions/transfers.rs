@@ -28,7 +28,7 @@ use crate::replica::Replica;
 use crate::reports::{ClientError, Result, parse_node_url};
 use crate::storage::local_store::LocalStore;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After this long without a request for a file, the sync asks the host whether it has room.
 pub(crate) const ROOM_CHECK_DELAY: Duration = Duration::from_secs(4);

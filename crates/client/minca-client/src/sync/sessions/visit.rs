@@ -8,6 +8,7 @@ use minca_record::did::Did;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use tokio::time::Instant;
 
+use super::refusals::RestoreWait;
 use super::session::{Disconnection, HOSTING_TIMEOUT, Session, SessionEvent};
 use super::transfers::Transfers;
 use super::warnings::offline_error;
@@ -54,6 +55,9 @@ pub(crate) struct Visit<'a> {
     alarm: Alarm,
     /// The node of the first connection. The URL may have no pin.
     node: Option<Did>,
+    /// `None` if the call fails at once while the host admits nobody.
+    restore_wait: Option<RestoreWait>,
+    pass_age: PassAge,
 }
 
 impl<'a> Visit<'a> {
@@ -73,6 +77,8 @@ impl<'a> Visit<'a> {
             session,
             alarm: Alarm::default(),
             node: None,
+            restore_wait: Some(RestoreWait::start(transfers.timeout())),
+            pass_age,
         }
     }
 
@@ -97,7 +103,10 @@ impl<'a> Visit<'a> {
                 Ok(value) => return Ok(value),
                 Err(lost) => lost,
             };
-            if !lost.should_redial || lost.retry_in > self.transfers.timeout() {
+            let wait = self.restore_wait.as_ref();
+            if let Some(delay) = wait.and_then(|wait| wait.next_delay(&lost.error)) {
+                self.session.retry_in(delay);
+            } else if !lost.should_redial || lost.retry_in > self.transfers.timeout() {
                 return Err(Box::pin(self.explain(lost)).await);
             }
         }
@@ -116,8 +125,11 @@ impl<'a> Visit<'a> {
     }
 
     /// Like [`until_level`](Visit::until_level), for the versions that a restoring host has loaded
-    /// so far.
+    /// so far. Unless the space's pass is new, this does not wait for admission either.
     pub(crate) async fn until_level_so_far(&mut self) -> Result<()> {
+        if self.pass_age == PassAge::Established {
+            self.restore_wait = None;
+        }
         self.until_replica(|session, replica| {
             session.status_so_far(replica) == Some(SyncStatus::Level)
         })
@@ -166,9 +178,7 @@ impl<'a> Visit<'a> {
                 working_addresses::save(&file);
             }
             let node = connection.node();
-            if result
-                .as_ref()
-                .is_err_and(ClientError::leaves_versions_unacknowledged)
+            if result.as_ref().is_err_and(has_stalled)
                 && let Ok(true) = self
                     .replica
                     .read(|replica| lacks_access_changes(replica, &node))
@@ -250,6 +260,21 @@ impl Drop for Visit<'_> {
             self.replica.disconnect();
         }
     }
+}
+
+/// Returns whether a host has greeted this device, and then taken nothing more. The reconciliation
+/// of a collection in which it discards versions may never end.
+fn has_stalled(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Sync {
+            source: ConnectionError::TimedOut {
+                status: SyncStatus::InProgress | SyncStatus::Unacknowledged(_),
+                ..
+            },
+            ..
+        }
+    )
 }
 
 /// Returns whether `node` has yet to confirm a standing access change of this device.

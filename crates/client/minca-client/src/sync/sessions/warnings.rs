@@ -25,7 +25,7 @@ use crate::reports::{ClientError, HostNotice, Notice, Result, Warning};
 const REPEAT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Shorter than a call's usual timeout, because the sync waits for the request.
-const TIMEOUT: Duration = Duration::from_secs(12);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(12);
 
 const MAX_CLOCK_DIFFERENCE_SECONDS: u64 = 60;
 
@@ -226,6 +226,15 @@ impl HostWarnings {
 /// [`ClientError::Deleted`].
 pub(crate) async fn offline_error(node: &str, space: ContentId) -> Option<ClientError> {
     let (origin, status) = space_status(node, space).await?;
+    stated_error(origin, space, status)
+}
+
+/// Returns the error for a space that is offline or deleted, by its `status`.
+pub(super) fn stated_error(
+    origin: String,
+    space: ContentId,
+    status: Status,
+) -> Option<ClientError> {
     let Some(notice) = status.offline else {
         return status
             .deleted_at
@@ -252,7 +261,7 @@ pub(super) async fn has_same_time(node: &str, space: ContentId) -> bool {
 }
 
 /// The public status of `space` at the host of a pinned node URL, and that host's URL.
-async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
+pub(super) async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> {
     let origin = origin_of(node)?;
     if is_simulated(node) {
         return None;
@@ -265,7 +274,7 @@ async fn space_status(node: &str, space: ContentId) -> Option<(String, Status)> 
 
 /// Returns whether `node` is the host of in-memory clients, which shares their clock and has no
 /// hosting API.
-fn is_simulated(node: &str) -> bool {
+pub(super) fn is_simulated(node: &str) -> bool {
     let uri = origin_of(node).and_then(|origin| origin.parse().ok());
     uri.is_some_and(|uri| memory_host::is_address(&uri))
 }

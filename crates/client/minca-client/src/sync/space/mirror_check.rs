@@ -1,5 +1,6 @@
 //! Decides whether the mirrors are complete, and names what they lack.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clock::UnixTime;
@@ -16,6 +17,8 @@ pub(crate) struct MirrorCheck<'a> {
     /// Each mirror, with the spaces of which it has a complete and current copy.
     mirrors: Vec<(PathBuf, Vec<ContentId>)>,
     incomplete: Vec<IncompleteMirror>,
+    /// For each added space, whether it is closed to this device.
+    closed: BTreeMap<ContentId, bool>,
 }
 
 impl<'a> MirrorCheck<'a> {
@@ -26,6 +29,7 @@ impl<'a> MirrorCheck<'a> {
             started_at: UnixTime::now(),
             mirrors: paths.map(|path| (path, Vec::new())).collect(),
             incomplete: Vec::new(),
+            closed: BTreeMap::new(),
         })
     }
 
@@ -37,6 +41,7 @@ impl<'a> MirrorCheck<'a> {
             started_at: self.started_at,
             mirrors: paths.map(|path| (path, Vec::new())).collect(),
             incomplete: Vec::new(),
+            closed: BTreeMap::new(),
         }
     }
 
@@ -45,6 +50,7 @@ impl<'a> MirrorCheck<'a> {
         for ((_, complete), (_, added)) in self.mirrors.iter_mut().zip(branch.mirrors) {
             complete.extend(added);
         }
+        self.closed.extend(branch.closed);
         for found in branch.incomplete {
             self.add_incomplete(found);
         }
@@ -74,6 +80,7 @@ impl<'a> MirrorCheck<'a> {
         if !self.has_mirrors() {
             return Ok(());
         }
+        self.closed.insert(replica.space().id(), has_lost_access);
         let absent = replica.files().absent_files();
         for mut status in replica.mirror_statuses() {
             let Some((_, complete)) = self
@@ -119,7 +126,8 @@ impl<'a> MirrorCheck<'a> {
         for (path, complete) in &self.mirrors {
             let folder = self.spaces.folder();
             folder.edit_mirror(path, |mirror| {
-                mirror.record_check(&required, complete, self.started_at)
+                mirror.record_check(&required, complete, self.started_at);
+                mirror.record_closed(&self.closed);
             })?;
         }
         Ok(self.incomplete)

@@ -20,7 +20,7 @@ use crate::replica::protocol::SyncStatus;
 use crate::replica::protocol::gatekeeper::is_access_change;
 use crate::replica::reduction::{Keep, Plan, Preview, Reduction};
 use crate::reports::{ClientError, Notice, Obstacle, Result};
-use crate::sync::sessions::{PassAge, Transfers, Visit};
+use crate::sync::sessions::{PassAge, Transfers, Visit, restore_state};
 
 /// How long a forced change waits for each step with a host, even if that step makes progress.
 const FORCED_WAIT: Duration = Duration::from_secs(15);
@@ -170,7 +170,14 @@ impl<'a> Reducer<'a> {
                 result = Err(ClientError::HostRestoring);
             }
             match visit.close(result).await {
-                Ok(()) => reducer.read_hosts.push(url),
+                Ok(()) => {
+                    if !options.force && restore_state(&url, replica.id()).await.has_lost_versions {
+                        reducer
+                            .obstacles
+                            .push(Obstacle::HostLostVersions(url.clone()));
+                    }
+                    reducer.read_hosts.push(url);
+                }
                 Err(cause) => reducer.obstacles.push(Obstacle::HostNotRead { url, cause }),
             }
         }

@@ -111,7 +111,8 @@ impl SingleSync {
         let mut is_interrupted = false;
         for node in nodes.clone() {
             let before = replica.read(|replica| replica.store().len())?;
-            let result = Box::pin(self.visit(&mut sync, replica, &node, request, unfinished)).await;
+            let mut result =
+                Box::pin(self.visit(&mut sync, replica, &node, request, unfinished)).await;
             match &result {
                 Ok(stats) if request.new_nodes.contains(&node) => {
                     self.remember_host(space, &node, stats.node)?
@@ -133,6 +134,12 @@ impl SingleSync {
                 .is_none_or(ClientError::has_downloaded_all);
             let has_lost_access = result.as_ref().is_err_and(ClientError::ends_access)
                 && self.transfers.has_lost_access(replica, &node).await?;
+            if has_lost_access
+                && !matches!(result, Err(ClientError::Offline { .. }))
+                && replica.read(Replica::is_viewer)?
+            {
+                result = Err(ClientError::ViewerKeyOutdated);
+            }
             outcomes.push(SyncOutcome {
                 space,
                 url: Some(node),

@@ -220,12 +220,14 @@ impl SpaceSync {
         }
         self.sync_folder(replica)?;
         self.replication.request_listing();
-        // A device that has lost access gets nothing more, so the mirrors need only what it has.
+        // A removed member gets nothing more, so the mirrors need only what it has. A viewer only
+        // needs a new invite, and its mirrors fall behind until then.
         let has_lost_access = replica.has_lost_access(hosts);
+        let is_final = has_lost_access && !replica.is_viewer();
         let is_synced = matches!(self.folder_result, Some(Ok(())));
         check.add(
             replica,
-            (is_current || has_lost_access) && is_synced,
+            (is_current || is_final) && is_synced,
             has_lost_access,
         )
     }
