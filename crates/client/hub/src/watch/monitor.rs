@@ -20,9 +20,9 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const MAX_DEBOUNCE: Duration = Duration::from_millis(500);
 /// How long file system events are collected before `watch` looks at them.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(10);
-/// Periodic scans find the changes that cause no event, such as writes through a memory map. Their
-/// interval grows with the number of files, so that they take the same share of the time in a large
-/// folder as in a small one.
+/// Periodic scans find the changes that cause no event, such as writes to a file that stays mapped.
+/// Their interval grows with the number of files, so that they take the same share of the time in a
+/// large folder as in a small one.
 const RESCAN_INTERVAL_PER_FILE: Duration = Duration::from_millis(20);
 const MIN_RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_RESCAN_INTERVAL: Duration = Duration::from_secs(3600);
@@ -98,9 +98,10 @@ impl Monitor {
             handler_signal.notify_one();
         };
 
-        // Do not subscribe to access events, so that merely reading a file triggers no scan.
+        // Merely reading a file must trigger no scan. Of the access events, take only the close
+        // after writing, which is the one sign of a write through a memory map.
         let config = Config::default()
-            .with_event_kinds(EventKindMask::CORE)
+            .with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE)
             .with_follow_symlinks(false);
         let watcher = RecommendedWatcher::new(handler, config).and_then(|mut watcher| {
             watcher.watch(login.location().root(), RecursiveMode::Recursive)?;

@@ -321,3 +321,20 @@ async fn the_sizes_of_a_large_folder_are_current_once_watch_has_stopped() {
     watcher.stop("TERM");
     assert_eq!(directory.status()["sizes"]["files"], 5);
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_write_through_a_memory_map_is_recorded_when_the_file_is_closed() {
+    let directory = Directory::with_files(&[]);
+    // With this many files, the periodic scan comes too late for the test.
+    directory.shell("touch {1..4000} && hub record");
+    directory.write("mapped", "old");
+    let watcher = Watcher::start(&directory).await;
+    eventually_eq!(watcher.count("recorded"), 1);
+    let script =
+        "import mmap; file = open('mapped', 'r+b'); mmap.mmap(file.fileno(), 3)[:] = b'new'";
+    directory.shell(&format!("sleep 1 && python3 -c \"{script}\""));
+    eventually_eq!(watcher.count("recorded"), 2);
+    assert_eq!(directory.run(&["cat", "mapped"]), "new");
+}
