@@ -1,6 +1,7 @@
 //! `restore`: brings back deleted files and earlier contents, as a new change. It never deletes
 //! anything.
 
+mod links;
 mod placement;
 mod scope;
 mod undelete;
@@ -18,6 +19,7 @@ use crate::space::BatchWriter;
 use crate::sync::{complete_checkout, download_and_write, download_available};
 use crate::text::path_word;
 use crate::worktree::{LocalChanges, has_rules, is_at_or_below, split};
+use links::{NamedLinks, restore_named_links};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -44,6 +46,11 @@ pub(crate) struct Restoration {
 }
 
 impl Restoration {
+    fn add_links(&mut self, links: NamedLinks) {
+        self.notes.extend(links.notes);
+        self.problems.add_errors(links.errors);
+    }
+
     /// Reports the untracked `paths` that were left out. That is an error if `scope` names one.
     fn add_untracked(&mut self, paths: &[&str], scope: &Scope) {
         const REMEDY: &str = "To sync a path again, run `hub unignore PATH`. \
@@ -118,6 +125,8 @@ async fn restore_deleted(
     let mut outcome = undelete(&mut draft, &before, store, &untracked, &scope, selection)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
+    let links = restore_named_links(repository, &scope)?;
+    outcome.restored.extend(links.paths.iter().cloned());
 
     let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
     problems.add_errors(describe_taken(repository, &outcome));
@@ -129,6 +138,7 @@ async fn restore_deleted(
     };
     let left: Vec<&str> = outcome.untracked.iter().map(String::as_str).collect();
     restoration.add_untracked(&left, &scope);
+    restoration.add_links(links);
     Ok((scope, restoration))
 }
 
@@ -200,6 +210,7 @@ async fn restore_version(
     let (batch, mut draft) = repository.begin(&tree)?;
     restore_entries(&mut draft, &before, &entries, &scope)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
+    let links = restore_named_links(repository, &scope)?;
 
     let problem = describe_paths(&left).map(|left| {
         let cause = if lacks_space {
@@ -221,6 +232,7 @@ async fn restore_version(
         problems,
     };
     restoration.add_untracked(&stay_untracked, &scope);
+    restoration.add_links(links);
     Ok((scope, restoration))
 }
 

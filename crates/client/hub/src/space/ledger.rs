@@ -84,11 +84,18 @@ struct LedgerRecord {
 /// gains nothing that an edit would not allow: it cannot name a batch that it has not received.
 #[derive(Default)]
 pub struct Ledger {
+    /// The batches of this space that hold transferred changes.
+    transfers: HashSet<ReplicaId>,
     entries: HashSet<LedgerEntry>,
     is_founded: bool,
 }
 
 impl Ledger {
+    /// Whether `batch` repeats the changes of an earlier space, whoever made them there.
+    pub fn is_transfer(&self, batch: ReplicaId) -> bool {
+        self.transfers.contains(&batch)
+    }
+
     /// Returns whether a founder's transfer is complete, so that the space has the folder's files.
     pub fn is_founded(&self) -> bool {
         self.is_founded
@@ -129,6 +136,7 @@ impl Store {
             let is_applied =
                 batch.is_none_or(|batch| self.batch(batch).is_some_and(Batch::is_in_head));
             if is_complete && is_applied {
+                ledger.transfers.extend(batch);
                 ledger.is_founded |= replica.is_founder(&author);
                 let entries = records.into_iter().flat_map(|record| record.entries);
                 ledger.entries.extend(entries);

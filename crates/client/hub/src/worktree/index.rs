@@ -132,9 +132,9 @@ impl fmt::Display for Reason {
             Self::Locked => "another program has locked it, or has it open for writing; close that program. If it is an SQLite database that a killed program left open, open and close it",
             Self::Excluded => "excluded on this device",
             Self::IgnoredAndDeleted => "deleted only on this device, because it is ignored",
-            Self::UnsafeLink => "hub writes a symlink only if its target is relative and leads to a path that is synced here; `hub cat` prints the target",
+            Self::UnsafeLink => "hub writes a symlink only if its target is relative and leads to a path that is synced here, other than a directory above the link; `hub cat` prints the target, and `hub restore PATH` writes a link that you recorded",
             Self::IgnoredLink => "hub writes no symlink at a path that this device ignores; `hub unignore` allows it",
-            Self::OwnLink => "a symlink that you made there would be lost, or would lead to something else that is not synced; remove that link yourself",
+            Self::OwnLink => "a symlink that you made would be lost, or would lead to something else that is not synced; remove that link yourself",
             Self::LinksUnsupported => "this disk cannot hold symlinks",
         })
     }

@@ -5,6 +5,7 @@
 //! because only then is it known which of the folder's paths this disk really has. It also judges
 //! again each link that an earlier checkout wrote.
 
+mod routes;
 mod target;
 mod writer;
 
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use hub_core::{BlobId, NodeId};
 use rustix::fs::{AtFlags, unlinkat};
 
+use self::routes::RouteSearch;
 pub(super) use self::target::leads_to_synced_path;
 use self::target::{Relative, is_ignored};
 use self::writer::LinkWriter;
@@ -44,6 +46,7 @@ pub(super) struct LinkPlan {
     protected: Vec<String>,
     /// The user's links that may get another target, because hub could write the present one again.
     replaceable: HashSet<NodeId>,
+    /// The nodes that keep their place and target, for the sake of a link of the user.
     immovable: HashSet<NodeId>,
     /// The links that are the user's, for a resumed checkout that finds them again.
     own: HashSet<NodeId>,
@@ -91,11 +94,12 @@ impl LinkPlan {
         let paths = plan.links.keys().flat_map(|path| ancestors(split(path).0));
         rules.discover(paths.filter(|path| old.find_directory(path).is_some()));
 
-        let by_node: HashMap<NodeId, &Entry> = wanted
-            .entries
-            .iter()
-            .map(|entry| (entry.node, entry))
+        let by_node = entries_by_node(wanted);
+        let held: HashSet<&str> = old
+            .unmaterialized()
+            .filter_map(|(path, reason)| (reason == Reason::OwnLink).then_some(path))
             .collect();
+        let mut guarded = Vec::new();
         let old_nodes: HashSet<NodeId> = links_of(old).map(|entry| entry.node).collect();
         let mut staying = HashMap::new();
         for (entry, target) in &present {
@@ -118,6 +122,7 @@ impl LinkPlan {
                 continue;
             }
             let mut blob = entry.blob;
+            let mut is_staying = true;
             if let Some(target) = target {
                 let is_expendable =
                     (is_intact && !is_own) || disk.resolves(rules, &entry.path, target);
@@ -143,11 +148,13 @@ impl LinkPlan {
                         split(&from.path).0 == split(&to.path).0 && split(&to.path).1.contains('~');
                     let is_carried = split(&from.path).1 == split(&to.path).1
                         && old.node_at(split(&from.path).0) == wanted.node_at(split(&to.path).0);
-                    from.is_link() && !is_carried && !has_suffix && !blobs.is_requested()
+                    // The checkout of a command also retries what a sync has held back.
+                    let is_requested = blobs.is_requested() && !held.contains(&*from.path);
+                    from.is_link() && !is_carried && !has_suffix && !is_requested
                 };
                 let harmful = moves.filter(|(from, to)| {
                     (!is_expendable && is_renamed_by_other(from, to))
-                        || is_harmful_move(rules, wanted, &entry.path, target, from, to)
+                        || moves_to_ignored_path(rules, &entry.path, from, to)
                 });
                 plan.immovable.extend(harmful.map(|(from, _)| from.node));
                 if local_changes == LocalChanges::Discard && is_expendable && !is_moving {
@@ -156,10 +163,29 @@ impl LinkPlan {
                 match new {
                     Some(new) if is_expendable => _ = plan.replaceable.insert(new.node),
                     None if !is_expendable => plan.protected.push(entry.path.clone()),
-                    _ => {}
+                    None => is_staying = false,
+                    Some(_) => {}
                 }
             }
+            if is_staying && (is_own || !is_intact) {
+                guarded.push(&entry.path);
+            }
             staying.extend(new.map(|new| (new.node, (blob, entry.form))));
+        }
+
+        if !guarded.is_empty() {
+            let search = RouteSearch {
+                root: &worktree.root().canonicalize().map_err(Error::io("."))?,
+                old,
+                old_by_node: &entries_by_node(old),
+                wanted,
+                wanted_by_node: &by_node,
+                wanted_links: &plan.links,
+                is_resumed,
+            };
+            for path in guarded {
+                plan.immovable.extend(search.harmful_changes(rules, path));
+            }
         }
 
         plan.wanted
@@ -245,6 +271,26 @@ impl LinkPlan {
     }
 }
 
+impl Worktree {
+    /// Writes a link that the user has asked for, wherever it leads. It may replace the link that
+    /// `index` has at `path`. The next checkout takes it for the user's own.
+    pub fn write_own_link(
+        &self,
+        index: &Index,
+        path: &str,
+        target: &[u8],
+    ) -> Result<Result<(), Reason>, Error> {
+        let mut rules = IgnoreRules::load(self, index)?;
+        rules.discover(ancestors(split(path).0));
+        Ok(LinkWriter::new(self, index)?.write_requested(&rules, path, target))
+    }
+}
+
+fn entries_by_node(index: &Index) -> HashMap<NodeId, &Entry> {
+    let entries = index.entries.iter();
+    entries.map(|entry| (entry.node, entry)).collect()
+}
+
 fn links_of(index: &Index) -> impl Iterator<Item = &Entry> {
     index.entries.iter().filter(|entry| entry.is_link())
 }
@@ -260,38 +306,9 @@ fn moves_of<'a>(
     pairs.filter(|(from, to)| from.path != to.path)
 }
 
-/// Whether a move from `from` to `to` would make the user's link at or below it lead to something
-/// else that is not synced, or would put it where the user writes private files.
-fn is_harmful_move(
-    rules: &IgnoreRules<'_>,
-    wanted: &Index,
-    path: &str,
-    target: &[u8],
-    from: &Entry,
-    to: &Entry,
-) -> bool {
-    let below = &path[from.path.len()..];
-    let moved = [&to.path, below].concat();
-    if is_ignored(rules, &moved) && !is_ignored(rules, path) {
-        return true;
-    }
-    let Some(relative) = Relative::parse(target) else {
-        return !target.starts_with(b"/") && split(path).0 != split(&moved).0;
-    };
-
-    let depth = |path: &str| path.matches('/').count();
-    let start = |path| {
-        (
-            ancestors(path).nth(relative.ups + 1),
-            relative.ups.saturating_sub(depth(path)),
-        )
-    };
-    let moves_along = relative.ups < depth(below);
-    if moves_along || start(path) == start(&moved) {
-        return false;
-    }
-    let has_link =
-        |path: String| ancestors(&path).any(|at| wanted.entry_at(at).is_some_and(Entry::is_link));
-    !leads_to_synced_path(rules, &moved, target)
-        || relative.destination(&moved).is_some_and(has_link)
+/// Whether a move from `from` to `to` would put the link at `path`, which is at or below `from`,
+/// where the user writes private files.
+fn moves_to_ignored_path(rules: &IgnoreRules<'_>, path: &str, from: &Entry, to: &Entry) -> bool {
+    let moved = [&to.path, &path[from.path.len()..]].concat();
+    is_ignored(rules, &moved) && !is_ignored(rules, path)
 }

@@ -3,10 +3,13 @@
 use crate::worktree::ignore_rules::IgnoreRules;
 use crate::worktree::names::{is_reserved, split};
 
+/// The most links that one path may lead through, as on Linux.
+pub(super) const MAX_FOLLOWED: usize = 40;
+
 /// A relative target.
 pub(super) struct Relative<'a> {
     /// The number of directories that the target climbs, once each `name/..` is removed.
-    pub(super) ups: usize,
+    ups: usize,
     pub(super) names: Vec<&'a str>,
     /// Whether `..` occurs only at the start. After a name, its meaning depends on whether that
     /// name is a symlink.
@@ -64,7 +67,12 @@ pub(in crate::worktree) fn leads_to_synced_path(
     target: &[u8],
 ) -> bool {
     let destination = Relative::parse(target).and_then(|target| target.destination(path));
-    destination.is_some_and(|path| !path.split('/').any(is_reserved) && !is_ignored(rules, &path))
+    destination.is_some_and(|path| !is_private(rules, &path))
+}
+
+/// Whether hub would leave out a new file or directory at `path`.
+pub(super) fn is_private(rules: &IgnoreRules<'_>, path: &str) -> bool {
+    path.split('/').any(is_reserved) || is_ignored(rules, path)
 }
 
 /// Whether `path` is ignored as a file or as a directory. A symlink can stand for either.

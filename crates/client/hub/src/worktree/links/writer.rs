@@ -8,16 +8,13 @@ use hub_core::BlobId;
 use rustix::fs::{AtFlags, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 
-use super::target::{Relative, is_ignored};
+use super::target::{MAX_FOLLOWED, Relative, is_ignored};
 use super::{LinkPlan, WantedLink, links_of};
 use crate::worktree::directory::Cursor;
 use crate::worktree::ignore_rules::{IgnoreRules, is_ignore_file};
 use crate::worktree::index::{Entry, Form};
-use crate::worktree::names::{COPY_NAME, ancestors, fold_case, join, split};
+use crate::worktree::names::{COPY_NAME, ancestors, fold_case, is_at_or_below, join, split};
 use crate::worktree::{Checkout, Error, Index, Reason, Worktree};
-
-/// The most links that one path may lead through, as on Linux.
-const MAX_FOLLOWED: usize = 40;
 
 pub(super) struct LinkWriter<'a> {
     worktree: &'a Worktree,
@@ -84,7 +81,21 @@ impl<'a> LinkWriter<'a> {
 
     /// Whether a link at `path` with `target` leads to a tracked path, and only through such paths.
     pub(super) fn resolves(&mut self, rules: &IgnoreRules<'_>, path: &str, target: &[u8]) -> bool {
-        self.resolve(rules, path, target, &mut 0).is_ok()
+        self.judge(rules, path, target).is_ok()
+    }
+
+    fn judge(
+        &mut self,
+        rules: &IgnoreRules<'_>,
+        path: &str,
+        target: &[u8],
+    ) -> Result<(), Unresolved> {
+        let destination = self.resolve(rules, path, target, &mut 0)?;
+        // A directory above the link would open up its ignored files, and the top one `.hub`.
+        if is_at_or_below(path, &destination) {
+            return Err(Unresolved::Refused(Reason::UnsafeLink));
+        }
+        Ok(())
     }
 
     fn resolve(
@@ -150,7 +161,7 @@ impl<'a> LinkWriter<'a> {
                     .as_deref()
                     .map_err(|&reason| Unresolved::Refused(reason));
                 let verdict = match target
-                    .and_then(|target| self.resolve(rules, path, target, &mut 0).map(|_| target))
+                    .and_then(|target| self.judge(rules, path, target).map(|()| target))
                 {
                     Ok(target) => Ok(target),
                     Err(Unresolved::Refused(reason)) => Err(reason),
@@ -210,6 +221,7 @@ impl<'a> LinkWriter<'a> {
             Some(blob) if blob != on_disk && (is_replacement || !plan.is_resumed) => {
                 Err(Reason::Unrecorded)
             }
+            _ if plan.immovable.contains(&wanted.node) => Err(Reason::OwnLink),
             _ if is_replacement && !plan.replaceable.contains(&wanted.node) => Err(Reason::OwnLink),
             _ if is_replacement => Ok(()),
             _ => self.check_place(rules, path),
@@ -226,9 +238,33 @@ impl<'a> LinkWriter<'a> {
                 self.outcome.written.push(path.to_owned());
                 Ok(())
             }
-            Err(Errno::PERM | Errno::NOSYS | Errno::NOTSUP) => Err(Reason::LinksUnsupported),
-            Err(error) => Err(self.cursor.explain(path, error.into())),
+            Err(error) => Err(self.explain(path, error)),
         })
+    }
+
+    /// Writes a link without judging its target.
+    pub(super) fn write_requested(
+        &mut self,
+        rules: &IgnoreRules<'_>,
+        path: &str,
+        target: &[u8],
+    ) -> Result<(), Reason> {
+        let on_disk = self.read(path).map(|target| BlobId::of(&target));
+        let tracked = self.outcome.links.get(path);
+        let is_replacement = tracked.is_some_and(|entry| entry.blob == on_disk);
+        if !is_replacement {
+            self.check_place(rules, path)?;
+        }
+        let written = self.write(path, target, is_replacement);
+        written.map_err(|error| self.explain(path, error))?;
+        Ok(self.cursor.flush(&[path])?)
+    }
+
+    fn explain(&mut self, path: &str, error: Errno) -> Reason {
+        match error {
+            Errno::PERM | Errno::NOSYS | Errno::NOTSUP => Reason::LinksUnsupported,
+            _ => self.cursor.explain(path, error.into()),
+        }
     }
 
     /// Fails unless a new link may appear at `path`.

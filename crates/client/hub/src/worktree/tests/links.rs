@@ -70,8 +70,9 @@ fn only_links_to_tracked_paths_are_written_and_the_others_are_no_deletions() {
     let mut tree = Fixture::new("d/x=1 .hubignore=secret");
     tree.write("secret=s d/secret=s .git/config=c unrecorded=u");
     symlink("/", tree.path("mine")).unwrap();
-    let safe = "a>b/x b>c c>./d/ d/top>.. d/up>../a";
-    let refused = "abs>/etc out>../x d/out>../../x git>.git/config hub>.hub s>secret t>c/secret \
+    let safe = "a>b/x b>c c>./d/ d/up>../a";
+    let refused = "d/top>.. d/here>. d/round>../c top>. \
+        abs>/etc out>../x d/out>../../x git>.git/config hub>.hub s>secret t>c/secret \
         u>unrecorded m>mine/etc late>c/../d/x none>missing file>d/x/y l1>l2 l2>l1 via>abs empty> nul>d\0";
     tree.receive_links(&format!("{safe} {refused}"));
     for _ in 0..2 {
@@ -81,7 +82,7 @@ fn only_links_to_tracked_paths_are_written_and_the_others_are_no_deletions() {
             .into_iter()
             .map(|(_, reason)| reason)
             .collect();
-        assert_eq!(reasons, [Reason::UnsafeLink; 17]);
+        assert_eq!(reasons, [Reason::UnsafeLink; 21]);
         assert!(!tree.status().contains('-'), "{}", tree.status());
         fs::remove_file(tree.path("unrecorded")).ok();
         tree.record();
@@ -216,6 +217,110 @@ fn the_users_link_is_neither_lost_nor_turned_to_something_private() {
             (links.into(), vec![])
         );
     }
+}
+
+/// A folder in which `x/key` is tracked and `y/key` is private, with the user's `links`.
+fn with_private_key(links: &str) -> Fixture {
+    let mut tree = Fixture::new("pub/sub/ x/key=shared y/other=1 y/.gitignore=key z/key=also");
+    tree.write("y/key=secret");
+    let root = tree.path("").canonicalize().unwrap();
+    for (path, target) in links.split(' ').filter_map(|word| word.split_once('>')) {
+        let target = target.replace("ROOT", root.to_str().unwrap());
+        symlink(target, tree.path(path)).unwrap();
+    }
+    tree.record();
+    tree
+}
+
+#[test]
+fn no_change_on_its_way_leads_the_users_link_to_something_private() {
+    for target in ["../x/key", "ROOT/x/key", "../z/../x/key", "../cur/key"] {
+        for case in 0..4 {
+            let mut tree = with_private_key(&format!("cur>x pub/l>{target}"));
+            let [x, y] = ["x", "y"].map(|path| tree.node(path));
+            if case == 3 {
+                // The link dangles first.
+                tree.receive_move("x", "old");
+                assert_eq!(tree.unmaterialized(), []);
+            }
+            let version = tree.remote(|draft, blobs| {
+                if case == 0 {
+                    draft.delete(x).unwrap();
+                } else if case < 3 {
+                    draft.move_to(x, ROOT, "old").unwrap();
+                }
+                if case == 2 {
+                    add_link(draft, blobs, ROOT, "x", "y");
+                } else {
+                    draft.move_to(y, ROOT, "x").unwrap();
+                }
+            });
+            for _ in 0..2 {
+                tree.receive(&version);
+                let seen = fs::read_to_string(tree.path("pub/l")).unwrap_or_default();
+                assert_ne!(seen, "secret", "{target} {case}");
+                let mut reasons = tree.unmaterialized().into_iter();
+                assert!(
+                    reasons.any(|(_, reason)| reason == Reason::OwnLink),
+                    "{target} {case}"
+                );
+                assert_eq!(tree.status(), "", "{target} {case}");
+            }
+
+            fs::remove_file(tree.path("pub/l")).unwrap();
+            let base = tree.index().base().clone();
+            tree.receive(&base);
+            assert_eq!(tree.unmaterialized(), [], "{target} {case}");
+            assert_eq!(fs::read_to_string(tree.path("x/key")).unwrap(), "secret");
+        }
+    }
+}
+
+#[test]
+fn no_move_turns_the_users_link_to_the_top_directory() {
+    let mut tree = with_private_key("pub/sub/up>..");
+    tree.receive_move("pub/sub", "sub");
+    assert_eq!(tree.links(), "pub/sub/up>..");
+}
+
+#[test]
+fn changes_that_expose_nothing_sync_despite_the_users_links() {
+    let mut tree = with_private_key("cur>x pub/l>../cur/key pub/s>../y/key y/in>key y/out>/etc");
+    let current = tree.node("cur");
+    let version = tree.remote(|draft, blobs| draft.set_content(current, blobs.add("z")).unwrap());
+    tree.receive(&version);
+    assert_eq!(fs::read_to_string(tree.path("pub/l")).unwrap(), "also");
+
+    // Links are carried along, dangle, and lead to another tracked file.
+    for (from, to) in [
+        ("pub", "www"),
+        ("z", "old"),
+        ("x", "z"),
+        ("y", "old/y"),
+        ("www", "z/www"),
+    ] {
+        tree.receive_move(from, to);
+        assert!(
+            tree.path(to).is_dir() && !tree.path(from).exists(),
+            "{from}"
+        );
+        let mut outdated = tree.unmaterialized().into_iter();
+        assert!(outdated.all(|(path, _)| path == "cur"), "{from}");
+    }
+    assert_eq!(fs::read_to_string(tree.path("old/y/in")).unwrap(), "secret");
+}
+
+#[test]
+fn directories_that_move_together_keep_the_users_link_to_a_private_file() {
+    let mut tree = with_private_key("pub/s>../y/key");
+    let [public, y, z] = ["pub", "y", "z"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        draft.move_to(public, z, "pub").unwrap();
+        draft.move_to(y, z, "y").unwrap();
+    });
+    tree.receive(&version);
+    assert_eq!(tree.unmaterialized(), []);
+    assert_eq!(fs::read_to_string(tree.path("z/pub/s")).unwrap(), "secret");
 }
 
 #[test]

@@ -118,6 +118,7 @@ fn only_its_user_renames_a_link_to_something_private() {
     a.shell("echo secret > ../outside && ln -s ~/outside d/ext && hub sync && hub mv d/ext ext");
     b.shell("hub sync && hub rm notes && hub mv ext notes");
     assert_contains(&a.run(&["sync"]), "remove that link yourself");
+    a.run(&["mkdir", "unrelated"]);
     assert_eq!(a.read("ext").unwrap(), "secret\n");
     assert!(!a.root.join("notes").is_symlink());
 }
@@ -131,4 +132,49 @@ fn a_forced_checkout_reverts_a_changed_link_or_leaves_it_modified() {
     a.shell("sleep 3 && hub checkout --force");
     assert_eq!(links(&a), "in>f out>/opt/z");
     assert_eq!(column(&a.status()["changes"], "path"), ["out"]);
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_new_target_on_the_way_of_the_users_link_is_held_back_and_reported() {
+    let (a, b) = Directory::pair(&["pub/index", "x/key", "y/other"]);
+    a.shell("echo key > y/.gitignore && echo secret > y/key && ln -s x cur");
+    a.shell("ln -s ../cur/key pub/l && ln -s .. pub/top && hub sync");
+    b.shell("hub sync && ln -sfn y cur && hub sync");
+    assert!(!b.root.join("pub/top").is_symlink());
+    assert_contains(
+        &a.run(&["sync"]),
+        "\"cur\" is not updated: a symlink that you made",
+    );
+    assert_eq!(a.read("pub/l").unwrap(), "x/key");
+    a.shell("rm pub/l && hub sync");
+    assert_eq!(links(&a), "cur>y pub/top>..");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_named_link_of_this_account_is_restored_wherever_it_leads() {
+    let (a, b) = Directory::pair(&["d/file"]);
+    a.shell("ln -s /opt/one abs && ln -s missing d/none && hub sync");
+    let first = text(&a.json(&["record"])["version"]);
+    let both = "abs>/opt/one d/none>missing";
+    for deletion in ["rm abs d/none", "rm abs d/none && hub sync"] {
+        a.shell(deletion);
+        assert_contains(
+            &a.run(&["restore", "abs", "d/none"]),
+            "leads to \"/opt/one\"",
+        );
+        assert_eq!(a.json(&["sync"])["skipped"], 0);
+        assert_eq!(links(&a), both);
+    }
+    a.shell(&format!(
+        "ln -sfn /opt/two abs && hub restore abs --at {first}"
+    ));
+    assert_eq!(a.json(&["sync"])["skipped"], 0);
+    assert_eq!(links(&a), both);
+
+    // On another device, a link needs no deletion, but its exact path.
+    b.shell("hub sync && rm -r d && hub restore d && hub restore abs && hub sync");
+    assert_eq!(links(&b), "abs>/opt/one");
+    assert_eq!(column(&b.status()["unmaterialized"], "path"), ["d/none"]);
 }

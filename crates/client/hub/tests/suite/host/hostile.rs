@@ -8,7 +8,7 @@ use clock::UnixTime;
 use hub::space::Store;
 use hub_core::{Frontier, Kind, Op, OpId, Payload, ROOT};
 
-use super::fixture::{Device, Host, Tree, output};
+use super::fixture::{Device, Host, Tree, failure, output};
 
 /// Writes a batch that creates these paths, whose names are not validated.
 pub fn forge_batch(device: &Device, paths: &[&[&str]]) {
@@ -152,4 +152,32 @@ fn local_symlinks_are_never_written_through() {
     for path in paths {
         assert_eq!(bob.read(path).unwrap(), "second");
     }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn restore_writes_no_link_that_another_account_has_recorded_or_moved() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.write("file", "content");
+    let bob = host.join("bob", &alice);
+    symlink("/opt/theirs", bob.root.join("theirs")).unwrap();
+    symlink("/opt/mine", alice.root.join("mine")).unwrap();
+    alice.sync();
+    fs::remove_file(alice.root.join("mine")).unwrap();
+    bob.sync();
+    bob.run(&["mv", "mine", "notes"]);
+    bob.run(&["rm", "notes"]);
+    bob.sync();
+    alice.sync();
+
+    let assert_refused = |path: &str| {
+        let error = failure(&mut alice.command(&["restore", path]));
+        assert!(error.contains("was not written: the symlink"), "{error}");
+        assert!(!alice.root.join(path).is_symlink());
+    };
+    assert_refused("theirs");
+    assert_refused("notes");
+    output(&mut alice.command(&["prune", "--yes"]));
+    assert_refused("theirs");
 }
