@@ -208,7 +208,7 @@ fn space_line(space: &SpaceUsageView, diagnosed: &[SpaceStateView]) -> String {
     };
     let kept = space
         .keep_until
-        .map(|at| format!(", kept until {}", format_time(at)));
+        .map(|at| format!(", kept until {}", format_date(at)));
     let bytes = describe_size(space.bytes);
     let kept = kept.unwrap_or_default();
     format!("{}  {bytes}  {state}{kept}", space.space)
