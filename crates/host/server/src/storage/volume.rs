@@ -49,8 +49,9 @@ mod tests {
 
     #[test]
     fn the_warning_comes_before_writes_stop() {
-        let warns = |used: u64, free: u64| {
-            let (used, free) = (used << 20, free << 20);
+        let warns = |used_mib: u64, free_mib: u64| {
+            let used = used_mib << 20;
+            let free = free_mib << 20;
             Volume { free, used }.is_nearly_full()
         };
         assert!(!warns(17_000, 3_000));

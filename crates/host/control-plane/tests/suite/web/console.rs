@@ -81,7 +81,8 @@ impl Session<'_> {
         });
         let mut all: BTreeMap<_, _> = hidden.chain(fields.iter().copied()).collect();
         all.remove("csrf");
-        let redirect = self.post(path, &Vec::from_iter(all)).await;
+        let form: Vec<_> = all.into_iter().collect();
+        let redirect = self.post(path, &form).await;
         assert_eq!(redirect.status, 303, "{}", redirect.text);
         redirect
     }
