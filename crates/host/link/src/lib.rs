@@ -35,7 +35,7 @@ pub use message::{ConnectionId, ReadPolicy, SocketId, ToFront, ToWorker};
 pub use multiplexer::{Limits, Multiplexer};
 pub use parking::{Parking, Stamp, interests_digest};
 pub use queue::{Lane, Message};
-pub use relay::{FilePosition, Relay, Request, Signal, Urgency};
+pub use relay::{FileFailure, FilePosition, Relay, Request, Signal, Urgency};
 pub use transport::grpc;
 pub use transport::grpc::credentials::{Credentials, CredentialsError};
 pub use transport::local::pair;

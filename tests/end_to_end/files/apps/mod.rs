@@ -113,6 +113,43 @@ async fn pictures_arrive_during_the_first_download(layout: Layout) {
     assert_all_arrive(&phones, &pictures).await;
 }
 
+/// The first photo arrives within a request's lifetime, and the others take several.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn photos_reach_a_phone_that_asks_while_another_uploads_them() {
+    let mut site = Site::start(Layout::OneProcess).await;
+    let readers = site.phones(2, 20_000);
+    let writer = site.phones(1, 1_000).remove(0);
+    let photos = site.write_files(&writer.app, &[500_000, 30_000, 4_000_000]);
+    assert_all_arrive(&readers, &photos).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_photo_arrives_although_the_link_stopped_before_the_first_request() {
+    let mut site = Site::start(Layout::OneProcess).await;
+    let photos = site.seed(&[400_000], 0).await;
+    let phones = site.phones(2, 4_000);
+    for phone in &phones {
+        phone.app.device().files.skip(photos[0]);
+    }
+    until("the phones have the records", async || {
+        let has_records = |phone: &Phone| phone.app.device().records.is_synced();
+        phones.iter().all(has_records)
+    })
+    .await;
+
+    for phone in &phones {
+        phone.link.blackhole();
+        phone.app.device().open(photos[0]);
+    }
+    until("the phones have given up", async || {
+        let is_blocked = |phone: &Phone| phone.app.device().files.failures().blocks > 0;
+        phones.iter().all(is_blocked)
+    })
+    .await;
+    phones.iter().for_each(|phone| phone.link.heal());
+    assert_all_arrive(&phones, &photos).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn downloads_survive_the_death_of_their_worker() {
     let mut site = Site::start(Layout::Cluster).await;

@@ -179,7 +179,12 @@ impl Engine {
             .io(&self.judge, &mut self.cpu, &mut self.out, now);
         // A download is charged according to who asks for it.
         if is_identified {
-            peer.downloads.poll(io, &self.config);
+            // Holdfast's client asks again by itself, and its probes need a prompt answer.
+            let may_give_up = !peer.sync.interests().checks_files;
+            let is_restoring = self.ingest.restore_wait().is_running();
+            peer.downloads.poll(io, &self.config, |file| {
+                may_give_up && (is_restoring || self.fetcher.is_fetching(file))
+            });
         }
         peer.sync
             .poll(io, &mut self.sets, &self.ingest, &mut self.reads);

@@ -4,13 +4,15 @@
 //! a peer for ten minutes if a request got no frame at all. So requests bypass the peer's inbox,
 //! replies are short and interleaved, and a request that is waiting for anything (the bucket, a
 //! rate limit, other replies, a backlog of versions) gets empty `file` frames as keepalives.
+//!
+//! That client also skips a missing file for ten minutes, so a reply waits for one that is arriving.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use limits::RateLimiter;
 use minca_record::did::Did;
-use minca_record::files::CHUNK_SIZE;
+use minca_record::files::{CHUNK_SIZE, FileId};
 use minca_sync::message::{
     MAX_FILE_BYTES, Part, WantFile, write_file_bytes, write_file_done, write_file_slowed,
 };
@@ -78,6 +80,8 @@ struct Reply {
     is_slowed: bool,
     /// See [`FileRead::is_unbuffered`].
     is_unbuffered: bool,
+    /// Whether the file was on its way to the host when the reply last started.
+    was_arriving: bool,
     /// Frames that have been read but not sent.
     ready: VecDeque<FileFrame>,
 }
@@ -140,6 +144,13 @@ impl Reply {
     fn is_over(&self, now: Millis) -> bool {
         let is_complete = self.ready.is_empty() && matches!(self.reader, Reader::Done(_));
         is_complete || self.expires_at <= now
+    }
+
+    /// Whether the host had nothing of a file that it may have soon.
+    fn was_too_early(&self) -> bool {
+        let has_nothing = !self.has_sent_data && self.ready.is_empty() && !self.is_slowed;
+        let lacks_parts = matches!(&self.reader, Reader::Done(missing) if !missing.is_empty());
+        self.was_arriving && has_nothing && lacks_parts
     }
 
     fn finish(self, io: &mut PeerIo<'_>) {
@@ -238,6 +249,7 @@ impl Downloads {
             reader: Reader::Idle,
             is_slowed: false,
             is_unbuffered: false,
+            was_arriving: false,
             ready: VecDeque::new(),
         });
         io.wake();
@@ -268,12 +280,18 @@ impl Downloads {
         io.wake();
     }
 
-    /// Advances the replies as far as the socket and the rate limits allow.
-    pub(crate) fn poll(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
+    /// Advances the replies as far as the socket and the rate limits allow. A reply waits for a
+    /// missing file while it `is_arriving`.
+    pub(crate) fn poll(
+        &mut self,
+        io: &mut PeerIo<'_>,
+        config: &EngineConfig,
+        is_arriving: impl Fn(&FileId) -> bool,
+    ) {
         let now = io.now();
         self.send_frames(io);
         self.finish_replies(io);
-        self.start_replies(io, config);
+        self.start_replies(io, config, is_arriving);
         self.read_ahead(io);
         if self.sweep_at.is_some_and(|at| at <= now) {
             self.send_keepalives(io);
@@ -310,25 +328,40 @@ impl Downloads {
     fn finish_replies(&mut self, io: &mut PeerIo<'_>) {
         let now = io.now();
         while let Some(index) = self.active.iter().position(|reply| reply.is_over(now))
-            && let Some(reply) = self.active.remove(index)
+            && let Some(mut reply) = self.active.remove(index)
         {
             io.out().push_file(FileEffect::Close { job: reply.job });
-            reply.finish(io);
+            if reply.was_too_early() {
+                reply.job = io.out().next_job();
+                reply.reader = Reader::Idle;
+                let is_older = |queued: &Reply| queued.requested_at <= reply.requested_at;
+                let index = self.queued.partition_point(is_older);
+                self.queued.insert(index, reply);
+            } else {
+                reply.finish(io);
+            }
         }
         while let Some(reply) = self.queued.pop_front_if(|reply| reply.is_over(now)) {
             reply.finish(io);
         }
     }
 
-    fn start_replies(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
+    fn start_replies(
+        &mut self,
+        io: &mut PeerIo<'_>,
+        config: &EngineConfig,
+        is_arriving: impl Fn(&FileId) -> bool,
+    ) {
         let was_throttled = self.throttled_until.take().is_some();
+        let can_start = |reply: &Reply| !reply.was_arriving || !is_arriving(&reply.want.file);
         while self.active.len() < MAX_ACTIVE
-            && let Some(mut reply) = self.queued.pop_front()
+            && let Some(index) = self.queued.iter().position(can_start)
+            && let Some(mut reply) = self.queued.remove(index)
         {
             let by_rate = (self.rate.free_at(), REQUEST_LIMIT);
             let (free_at, limit) = by_rate.max((io.budget_at(), CPU_LIMIT));
             if free_at > io.now() {
-                self.queued.push_front(reply);
+                self.queued.insert(index, reply);
                 self.throttled_until = Some(free_at);
                 if !was_throttled {
                     io.out().record_limit(limit);
@@ -348,6 +381,7 @@ impl Downloads {
             };
             io.out().push_file(open);
             reply.reader = Reader::Reading;
+            reply.was_arriving = is_arriving(&reply.want.file);
             self.active.push_back(reply);
         }
     }
@@ -390,7 +424,6 @@ impl Downloads {
 
 #[cfg(test)]
 mod tests {
-    use minca_record::files::FileId;
     use minca_sync::message::{Message, PartSelection, RequestId};
 
     use super::*;
@@ -407,9 +440,9 @@ mod tests {
             selection: PartSelection::Chunks(0..=0),
         };
         downloads.on_request(want, &mut bench.io(0));
-        downloads.poll(&mut bench.io(0), config);
+        downloads.poll(&mut bench.io(0), config, |_| false);
         while let Some(at) = downloads.next_wake() {
-            downloads.poll(&mut bench.io(at), config);
+            downloads.poll(&mut bench.io(at), config, |_| false);
         }
         let mut sent = bench.sent();
         assert!(matches!(sent.pop(), Some(Message::FileDone(done)) if done.is_slowed));

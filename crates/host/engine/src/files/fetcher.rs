@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use limits::Backoff;
-use minca_record::files::{ChunkList, FileRef};
+use minca_record::files::{ChunkList, FileId, FileRef};
 use minca_sync::message::{FileBytes, FileDone, PartSelection, write_want_file};
 
 use super::fetch::{Fetch, Progress, Step};
@@ -94,6 +94,12 @@ impl Fetcher {
 
     pub(crate) fn is_uploading(&self) -> bool {
         self.fetches.iter().any(Fetch::is_uploading)
+    }
+
+    /// Whether `file` is being fetched from a peer that may have it, or is being stored.
+    pub(crate) fn is_fetching(&self, file: &FileId) -> bool {
+        let mut fetches = self.fetches.iter().filter(|fetch| fetch.file().id == *file);
+        fetches.any(|fetch| fetch.is_busy() || (!self.is_paused && self.sources.may_have(fetch)))
     }
 
     /// Whether a `want-file` to this peer is unanswered.

@@ -159,8 +159,8 @@ impl Delivery {
         invites_redial && self.relay.may_give_up_files()
     }
 
-    pub(super) fn has_recent_file_request(&self) -> bool {
-        self.relay.latest_file_request().is_some()
+    pub(super) fn expects_file_request(&self, now: Instant) -> bool {
+        self.relay.expects_file_request(now.into_std())
     }
 
     pub(super) fn answer_file_requests<S>(&mut self, peer: &mut Peer<S>) {

@@ -40,7 +40,7 @@ where
 
         // A ping overtakes queued messages.
         if !has_pinged && peer.permit.inbox.unsent_bytes() == 0 {
-            if !delivery.has_recent_file_request() {
+            if !delivery.expects_file_request(now) {
                 return Ok(());
             }
             peer.socket.queue_numbered_ping();

@@ -2,7 +2,7 @@
 //! redial. Only a welcome makes the reference client ask again within ten minutes (05 §16.6).
 
 use limits::Cache;
-use link::FilePosition;
+use link::{FileFailure, FilePosition};
 use minca_record::did::Did;
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -23,11 +23,13 @@ const QUIET_PINGS: u8 = 3;
 /// The time after which the client asks again by itself.
 const CLIENT_RETRY: Duration = Duration::from_secs(600);
 
+/// The wait before the second redial for a request that the host could not serve. It then doubles.
+const FIRST_BACKOFF: Duration = Duration::from_secs(15);
+
 const MAX_REMEMBERED_FAILURES: usize = 4_096;
 
-/// The requests that have recently marked a socket. A device that fails at the same position again
-/// gains nothing from a redial, and would redial for ever on a link that is too slow for the file.
-pub(crate) struct Failures(Mutex<Cache<(Did, FilePosition), Instant>>);
+/// When each request first marked a socket recently, and how often it has.
+pub(crate) struct Failures(Mutex<Cache<(Did, FilePosition), (Instant, u32)>>);
 
 impl Default for Failures {
     fn default() -> Self {
@@ -36,15 +38,27 @@ impl Default for Failures {
 }
 
 impl Failures {
-    /// Records a failure, and returns whether it is new.
-    fn record(&self, device: Did, position: FilePosition, now: Instant) -> bool {
-        let mut failures = self.0.lock();
+    /// Records a failure, and returns the earliest time for a redial. A request that is delayed
+    /// again gets none, or a link that is too slow for the file would redial for ever.
+    fn record(&self, device: Did, failure: FileFailure, now: Instant) -> Option<Instant> {
+        let (FileFailure::Delayed(position) | FileFailure::Unserved(position)) = failure;
         let key = (device, position);
-        let is_new = failures.get(&key).is_none_or(|at| at + CLIENT_RETRY <= now);
-        if is_new {
-            failures.insert(key, now, 1);
+        let mut failures = self.0.lock();
+        let earlier = failures
+            .get(&key)
+            .filter(|(since, _)| now < *since + CLIENT_RETRY);
+        match (earlier, failure) {
+            (None, _) => {
+                failures.insert(key, (now, 1), 1);
+                Some(now)
+            }
+            (Some(_), FileFailure::Delayed(_)) => None,
+            (Some((since, count)), FileFailure::Unserved(_)) => {
+                failures.insert(key, (since, count.saturating_add(1)), 1);
+                let backoff = FIRST_BACKOFF * 2u32.saturating_pow(count - 1);
+                (backoff < CLIENT_RETRY).then(|| now + backoff)
+            }
         }
-        is_new
     }
 }
 
@@ -54,7 +68,7 @@ pub(super) struct Observation {
     /// The latest request, if the device has made one within 30 s.
     pub(super) latest_request: Option<FilePosition>,
     /// A request that the relay has just seen fail.
-    pub(super) failed_request: Option<FilePosition>,
+    pub(super) failed_request: Option<FileFailure>,
     /// Whether the socket has a worker, and no open request.
     pub(super) is_idle: bool,
     pub(super) is_ping_answered: bool,
@@ -87,6 +101,7 @@ pub(super) struct FileWatch {
     ping: Ping,
     /// [`Observation::moved_bytes`] at the previous pong.
     moved_bytes: u64,
+    /// The time from which the socket must redial.
     marked_at: Option<Instant>,
     quiet_pings: u8,
 }
@@ -119,12 +134,12 @@ impl FileWatch {
         now: Instant,
     ) -> Action {
         self.latest_request = socket.latest_request.unwrap_or(self.latest_request);
-        if let Some(position) = socket.failed_request {
-            self.mark(position, failures, now);
+        if let Some(failure) = socket.failed_request {
+            self.mark(failure, failures, now);
         }
         if matches!(self.ping, Ping::Sent(at) if at + LATE_PONG <= now) {
             self.ping = Ping::Late;
-            self.mark(self.latest_request, failures, now);
+            self.mark(FileFailure::Delayed(self.latest_request), failures, now);
         }
 
         match self.ping {
@@ -141,8 +156,9 @@ impl FileWatch {
 
         self.marked_at.take_if(|at| *at + CLIENT_RETRY <= now);
         let is_marked = self.marked_at.is_some();
+        let is_due = self.marked_at.is_some_and(|at| at <= now);
         match self.ping {
-            _ if is_marked && self.quiet_pings >= QUIET_PINGS => Action::Close,
+            _ if is_due && self.quiet_pings >= QUIET_PINGS => Action::Close,
             Ping::Due(_) if !is_marked && socket.latest_request.is_none() => Action::End,
             Ping::Due(at) if at <= now => {
                 self.ping = Ping::Sent(now);
@@ -152,10 +168,14 @@ impl FileWatch {
         }
     }
 
-    fn mark(&mut self, position: FilePosition, failures: &Failures, now: Instant) {
+    fn mark(&mut self, failure: FileFailure, failures: &Failures, now: Instant) {
         self.quiet_pings = 0;
-        if failures.record(self.device, position, now) {
-            self.marked_at = Some(now);
+        if let Some(at) = failures.record(self.device, failure, now) {
+            // A mark that is due stays due.
+            self.marked_at = Some(
+                self.marked_at
+                    .map_or(at, |earlier| at.min(earlier.max(now))),
+            );
         }
     }
 
@@ -202,7 +222,7 @@ mod tests {
             let socket = Observation {
                 latest_request: (second < 30).then_some(request),
                 failed_request: (script.fails_at.map(|at| at * 10) == Some(tenth))
-                    .then_some(request),
+                    .then_some(FileFailure::Unserved(request)),
                 is_idle: second >= script.open_until,
                 is_ping_answered: !script.stall.contains(&second),
                 moved_bytes: tenth.min(script.busy_until * 10) * QUIET_BYTES,
@@ -266,6 +286,24 @@ mod tests {
             ..stalled()
         };
         assert_eq!(outcome(busy), (Action::End, 606));
+    }
+
+    #[test]
+    fn a_request_that_stays_unserved_redials_ever_later() {
+        let failures = Failures::default();
+        let script = Script {
+            fails_at: Some(20),
+            ..Script::default()
+        };
+        let start = Instant::now();
+        let mut elapsed = 0;
+        let closes = [(); 4].map(|()| {
+            let (_, action, second) = run(&script, &failures, start + Duration::from_secs(elapsed));
+            assert_eq!(action, Action::Close);
+            elapsed += second;
+            second
+        });
+        assert_eq!(closes, [22, 35, 50, 80]);
     }
 
     #[test]

@@ -25,11 +25,23 @@ const MAX_SILENCE: Duration = Duration::from_secs(4);
 /// The age at which the reference client gives any request up.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(30);
 
+/// How long the request for a file's chunks may take to follow its chunk list.
+const FOLLOW_UP_WAIT: Duration = Duration::from_secs(10);
+
 /// As many as a worker accepts.
 const MAX_OPEN: usize = 128;
 
 /// What a request asks for first. A device that makes progress never repeats it.
 pub type FilePosition = (FileId, Part);
+
+/// A request that the reference client has probably given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileFailure {
+    /// The request or its reply was too slow. It may be as slow the next time.
+    Delayed(FilePosition),
+    /// The host could not send anything in time, and may be able to later.
+    Unserved(FilePosition),
+}
 
 /// A message with which the front-end answers a request itself.
 pub(super) enum Answer {
@@ -82,8 +94,10 @@ pub(super) struct FileRequests {
     /// When the worker's output was last written.
     heard_at: Instant,
     has_new_output: bool,
-    /// A request that the reference client has probably given up.
-    failed: Option<FilePosition>,
+    /// A file whose chunk list was sent, and when its chunks should have been requested. The front-end
+    /// cannot see how long a request took to arrive, but a client that has given up ignores the list.
+    follow_up: Option<(FileId, Instant)>,
+    failed: Option<FileFailure>,
 }
 
 impl FileRequests {
@@ -93,6 +107,7 @@ impl FileRequests {
             latest: (position(first), now),
             heard_at: now,
             has_new_output: false,
+            follow_up: None,
             failed: None,
         }
     }
@@ -110,19 +125,20 @@ impl FileRequests {
         !self.open.is_empty()
     }
 
-    pub(super) fn take_failed(&mut self) -> Option<FilePosition> {
+    pub(super) fn take_failed(&mut self) -> Option<FileFailure> {
         self.failed.take()
     }
 
     /// Whether there is nothing left to remember.
     pub(super) fn is_over(&self, now: Instant) -> bool {
-        self.latest.1 + REQUEST_LIFETIME <= now && self.open.is_empty()
+        self.latest.1 + REQUEST_LIFETIME <= now && self.open.is_empty() && self.follow_up.is_none()
     }
 
     pub(super) fn on_request(&mut self, want: WantFile, now: Instant) {
         self.latest = (position(&want), now);
+        self.follow_up.take_if(|(file, _)| *file == want.file);
         if self.open.len() >= MAX_OPEN {
-            self.failed = Some(position(&want));
+            self.failed = Some(FileFailure::Delayed(position(&want)));
             return;
         }
         self.open.push_back(OpenRequest {
@@ -148,12 +164,21 @@ impl FileRequests {
     /// Records the worker's `file-done`.
     pub(super) fn on_done(&mut self, done: &FileDone, now: Instant) {
         let index = self.open.iter().position(|open| open.want.id == done.id);
+        let Some(request) = index.and_then(|index| self.open.remove(index)) else {
+            return;
+        };
+        let (file, part) = position(&request.want);
+        let is_served = !done.missing.contains(&part);
+
         // An earlier slowed reply is a rate limit, which a redial would not lift.
-        if let Some(request) = index.and_then(|index| self.open.remove(index))
-            && done.is_slowed
-            && request.asked_at + WORKER_WAIT <= now
-        {
-            self.failed = Some(position(&request.want));
+        if done.is_slowed && request.asked_at + WORKER_WAIT <= now {
+            self.failed = Some(if is_served {
+                FileFailure::Delayed((file, part))
+            } else {
+                FileFailure::Unserved((file, part))
+            });
+        } else if is_served && part == Part::List {
+            self.follow_up = Some((file, now + FOLLOW_UP_WAIT));
         }
     }
 
@@ -171,7 +196,7 @@ impl FileRequests {
         };
         if let Some(index) = self.open.iter().position(must_end) {
             let want = self.open.remove(index)?.want;
-            self.failed = Some(position(&want));
+            self.failed = Some(FileFailure::Unserved(position(&want)));
             return Some(Answer::End(want));
         }
 
@@ -181,12 +206,15 @@ impl FileRequests {
         Some(Answer::Keepalive(request.want.clone()))
     }
 
-    /// Notes a reply that is silent or too old.
+    /// Notes a reply that is silent, too old or ignored.
     fn check_replies(&mut self, now: Instant) {
+        if let Some((file, _)) = self.follow_up.take_if(|(_, at)| *at <= now) {
+            self.failed = Some(FileFailure::Delayed((file, Part::List)));
+        }
         if let Some((at, request)) = self.silence_deadline()
             && at <= now
         {
-            self.failed = Some(position(&request.want));
+            self.failed = Some(FileFailure::Delayed(position(&request.want)));
             self.heard_at = now;
         }
         if std::mem::take(&mut self.has_new_output) {
@@ -196,7 +224,7 @@ impl FileRequests {
         let is_too_old =
             |open: &mut OpenRequest| open.is_forwarded && open.asked_at + REQUEST_LIFETIME <= now;
         while let Some(request) = self.open.pop_front_if(is_too_old) {
-            self.failed = Some(position(&request.want));
+            self.failed = Some(FileFailure::Delayed(position(&request.want)));
         }
     }
 
@@ -209,12 +237,14 @@ impl FileRequests {
 
     /// When [`FileRequests::next_answer`] or [`FileRequests::is_over`] is next due.
     pub(super) fn next_wake(&self, is_closing: bool) -> Option<Instant> {
+        let follow_up_at = self.follow_up.map(|(_, at)| at);
         let Some(oldest) = self.open.front() else {
-            return Some(self.latest.1 + REQUEST_LIFETIME);
+            return follow_up_at.or(Some(self.latest.1 + REQUEST_LIFETIME));
         };
         let keepalives = self.open.iter().filter_map(OpenRequest::keepalive_at);
         let waiting = self.open.iter().find(|open| !open.is_forwarded);
         let deadlines = [
+            follow_up_at,
             waiting
                 .filter(|_| !is_closing)
                 .map(|open| open.asked_at + WORKER_WAIT),

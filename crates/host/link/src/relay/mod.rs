@@ -40,8 +40,8 @@ use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Message, is_hello_that_checks_files, is_plain_stored};
 
-pub use files::FilePosition;
 use files::{Answer, FileRequests};
+pub use files::{FileFailure, FilePosition};
 use input::{Meaning, Purpose, Uncredited, Unsent};
 
 use crate::parking::{Parking, Stamp};
@@ -60,6 +60,10 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// How long a socket that has closed waits for credit on its last connection. Its writes may be
 /// queued behind a request whose reply nobody reads, so they are then sent over a new connection.
 const CLOSED_SOCKET_WAIT: Duration = Duration::from_secs(5);
+
+/// A device that has sent a message of this size within this time may have more input queued.
+const UPLOAD_BYTES: usize = 16 << 10;
+const UPLOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// An event of the socket's current connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,6 +159,8 @@ pub struct Relay {
     /// Whether the device's hellos say that it checks its files, as Holdfast's client does.
     checks_files: bool,
     files: Option<Box<FileRequests>>,
+    /// When the latest message of at least [`UPLOAD_BYTES`] arrived.
+    uploaded_at: Option<Instant>,
     /// The highest ticket number of the current connection.
     ticket_number: u64,
     /// Set while the socket is parked or unwatched.
@@ -187,6 +193,7 @@ impl Relay {
             is_closed: false,
             checks_files: false,
             files: None,
+            uploaded_at: None,
             ticket_number: 0,
             parking: None,
             parked_messages: None,
@@ -247,8 +254,14 @@ impl Relay {
         self.files.as_deref().map(FileRequests::latest)
     }
 
+    /// Whether a `want-file` may be on its way: the device is downloading, or its uploads could
+    /// delay a first request.
+    pub fn expects_file_request(&self, now: Instant) -> bool {
+        self.files.is_some() || self.uploaded_at.is_some_and(|at| now < at + UPLOAD_PAUSE)
+    }
+
     /// Takes a request that the reference client has probably given up since the previous call.
-    pub fn take_failed_file_request(&mut self) -> Option<FilePosition> {
+    pub fn take_failed_file_request(&mut self) -> Option<FileFailure> {
         self.files.as_mut()?.take_failed()
     }
 
@@ -290,6 +303,9 @@ impl Relay {
             self.who = Some(message.clone());
         }
         self.checks_files |= is_hello_that_checks_files(&message);
+        if message.len() >= UPLOAD_BYTES {
+            self.uploaded_at = Some(now);
+        }
 
         let mut purpose = Purpose::Unparsed;
         if let Some(want) = input::parse_want_file(&message) {

@@ -290,6 +290,35 @@ fn a_reply_fails_if_it_is_silent_or_slowed_late() {
 }
 
 #[test]
+fn a_chunk_list_that_no_request_follows_was_given_up() {
+    let now = Instant::now();
+    let hash = "a".repeat(64);
+    for follows_up in [true, false] {
+        let mut relay = attached();
+        let want_list = format!(r#""type":"want-file","id":7,"hash":"{hash}","list":true"#);
+        relay.on_input(sync(&want_list), now);
+        relay.on_signal(file_done("", now));
+        if follows_up {
+            relay.on_input(want_file(), now);
+            relay.on_signal(file_done("", now));
+        }
+        answers_until(&mut relay, now, 10);
+        assert_eq!(relay.take_failed_file_request().is_none(), follows_up);
+    }
+}
+
+#[test]
+fn a_file_request_may_be_behind_an_upload() {
+    let now = Instant::now();
+    let mut relay = attached();
+    relay.on_input(write(100), now);
+    assert!(!relay.expects_file_request(now));
+    relay.on_input(write(30_000), now);
+    assert!(relay.expects_file_request(now + Duration::from_secs(4)));
+    assert!(!relay.expects_file_request(now + Duration::from_secs(5)));
+}
+
+#[test]
 fn a_closing_socket_ends_the_open_reply_and_keeps_the_next_request_open() {
     let now = Instant::now();
     let mut relay = downloading(now);
