@@ -76,7 +76,9 @@ async fn a_refused_account_follows_the_remedy_and_reads_every_version_back() {
     let remedy = remedy.trim().replace("DATE`", "2100-01-01");
     expect_success(&mut holdfast(folder.path(), &remedy));
 
-    for flags in [format!("{flags} --private"), flags] {
+    // The host answers the second run's requests in several messages.
+    for extra in ["--private", "--body-size 5kB"] {
+        let flags = format!("{flags} {extra}");
         let total = Load::start(url, &flags).total(true).await;
         for (kind, versions) in [("live", 120), ("bulk", 200)] {
             assert_eq!(total[kind]["stored"], versions, "{total}");

@@ -112,16 +112,24 @@ impl ResponseReader {
         .await
     }
 
-    /// Returns the versions in the next response to a [`want`]. Other messages are skipped.
+    /// Returns the versions up to the end of the next response to a [`want`]. A host may begin a long
+    /// response in messages that name no request. Other messages are skipped.
     ///
     /// # Errors
     /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
     pub async fn next_versions(&mut self) -> Result<Vec<Value>, ConnectionError> {
-        self.next_matching(|bytes| match parse_sync_message(bytes)? {
-            SyncMessage::Versions(response) => response.id.and(Some(response.versions)),
-            _ => None,
-        })
-        .await
+        let mut versions = Vec::new();
+        loop {
+            let next = self.next_matching(|bytes| match parse_sync_message(bytes)? {
+                SyncMessage::Versions(part) => Some(part),
+                _ => None,
+            });
+            let part = next.await?;
+            versions.extend(part.versions);
+            if part.id.is_some() {
+                return Ok(versions);
+            }
+        }
     }
 
     async fn next_matching<T>(
