@@ -4,12 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
+use std::time::Duration;
 
 use minca_record::files::FileId;
 use tempfile::TempDir;
 use testkit::bucket_proxy::BucketProxy;
 use testkit::garage_server::{BUCKET, OWNER, REGION, fresh_prefix, garage};
 use testkit::port::{ReservedPort, reserve_port};
+use testkit::tcp_proxy::TcpProxy;
 
 use crate::support::{BINARY, RunningHost, expect_failure, expect_success, files_below, holdfast};
 
@@ -454,4 +456,39 @@ fn a_host_that_has_lost_its_key_is_not_taken_for_a_removal() {
         assert!(!error.contains("removed"), "{error}");
     }
     site.member("ann", r#"write app.note "later""#);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_transfer_continues_after_a_restart_of_the_host() {
+    let site = Site::new();
+    let host = site.start();
+    let link = TcpProxy::start_with_bandwidth(site.port.address(), 200_000);
+    let host_use = format!("host use http://{}", link.address());
+    for line in ["init", "found notes", &host_use, "card card --with-account"] {
+        site.member("ann", line);
+    }
+    site.member("laptop", "join card");
+    let content = crate::support::content(700_000);
+    fs::write(site.path("film"), &content).unwrap();
+
+    let across_restart = |host: RunningHost, device: &str, line: &str| {
+        let mut command = site.command(device, &format!("holdfast member file {line}"));
+        let before = link.traffic().bytes();
+        let transfer = thread::spawn(move || expect_success(&mut command));
+        while link.traffic().bytes() < before + 100_000 && !transfer.is_finished() {
+            thread::sleep(Duration::from_millis(20));
+        }
+        assert!(!transfer.is_finished(), "{:?}", transfer.join());
+        assert!(host.stop());
+        // Several attempts to connect fail meanwhile.
+        thread::sleep(Duration::from_secs(3));
+        let host = site.start();
+        (host, transfer.join().unwrap())
+    };
+    let (host, stored) = across_restart(host, "ann", "put film --json");
+    let stored: serde_json::Value = serde_json::from_str(&stored).unwrap();
+    site.member("laptop", "sync");
+    let get = format!("get {} copy", stored["key"].as_str().unwrap());
+    let _restarted = across_restart(host, "laptop", &get);
+    assert!(fs::read(site.path("copy")).unwrap() == content);
 }

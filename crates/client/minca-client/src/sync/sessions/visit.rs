@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use minca_record::did::Did;
 use minca_record::requirement::ACCESS_COLLECTIONS;
+use minca_sync::close::Close;
 use tokio::time::Instant;
 
 use super::refusals::RestoreWait;
@@ -14,6 +15,7 @@ use super::transfers::Transfers;
 use super::warnings::offline_error;
 use crate::account::Claim;
 use crate::model::alarm::Alarm;
+use crate::network::connection::reconnect::DisconnectReason;
 use crate::network::connection::{
     ConnectError, Connection, ConnectionError, DialError, working_addresses,
 };
@@ -58,6 +60,8 @@ pub(crate) struct Visit<'a> {
     /// `None` if the call fails at once while the host admits nobody.
     restore_wait: Option<RestoreWait>,
     pass_age: PassAge,
+    /// When a host that is expected back ended the connection.
+    interrupted_at: Option<Instant>,
 }
 
 impl<'a> Visit<'a> {
@@ -79,14 +83,16 @@ impl<'a> Visit<'a> {
             node: None,
             restore_wait: Some(RestoreWait::start(transfers.timeout())),
             pass_age,
+            interrupted_at: None,
         }
     }
 
     /// Calls `step` before each of the session's events, until it is done. An error of `step` keeps
     /// the connection.
     ///
-    /// A lost connection is an error, unless it has made progress. `step` then continues on a new
-    /// connection, and must not rely on what it has sent or learned on the old one.
+    /// A lost connection is an error, unless it has made progress or the host is restarting. `step`
+    /// then continues on a new connection, and must not rely on what it has sent or learned on the
+    /// old one.
     pub(crate) async fn run<T>(
         &mut self,
         mut step: impl FnMut(&mut Session, &mut Replica) -> Result<Step<T>>,
@@ -106,10 +112,37 @@ impl<'a> Visit<'a> {
             let wait = self.restore_wait.as_ref();
             if let Some(delay) = wait.and_then(|wait| wait.next_delay(&lost.error)) {
                 self.session.retry_in(delay);
-            } else if !lost.should_redial || lost.retry_in > self.transfers.timeout() {
+            } else if !self.outlasts(&lost) {
                 return Err(Box::pin(self.explain(lost)).await);
             }
         }
+    }
+
+    /// Returns whether to dial again. After an interruption, the host gets the timeout to return.
+    fn outlasts(&mut self, lost: &Disconnection) -> bool {
+        let now = Instant::now();
+        let reason = lost.error.disconnect_reason();
+        let is_restart = reason == Some(DisconnectReason::Closed(Close::ShuttingDown.code()));
+        let is_down = matches!(lost.error, ClientError::Connect(_))
+            && matches!(
+                reason,
+                Some(
+                    DisconnectReason::Lost
+                        | DisconnectReason::UpgradeRejected {
+                            status: 502..=504,
+                            ..
+                        }
+                )
+            );
+        if lost.should_redial {
+            self.interrupted_at = Some(now);
+        } else if is_restart {
+            self.interrupted_at.get_or_insert(now);
+        } else if !is_down {
+            return false;
+        }
+        self.interrupted_at
+            .is_some_and(|at| now - at + lost.retry_in <= self.transfers.timeout())
     }
 
     /// Runs the session until its status satisfies `is_done`, and fails if that makes no progress
