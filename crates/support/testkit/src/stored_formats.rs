@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 use crate::files_below;
 
 /// The tags of caches, which a later release discards, and of formats that nothing stores.
-const NOT_KEPT: [&str; 6] = [
+const NOT_KEPT: [&str; 7] = [
     "host/",
     "hub/mirror-status/",
     "hub/missing-packs/",
+    "hub/sizes-outdated/",
     "hub/snapshot/",
     "hub/summary/",
     "minca-access-case/",

@@ -45,7 +45,17 @@ async fn a_restore_brings_back_balances_and_spent_payments() {
     advance(10 * DAY);
     let refund = host.stripe.refund(&payments[0], 400);
     assert_eq!(host.deliver(&refund).await, 200);
-    let statuses = [host.status(ids[0]).await, host.status(ids[1]).await];
+    // No worker runs here, so a space's status reports each restore as unfinished.
+    let billing_status = async |host: &Host, id| {
+        let mut status = host.status(id).await;
+        let members = status.as_object_mut().unwrap();
+        members.retain(|name, _| !["restoring", "hostRestoring"].contains(&name.as_str()));
+        status
+    };
+    let statuses = [
+        billing_status(&host, ids[0]).await,
+        billing_status(&host, ids[1]).await,
+    ];
     assert_eq!(statuses[0]["balance"], 6_000_000);
     assert_eq!(statuses[1]["balance"], 9_900_000);
 
@@ -62,9 +72,9 @@ async fn a_restore_brings_back_balances_and_spent_payments() {
         let totals = host.store.totals(&host.policy, now()).await.unwrap();
         assert_eq!(totals.active, 2);
         for ((id, payment), status) in ids.iter().zip(&payments).zip(&statuses) {
-            assert_eq!(&host.status(*id).await, status);
+            assert_eq!(&billing_status(&host, *id).await, status);
             host.deliver_all(&payment.events).await;
-            assert_eq!(&host.status(*id).await, status);
+            assert_eq!(&billing_status(&host, *id).await, status);
         }
     }
 }
