@@ -387,6 +387,8 @@ fn a_full_access_history_is_named_as_the_cause_of_a_timeout() {
         site.member("ann", line);
     }
     for number in 0..5 {
+        // Changes that arrive out of order wait, and may then exceed the limit.
+        site.member("ann", "sync");
         let schema = serde_json::json!({"type": "object", "description": "x".repeat(4_000_000)});
         let definition =
             serde_json::json!({"name": format!("app.c{number}"), "version": 1, "schema": schema});
