@@ -6,7 +6,7 @@ use minca_hosting::billing::Money;
 use minca_record::json::MAX_SAFE_INTEGER;
 
 /// A smaller number without a unit was probably meant in a larger unit than bytes.
-const MIN_PLAIN_BYTES: u64 = 1_000_000;
+const MIN_PLAIN_BYTES: u64 = 1_000;
 
 /// A subscription's storage quota, as given on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ mod tests {
             ("512k", Some(Quota::Bytes(512_000))),
             ("20B", Some(Quota::Bytes(20))),
             ("1000000", Some(Quota::Bytes(1_000_000))),
-            ("999999", None),
+            ("999", None),
             ("", None),
             ("GB", None),
             ("1.5", None),
