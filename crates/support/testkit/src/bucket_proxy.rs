@@ -196,7 +196,8 @@ async fn serve(client: TcpStream, server: SocketAddr, state: Arc<Mutex<State>>) 
     let service = service_fn(move |request| {
         let refusal = state.lock().unwrap().refusal(&request);
         let is_held = state.lock().unwrap().must_hold(&request);
-        let (state, sender) = (Arc::clone(&state), Arc::clone(&sender));
+        let state = Arc::clone(&state);
+        let sender = Arc::clone(&sender);
         let response = async move {
             while is_held && !state.lock().unwrap().holds.is_empty() {
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -201,7 +201,8 @@ impl IgnoreRules<'_> {
     }
 
     fn move_clauses(&mut self, from: &str, to: &str) {
-        let (current, former) = (self.current_clauses(), &self.state.former);
+        let current = self.current_clauses();
+        let former = &self.state.former;
         let mut moved = Vec::new();
         for clause in current.iter().chain(former.iter()) {
             let clauses = clause.moved(from, to, self.folds_case).into_iter();

@@ -152,8 +152,10 @@ impl<'a> LinkWriter<'a> {
             .collect();
         for first in plan.links.values() {
             // A link stops being pending when it enters the stack, so a cycle ends.
-            let mut stack =
-                Vec::from_iter(self.pending.remove(&*first.entry.path).then_some(first));
+            if !self.pending.remove(&*first.entry.path) {
+                continue;
+            }
+            let mut stack = vec![first];
             while let Some(&link) = stack.last() {
                 let path = &link.entry.path;
                 let target = link

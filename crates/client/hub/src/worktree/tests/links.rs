@@ -56,10 +56,8 @@ impl Fixture {
 
     fn receive_move(&mut self, from: &str, to: &str) {
         let (parent, name) = split(to);
-        let (node, parent) = (
-            self.node(from),
-            self.index().node_at(parent).unwrap_or(ROOT),
-        );
+        let node = self.node(from);
+        let parent = self.index().node_at(parent).unwrap_or(ROOT);
         let version = self.remote(|draft, _| draft.move_to(node, parent, name).unwrap());
         self.receive(&version);
     }

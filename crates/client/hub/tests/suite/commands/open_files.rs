@@ -20,7 +20,8 @@ fn an_open_file_is_neither_replaced_nor_deleted_and_is_still_recorded() {
     let (a, b) = Directory::pair(&["deleted", "read"]);
     a.shell("seq 5 > log && hub sync");
     b.sync();
-    let (mut log, deleted) = (append(&b, "log"), append(&b, "deleted"));
+    let mut log = append(&b, "log");
+    let deleted = append(&b, "deleted");
     let _reader = File::open(b.root.join("read")).unwrap();
     a.shell("seq 0 5 | tee log > read && rm deleted && hub sync");
 

@@ -59,7 +59,8 @@ fn watch_and_status_give_the_current_cause_of_a_disconnection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "slow: idles for up to 5 minutes"]
 async fn an_idle_watch_reads_its_other_host_within_minutes() {
-    let (first, second) = (Host::start(&[]), Host::start(&[]));
+    let first = Host::start(&[]);
+    let second = Host::start(&[]);
     let proxy = TcpProxy::start(second.address());
     let alice = first.init("alice");
     alice.run(&["sync", "--host", &format!("http://{}", proxy.address())]);
