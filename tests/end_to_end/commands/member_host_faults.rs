@@ -473,24 +473,24 @@ async fn a_file_transfer_continues_after_a_restart_of_the_host() {
     let content = crate::support::content(700_000);
     fs::write(site.path("film"), &content).unwrap();
 
-    let across_restart = |host: RunningHost, device: &str, line: &str| {
+    let across_restart = async |host: RunningHost, device: &str, line: &str| {
         let mut command = site.command(device, &format!("holdfast member file {line}"));
         let before = link.traffic().bytes();
         let transfer = thread::spawn(move || expect_success(&mut command));
         while link.traffic().bytes() < before + 100_000 && !transfer.is_finished() {
-            thread::sleep(Duration::from_millis(20));
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert!(!transfer.is_finished(), "{:?}", transfer.join());
         assert!(host.stop());
         // Several attempts to connect fail meanwhile.
-        thread::sleep(Duration::from_secs(3));
+        tokio::time::sleep(Duration::from_secs(3)).await;
         let host = site.start();
         (host, transfer.join().unwrap())
     };
-    let (host, stored) = across_restart(host, "ann", "put film --json");
+    let (host, stored) = across_restart(host, "ann", "put film --json").await;
     let stored: serde_json::Value = serde_json::from_str(&stored).unwrap();
     site.member("laptop", "sync");
     let get = format!("get {} copy", stored["key"].as_str().unwrap());
-    let _restarted = across_restart(host, "laptop", &get);
+    let _restarted = across_restart(host, "laptop", &get).await;
     assert!(fs::read(site.path("copy")).unwrap() == content);
 }
