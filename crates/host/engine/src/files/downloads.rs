@@ -26,8 +26,7 @@ use crate::outbox::Outbox;
 /// Maximum `want-file`s a peer may have open. Further ones are told to ask again.
 const MAX_OPEN_FILE_REQUESTS: usize = 128;
 
-/// Replies streamed concurrently to one peer. With more, none might complete a chunk in time on a
-/// slow link.
+/// Replies that are read concurrently for one peer.
 const MAX_ACTIVE: usize = 4;
 
 /// Idle time after which a request gets a keepalive. The rest of the client's 5 s is left for a
@@ -125,6 +124,16 @@ impl Reply {
         self.next.1 == 0
     }
 
+    /// The most frames that the peer still needs to complete a part.
+    fn frames_left_in_part(&self) -> usize {
+        let bytes = CHUNK_SIZE.saturating_sub(self.next.1);
+        let in_full_chunk = bytes.div_ceil(MAX_FILE_BYTES as u64) as usize;
+        match self.reader {
+            Reader::Done(_) => in_full_chunk.min(self.ready.len()),
+            Reader::Idle | Reader::Reading => in_full_chunk,
+        }
+    }
+
     /// Whether a batch of frames is being read, or waits to be sent.
     fn has_batch(&self) -> bool {
         self.reader == Reader::Reading || !self.ready.is_empty()
@@ -183,7 +192,7 @@ fn send_done(want: &WantFile, missing: &[Part], is_slowed: bool, io: &mut PeerIo
 pub(crate) struct Downloads {
     /// Not started yet, oldest first.
     queued: VecDeque<Reply>,
-    /// Being streamed, in round-robin order.
+    /// Being streamed. The one that sent last is at the back.
     active: VecDeque<Reply>,
     rate: RateLimiter,
     /// A rate limit delays the next reply until then.
@@ -308,11 +317,20 @@ impl Downloads {
         (self.throttled_until, self.sweep_at) = (None, None);
     }
 
-    /// Sends frames of the replies in turn, as far as the socket's window allows.
+    /// The reply that is closest to completing a part, or the one whose turn it is among equals.
+    /// The peer keeps only whole parts, so equal shares of a slow link could complete none in time.
+    fn next_sender(&self, now: Millis) -> Option<usize> {
+        let replies = self.active.iter().enumerate();
+        replies
+            .filter(|(_, reply)| !reply.ready.is_empty() && !reply.is_over(now))
+            .min_by_key(|(_, reply)| reply.frames_left_in_part())
+            .map(|(index, _)| index)
+    }
+
+    /// Sends frames as far as the socket's window allows.
     fn send_frames(&mut self, io: &mut PeerIo<'_>) {
         let now = io.now();
-        let can_send = |reply: &Reply| !reply.ready.is_empty() && !reply.is_over(now);
-        while let Some(index) = self.active.iter().position(can_send)
+        while let Some(index) = self.next_sender(now)
             && let Some(frame) = self.active[index].ready.front()
             && io.admits_file_frame(frame.message.len())
             && let Some(mut reply) = self.active.remove(index)
@@ -399,9 +417,10 @@ impl Downloads {
         if self.active.iter().any(holds_the_batch) || !io.admits_file_frame(MAX_FILE_BYTES) {
             return;
         }
-        // The replies take turns. A new one goes first, because it may need only one batch.
+        // A new reply goes first, because it may need only one batch.
         let waiting = self.active.iter_mut().filter(|reply| reply.needs_batch());
-        if let Some(reply) = waiting.min_by_key(|reply| reply.has_sent_data) {
+        let rank = |reply: &&mut Reply| (reply.has_sent_data, reply.frames_left_in_part());
+        if let Some(reply) = waiting.min_by_key(rank) {
             reply.read(io);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use engine::{Event, Millis, PeerId, PeerMessage};
-use minca_record::files::{FileId, FileRef};
+use minca_record::files::{CHUNK_SIZE, FileId, FileRef};
 use minca_sync::message::{FileBytes, Message, Part, PartSelection, RequestId, WantFile};
 use testkit::signer::{Draft, VersionSigner, key, space};
 
@@ -292,4 +292,27 @@ fn a_request_for_a_file_overtakes_a_backlog() {
     run_ready(&mut front.host);
 
     assert_eq!(front.host.priority_messages, priority_messages + 1);
+}
+
+#[test]
+fn a_slow_socket_completes_chunks_in_time_beside_other_replies() {
+    // Each unbuffered reply first sends one batch.
+    for (is_unbuffered, expected) in [(false, 2), (true, 1)] {
+        let mut front = Front::new(256, 1);
+        front.host.files.is_unbuffered = is_unbuffered;
+        let photo = front.store(400_000);
+        for _ in 0..6 {
+            front.request(photo.id, 0);
+        }
+
+        // The reference client abandons its requests after this long.
+        (0..30_000).for_each(|_| front.step());
+
+        let ends_a_chunk = |message: &&Message| {
+            matches!(message, Message::File(frame)
+                if frame.offset + frame.bytes.len() as u64 == CHUNK_SIZE)
+        };
+        let completed = front.written.iter().filter(ends_a_chunk).count();
+        assert_eq!(completed, expected);
+    }
 }
