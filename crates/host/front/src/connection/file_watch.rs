@@ -17,6 +17,10 @@ const LATE_PONG: Duration = Duration::from_secs(4);
 const QUIET_PONG: Duration = Duration::from_secs(2);
 const QUIET_BYTES: u64 = 8 << 10;
 
+/// Once a redial has been due for this long, any pong that is not late is quiet. A busy or distant
+/// socket would otherwise never redial.
+const MAX_WAIT_FOR_QUIET: Duration = Duration::from_secs(60);
+
 /// The consecutive quiet pings after which a marked socket closes.
 const QUIET_PINGS: u8 = 3;
 
@@ -144,7 +148,12 @@ impl FileWatch {
 
         match self.ping {
             Ping::Sent(at) if socket.is_ping_answered => {
-                self.on_pong(now < at + QUIET_PONG, socket);
+                let moved = socket.moved_bytes - self.moved_bytes;
+                let is_quiet = now < at + QUIET_PONG && moved < QUIET_BYTES;
+                let is_overdue = self
+                    .marked_at
+                    .is_some_and(|at| at + MAX_WAIT_FOR_QUIET <= now);
+                self.on_pong(is_quiet || is_overdue, socket);
                 self.ping = Ping::Due(at + PING_INTERVAL);
             }
             Ping::Late if socket.is_ping_answered => {
@@ -179,10 +188,9 @@ impl FileWatch {
         }
     }
 
-    fn on_pong(&mut self, is_fast: bool, socket: Observation) {
-        let moved = socket.moved_bytes - self.moved_bytes;
+    fn on_pong(&mut self, is_quiet: bool, socket: Observation) {
         self.moved_bytes = socket.moved_bytes;
-        self.quiet_pings = if is_fast && socket.is_idle && moved < QUIET_BYTES {
+        self.quiet_pings = if is_quiet && socket.is_idle {
             self.quiet_pings.saturating_add(1)
         } else {
             0
@@ -266,10 +274,10 @@ mod tests {
     #[test]
     fn a_marked_socket_stays_open_during_a_transfer_and_without_a_worker() {
         let busy = Script {
-            busy_until: 100,
+            busy_until: 50,
             ..stalled()
         };
-        assert_eq!(outcome(busy), (Action::Close, 103));
+        assert_eq!(outcome(busy), (Action::Close, 53));
 
         let outage = Script {
             fails_at: Some(15),
@@ -280,12 +288,21 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_ends_when_the_client_would_ask_again_by_itself() {
+    fn a_socket_that_is_never_quiet_closes_a_minute_after_its_mark() {
         let busy = Script {
             busy_until: 900,
             ..stalled()
         };
-        assert_eq!(outcome(busy), (Action::End, 606));
+        assert_eq!(outcome(busy), (Action::Close, 68));
+    }
+
+    #[test]
+    fn a_mark_ends_when_the_client_would_ask_again_by_itself() {
+        let outage = Script {
+            open_until: 900,
+            ..stalled()
+        };
+        assert_eq!(outcome(outage), (Action::End, 606));
     }
 
     #[test]
