@@ -44,7 +44,7 @@ pub(super) enum Command {
     Init(InitArgs),
     /// List the account's folders.
     Folders,
-    /// Download a shared folder. Files that the directory already has become part of the folder.
+    /// Download a folder. If others can read it, a directory with other files needs --merge.
     Clone(CloneArgs),
     /// Sync, then print a link with which someone else can clone this folder.
     Invite {

@@ -12,6 +12,7 @@ mod hosts;
 mod labels;
 mod listing;
 mod member;
+mod merge_guard;
 mod mirrors;
 mod prune;
 mod setup;

@@ -18,6 +18,7 @@ use super::Session;
 use super::args::{CloneArgs, InitArgs};
 use super::exclusions::{check_clone, folder_paths};
 use super::folders::SPACE_NAME;
+use super::merge_guard::{check_nothing_is_shared, refusal};
 use super::sync::list_conflicts;
 use crate::console::{Console, short};
 use crate::repository::{
@@ -28,6 +29,9 @@ use crate::repository::{
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
 use crate::worktree::STATE_DIRECTORY;
+
+pub(super) const UNKNOWN_SPACE: &str = "cannot clone by id (use an invite, or first get the account's \
+    spaces with `hub member recover HOST_URL` or `hub member recover MIRROR`)";
 
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -212,19 +216,19 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         location.check_new_mirror(mirror)?;
     }
     let root = location.root();
-    match location.known_space() {
-        Some(known) => ensure!(
-            known == space.to_string(),
-            "{root:?} is the working directory of another space"
-        ),
-        None => ensure!(
-            args.merge
-                || (directory.is_some() && invite.is_none())
-                || fs::read_dir(root)?
-                    .all(|entry| entry.is_ok_and(|entry| entry.file_name() == STATE_DIRECTORY)),
-            "{root:?} is not empty: name a new directory, as in `hub clone INVITE DIR`, or add `--merge` \
-             to share this directory's files with every member of the folder"
-        ),
+    let known_space = location.known_space();
+    ensure!(
+        known_space
+            .as_ref()
+            .is_none_or(|known| *known == space.to_string()),
+        "{root:?} is the working directory of another space"
+    );
+    let may_need_merge = known_space.is_none()
+        && !args.merge
+        && !fs::read_dir(root)?
+            .all(|entry| entry.is_ok_and(|entry| entry.file_name() == STATE_DIRECTORY));
+    if may_need_merge && (invite.is_some() || directory.is_none()) {
+        return Err(refusal(root));
     }
     warn_if_nested(&location, &session.console);
 
@@ -240,13 +244,15 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         &session.console,
     )?;
 
+    if may_need_merge {
+        let check = async |login: &Login| check_nothing_is_shared(login, mirror).await;
+        Box::pin(Repository::check_before_creation(&login, space, check)).await?;
+    }
+
     Repository::create(&mut login, |client| {
         match invite {
             Some(entry) => _ = client.manual().add_space(entry)?,
-            None => drop(client.folder().space(space).context(
-                "cannot clone by id (use an invite, or first get the account's spaces with \
-                 `hub member recover HOST_URL` or `hub member recover MIRROR`)",
-            )?),
+            None => drop(client.folder().space(space).context(UNKNOWN_SPACE)?),
         }
 
         // Saved before the configuration, so that any command that finishes this clone applies it.

@@ -79,7 +79,7 @@ pub(crate) use open::Repository;
 pub(crate) use problems::{ProblemReport, describe_outdated, suggest_removal};
 pub(crate) use record::{RecordOptions, UnstablePathError};
 pub(crate) use recording::{EVERYTHING_IGNORED, Recording};
-pub(crate) use set_aside::{contents_by_node, describe_set_aside, keep_contents};
+pub(crate) use set_aside::{contents_by_node, describe_set_aside, has_new_files, keep_contents};
 pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;
 pub(crate) use switch::{

@@ -6,7 +6,8 @@ use std::io;
 
 use anyhow::Result;
 use clock::UnixTime;
-use hub_core::{BlobId, Kind, NodeId, Payload, Projection, Tree};
+use hub_core::{BlobId, Fold, Kind, NodeId, Payload, Projection, Tree};
+use minca_client::advanced::replica::Replica;
 use serde::{Deserialize, Serialize};
 use units::{describe_size, format_date, plural};
 
@@ -14,7 +15,7 @@ use super::files::list_files;
 use super::location::{Location, Login};
 use super::open::Repository;
 use crate::space::Store;
-use crate::worktree::{Index, Worktree};
+use crate::worktree::{Index, Worktree, read_link};
 
 /// Returns the content that each node has in `projection`.
 pub(crate) fn contents_by_node(projection: &Projection) -> HashMap<NodeId, BlobId> {
@@ -98,6 +99,9 @@ pub(super) struct OldFiles {
     /// The files that equal an earlier version of their path. A sync replaces them, but each may be
     /// a deliberate revert.
     outdated: BTreeMap<String, BlobId>,
+    /// Whether the scan has found any file that the folder never had.
+    #[serde(skip)]
+    has_new_files: bool,
 }
 
 impl OldFiles {
@@ -137,6 +141,8 @@ impl OldFiles {
         let worktree = login.location().worktree();
         let scan = worktree.scan(index)?;
         let mut found = OldFiles::default();
+        let new = scan.files().filter(|(_, node, _)| node.is_none());
+        let mut unknown: HashSet<&str> = new.map(|(path, ..)| path).collect();
         for (path, blob) in scan.hash_new_files(|size| size == 0 || sizes.contains(&size)) {
             let nodes = past_nodes.get(&blob).map_or(&[][..], Vec::as_slice);
             // Every file starts empty, without an operation that sets this content.
@@ -150,9 +156,18 @@ impl OldFiles {
                 }
             } else if nodes.iter().copied().any(has_left) {
                 found.leftovers.insert(path.to_owned(), blob);
+            } else {
+                continue;
             }
+            unknown.remove(path);
         }
 
+        let is_equal_link = |path: &str| {
+            let target = read_link(&worktree.root().join(path));
+            let link = target.ok().zip(projection.get(path));
+            link.is_some_and(|(target, entry)| BlobId::of(&target) == entry.blob)
+        };
+        found.has_new_files = !unknown.into_iter().all(is_equal_link) || !scan.skipped().is_empty();
         Ok(found)
     }
 
@@ -199,6 +214,15 @@ impl OldFiles {
         ));
         }
     }
+}
+
+/// Returns whether a clone of `replica` would add or change files of the folder.
+pub(crate) fn has_new_files(login: &Login, replica: &Replica) -> Result<bool> {
+    let store = Store::open(login.location().state_path("snapshot"), replica, &[])?;
+    let mut fold = Fold::new();
+    fold.update(store.history(), store.head())?;
+    let tree = fold.tree(store.history());
+    Ok(OldFiles::find(login, &Index::default(), &store, &tree)?.has_new_files)
 }
 
 fn as_list(files: &BTreeMap<String, BlobId>) -> Vec<(&str, BlobId)> {

@@ -5,7 +5,7 @@ use minca_client::Client;
 use minca_record::content_id::ContentId;
 
 use super::adoption::Adoption;
-use super::location::Login;
+use super::location::{Location, Login};
 use super::lock::Lock;
 use super::open::Repository;
 use crate::worktree::{self, Index};
@@ -18,11 +18,7 @@ impl Repository {
         login: &mut Login,
         add_space: impl FnOnce(&Client) -> Result<ContentId>,
     ) -> Result<()> {
-        let directory = login.location.state_directory();
-        let created = durable_fs::create_folder_if_missing(&directory);
-        created.with_context(|| format!("cannot create {directory:?}"))?;
-        login.location.check_owner()?;
-        login.location.hide_from_git();
+        create_state_directory(&login.location)?;
         let _lock = Lock::acquire(login).await?;
         if login.location.known_space().is_none() {
             // An interrupted clone of another folder may have left its journal.
@@ -33,6 +29,25 @@ impl Repository {
             login.location.worktree().save_index(&Index::default())?;
         }
         login.save_config()
+    }
+
+    /// Runs `check` with a login for `space`, before [`create`](Self::create). A failure leaves no
+    /// new `.hub` behind.
+    pub(crate) async fn check_before_creation(
+        login: &Login,
+        space: ContentId,
+        check: impl AsyncFnOnce(&Login) -> Result<()>,
+    ) -> Result<()> {
+        let directory = login.location.state_directory();
+        let is_new = !directory.exists();
+        create_state_directory(&login.location)?;
+        let mut login = login.clone();
+        login.set_space(space);
+        let checked = check(&login).await;
+        if checked.is_err() && is_new {
+            std::fs::remove_dir_all(directory).ok();
+        }
+        checked
     }
 
     /// Like [`open`](Repository::open), but rebuilds the index if it is damaged. If the version
@@ -69,4 +84,13 @@ impl Repository {
         login.console.notify("Rebuilt the index.");
         Ok(repository)
     }
+}
+
+fn create_state_directory(location: &Location) -> Result<()> {
+    let directory = location.state_directory();
+    let created = durable_fs::create_folder_if_missing(&directory);
+    created.with_context(|| format!("cannot create {directory:?}"))?;
+    location.check_owner()?;
+    location.hide_from_git();
+    Ok(())
 }

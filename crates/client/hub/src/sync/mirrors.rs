@@ -30,13 +30,18 @@ pub(crate) async fn use_mirror(repository: Repository, path: Option<&Path>) -> R
 /// Makes `path` a mirror of this working directory, and exchanges the recorded changes with it.
 pub(crate) async fn add_mirror(repository: Repository, path: &Path) -> Result<Repository> {
     repository.location().check_new_mirror(path)?;
-    let registry = account_spaces::registry(repository.client.account())?.id();
+    register_mirror(&repository.client, path)?;
+    Box::pin(reopen_mirrors(repository)).await
+}
+
+/// Adds `path` to the shared mirrors that `client` reads when it next opens the space.
+pub(crate) fn register_mirror(client: &Client, path: &Path) -> Result<()> {
+    let registry = account_spaces::registry(client.account())?.id();
     ensure!(
-        !has_space(path, registry) || repository.client.folder().has_mirror(path)?,
+        !has_space(path, registry) || client.folder().has_mirror(path)?,
         "{path:?} is a mirror of your whole account, which other members must not hold: use another directory"
     );
-    repository.client.folder().add_shared_mirror(path)?;
-    Box::pin(reopen_mirrors(repository)).await
+    Ok(client.folder().add_shared_mirror(path)?)
 }
 
 /// Stops using a mirror, without deleting its contents.

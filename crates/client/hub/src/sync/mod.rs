@@ -20,7 +20,8 @@ pub(crate) use exchange::{admission, exchange_records};
 pub(crate) use handover::{Departure, hand_over_directory, hand_over_space};
 pub(crate) use hosts::Hosts;
 pub(crate) use mirrors::{
-    add_mirror, has_connected_mirror, mirror_problems, remove_mirror, supply_mirrors, use_mirror,
+    add_mirror, has_connected_mirror, mirror_problems, register_mirror, remove_mirror,
+    supply_mirrors, use_mirror,
 };
 pub(crate) use recovery::{describe_withdrawn, is_key_forked, recover_withdrawn};
 pub(crate) use syncer::{SyncOptions, sync};

@@ -55,3 +55,23 @@ fn a_clone_leaves_out_what_either_version_of_a_gitignore_ignores() {
         assert_eq!(old.shell("hub ls | grep -v gitignore"), "note\nreadme\n");
     }
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_clone_by_name_finds_the_other_readers_on_the_mirror() {
+    let alice = Directory::with_files(&["readme"]);
+    alice.shell("hub sync --mirror ../drive && hub member recovery-code > ../code");
+    let laptop = alice.sibling("laptop");
+    let account = "--folder ../laptop-account --state ../laptop-state";
+    let clone = format!("hub clone first --mirror ../drive {account}");
+    laptop.shell(&format!(
+        "hub member recover ../drive --passphrase-file ../code {account} \
+         && mkdir ../own && echo own > ../own/own && {clone} ../own"
+    ));
+
+    alice.run(&["invite"]);
+    let error = laptop.shell(&format!("echo private > tax && ! {clone} . 2>&1"));
+    assert_contains(&error, "add `--merge`");
+    alice.sync();
+    assert_eq!(alice.run(&["ls"]), "own\nreadme\n");
+}
