@@ -8,7 +8,7 @@ use units::plural;
 
 use super::open::Repository;
 use super::recording::Recording;
-use crate::worktree::Reason;
+use crate::worktree::{Reason, SkippedPath};
 
 /// What a command has left undone. The text form omits the [errors](Self::errors), which belong on
 /// standard error.
@@ -17,7 +17,7 @@ use crate::worktree::Reason;
 pub(crate) struct ProblemReport {
     /// The number of paths that were not recorded, plus the number that are not updated on disk.
     skipped: usize,
-    /// A line for each reason why paths are not updated, unless that reason is an error.
+    /// A line for each reason why paths are left out, unless that reason is an error.
     skip_reasons: Vec<String>,
     #[serde(rename = "problems")]
     errors: Vec<String>,
@@ -66,6 +66,10 @@ impl ProblemReport {
     /// Adds the paths that `recording` has left out.
     pub(crate) fn add_recording(&mut self, recording: &Recording) {
         self.skipped += recording.skipped.len();
+        for SkippedPath { path, reason } in recording.truncated() {
+            self.skip_reasons
+                .push(format!("{path:?} is not recorded yet: {reason}"));
+        }
         self.errors.extend(recording.problems());
     }
 

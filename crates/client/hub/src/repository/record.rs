@@ -208,8 +208,10 @@ impl Repository {
                 self.replica.files_mut().remove_unreferenced_files()?;
                 return Err(UnstablePathError(skipped.path.clone()).into());
             }
-            if let SkipReason::Unreadable(_) | SkipReason::Unstable | SkipReason::NoSpace =
-                skipped.reason
+            if let SkipReason::Unreadable(_)
+            | SkipReason::Unstable
+            | SkipReason::Truncated
+            | SkipReason::NoSpace = skipped.reason
             {
                 changes.retain(|change| change.path != skipped.path);
             }

@@ -55,6 +55,12 @@ impl Recording {
             && reasons.all(|reason| matches!(reason, SpecialFile | NotUtf8))
     }
 
+    /// Returns the emptied files that a later recording takes up.
+    pub(crate) fn truncated(&self) -> impl Iterator<Item = &SkippedPath> {
+        let skipped = self.skipped.iter();
+        skipped.filter(|skipped| skipped.reason == SkipReason::Truncated)
+    }
+
     /// Returns a sentence for each reason why changes stay unrecorded until the user acts.
     pub(crate) fn problems(&self) -> Vec<String> {
         let failed = self.skipped.iter().filter(|skipped| {

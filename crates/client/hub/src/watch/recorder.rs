@@ -20,6 +20,8 @@ const MAX_RECORD_WAIT: Duration = Duration::from_secs(6);
 /// The longest time for which new files wait for an ignore file that another device has changed.
 const MAX_RULES_WAIT: Duration = Duration::from_secs(30);
 const RULES_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The close of an emptied file causes an event, but the end of its wait does not.
+const TRUNCATED_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const PINNED: &str = "not recording while pinned: return to head with `hub checkout`";
 
 /// How far the history has caught up with the files on disk.
@@ -44,6 +46,8 @@ pub(super) struct Recorder {
     last_scan: RecordState,
     /// Since when new files have been waiting for an ignore file.
     awaits_rules_since: Option<Instant>,
+    /// The paths that the last scan has left out as [`SkipReason::Truncated`].
+    truncated: Vec<String>,
 }
 
 impl Recorder {
@@ -55,6 +59,7 @@ impl Recorder {
             backoff: Backoff::for_local_task(),
             last_scan: RecordState::Incomplete,
             awaits_rules_since: None,
+            truncated: Vec::new(),
         }
     }
 
@@ -92,8 +97,10 @@ impl Recorder {
 
     /// Returns the first deferred path and the number of deferred files, if there are any.
     pub(super) fn deferred(&self) -> Option<(String, usize)> {
-        let first = self.pacer.deferred_paths().min()?;
-        Some((first.to_owned(), self.pacer.deferred_paths().len()))
+        let truncated = self.truncated.iter().map(String::as_str);
+        let first = self.pacer.deferred_paths().chain(truncated).min()?;
+        let count = self.pacer.deferred_paths().len() + self.truncated.len();
+        Some((first.to_owned(), count))
     }
 
     /// Schedules the recording of the deferred files that a checkout of head would change, and
@@ -208,7 +215,12 @@ impl Recorder {
         let rules_check = recording
             .awaits_rules
             .then(|| Instant::now() + RULES_CHECK_INTERVAL);
-        let due_at = self.pacer.due_at().into_iter().chain(rules_check).min();
+        let truncated = recording.truncated();
+        self.truncated = truncated.map(|skipped| skipped.path.clone()).collect();
+        let truncated_check =
+            (!self.truncated.is_empty()).then(|| Instant::now() + TRUNCATED_CHECK_INTERVAL);
+        let timers = [self.pacer.due_at(), rules_check, truncated_check];
+        let due_at = timers.into_iter().flatten().min();
         let scope = std::mem::take(&mut recording.next_scope);
         self.monitor.scanned(scope, due_at);
         if !recording.is_partial {
@@ -253,6 +265,7 @@ impl Recorder {
     /// Scans a pinned working directory, whose changes cannot be recorded.
     fn check_pinned(&mut self, repository: &Repository, reporter: &mut Reporter<'_>) -> Result<()> {
         self.pacer = Pacer::default();
+        self.truncated.clear();
         self.backoff.reset();
         self.monitor.scanned(Scope::ALL, None);
         let files = repository.index().files().count();

@@ -1,6 +1,7 @@
 //! Records the changes that a scan found: turns them into operations on the repository's file tree
 //! (ops), and builds the next index.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Read};
 use std::time::SystemTime;
@@ -14,6 +15,7 @@ use super::names::split;
 use super::scan::Content;
 use super::stat::Stat;
 use super::walk::Item;
+use super::writers::{OpenWriters, awaits_content};
 use super::{BoxError, Error, Index, Reason, Scan, Scope, SkipReason, SkippedPath, Target};
 use crate::file_time::FileTime;
 
@@ -83,6 +85,7 @@ impl Scan<'_> {
         let mut nodes = vec![ROOT; items.len()];
         let mut entries = Vec::with_capacity(items.len().max(self.index.entries.len()));
         let mut times = Vec::new();
+        let writers = OnceCell::new();
 
         // Process the items in path order, which puts parents before their children. Each directory
         // is then in its final place before anything moves into it, so no directory is moved into
@@ -100,7 +103,7 @@ impl Scan<'_> {
                     item.stat.cached_at(self.started),
                 )),
                 Content::Skipped => previous,
-                Content::Different => match read(&mut cursor, item, &mut store)? {
+                Content::Different => match read(&mut cursor, item, old, &writers, &mut store)? {
                     Ok((blob, stat)) => Some((Some(blob), stat)),
                     Err(reason) => {
                         skipped.push(SkippedPath {
@@ -329,6 +332,8 @@ fn write_file(
 fn read(
     cursor: &mut Cursor,
     item: &Item,
+    old: Option<&Entry>,
+    writers: &OnceCell<OpenWriters>,
     store: &mut impl FnMut(&mut dyn Read, u64) -> Result<BlobId, BoxError>,
 ) -> Result<Result<(BlobId, Stat), SkipReason>, Error> {
     let path = item.path.as_str();
@@ -366,6 +371,10 @@ fn read(
         Ok(_) => return Ok(Err(SkipReason::Unstable)),
         Err(error) => return Ok(Err(SkipReason::Unreadable(error.kind()))),
     };
+    let had_content = old.is_some_and(|old| old.blob != Some(BlobId::EMPTY));
+    if had_content && awaits_content(&metadata, writers) {
+        return Ok(Err(SkipReason::Truncated));
+    }
     let stat = Stat::of(&metadata);
     let stored = store(&mut file, stat.size)?;
     if stored.is_ok() && Stat::of(&file.metadata().map_err(Error::io(path))?) != stat {

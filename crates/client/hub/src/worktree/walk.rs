@@ -57,6 +57,8 @@ pub enum SkipReason {
     Unreadable(io::ErrorKind),
     /// The file changed while it was being read. Its last recorded state is kept.
     Unstable,
+    /// A program has just emptied the file, and still has it open. Its last recorded state is kept.
+    Truncated,
     /// A file system was mounted or unmounted at the path. The last recorded state is kept.
     MountChanged,
     /// The disk has no space for a copy of the file. Its last recorded state is kept.
@@ -87,6 +89,9 @@ impl fmt::Display for SkipReason {
             Self::Unusable(reason) => write!(formatter, "{reason}"),
             Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
             Self::Unstable => formatter.write_str("changed while being read; record again"),
+            Self::Truncated => formatter.write_str(
+                "a program has emptied it and still has it open, so hub waits up to five minutes for its content",
+            ),
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
             Self::HeldBack => formatter.write_str(

@@ -1,12 +1,20 @@
 //! Finds the files that a program has open for writing. If a checkout replaced such a file, the
-//! program's later writes would be lost.
+//! program's later writes would be lost. A recording waits for one that the program has emptied.
 
+use std::cell::OnceCell;
 use std::collections::HashSet;
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
 
 use super::Worktree;
 use super::directory::Cursor;
+
+/// The longest time for which an emptied file waits for its new content. A log or a lock file may
+/// stay empty and open for good.
+const MAX_CONTENT_WAIT: Duration = Duration::from_secs(300);
 
 /// The devices and inodes of the files that are open, or mapped, for writing. They are known only
 /// on Linux, and only for the processes that this user may inspect.
@@ -38,6 +46,24 @@ impl OpenWriters {
     pub(super) fn contains(&self, file: &Metadata) -> bool {
         self.0.contains(&(file.dev(), file.ino()))
     }
+}
+
+/// Whether `file` was emptied a short time ago and is still open, as in `slow-command > file`.
+pub(super) fn awaits_content(file: &Metadata, writers: &OnceCell<OpenWriters>) -> bool {
+    let age = file.modified().ok().and_then(|time| time.elapsed().ok());
+    file.len() == 0
+        && age.is_some_and(|age| age < MAX_CONTENT_WAIT)
+        && !is_own_output(file)
+        && writers.get_or_init(OpenWriters::read).contains(file)
+}
+
+/// `hub sync > log` would otherwise wait for itself on every run.
+fn is_own_output(file: &Metadata) -> bool {
+    let streams = [io::stdout().as_fd(), io::stderr().as_fd()].map(|fd| fd.try_clone_to_owned());
+    let mut outputs = streams
+        .into_iter()
+        .filter_map(|stream| File::from(stream.ok()?).metadata().ok());
+    outputs.any(|output| (output.dev(), output.ino()) == (file.dev(), file.ino()))
 }
 
 impl Worktree {

@@ -1,7 +1,9 @@
-//! A checkout leaves a file alone while a program has it open for writing.
+//! A checkout leaves a file alone while a program has it open for writing, and a recording waits if
+//! the program has emptied it.
 
 use std::fs::File;
 use std::io::Write;
+use std::time::{Duration, SystemTime};
 
 use testkit::{eventually, eventually_eq};
 
@@ -86,4 +88,58 @@ fn a_database_is_not_replaced_under_a_leftover_journal_which_is_not_synced() {
             "ours\ntheirs\n"
         );
     }
+}
+
+/// Makes `file` look as if it had been empty for a long time.
+fn backdate(file: &File) {
+    let time = SystemTime::now() - Duration::from_secs(600);
+    file.set_modified(time).unwrap();
+}
+
+#[test]
+fn an_emptied_file_is_recorded_once_it_is_written_closed_or_old() {
+    let paths = ["closed", "old", "written"];
+    let (a, b) = Directory::pair(&paths);
+    let [closed, old, mut written] = paths.map(|path| File::create(a.root.join(path)).unwrap());
+    let _lock = File::create(a.root.join("lock")).unwrap();
+    let report = a.run(&["sync", "--mirror", "../drive"]);
+    assert_contains(&report, "Partly synced");
+    assert_contains(&report, "\"old\" is not recorded yet");
+    b.sync();
+    assert_eq!(
+        b.files(),
+        ["closed=closed", "lock=", "old=old", "written=written"]
+    );
+
+    drop(closed);
+    backdate(&old);
+    written.write_all(b"new").unwrap();
+    assert_eq!(a.json(&["sync"])["synced"], true);
+    b.sync();
+    assert_eq!(b.files(), ["closed=", "lock=", "old=", "written=new"]);
+
+    a.shell("hub sync > written");
+    assert!(a.read("written").unwrap().starts_with("Synced"));
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn watch_waits_for_the_content_of_an_emptied_file() {
+    let (a, b) = Directory::pair(&["closed", "old"]);
+    a.run(&["sync", "--mirror", "../drive"]);
+    let _watcher = Watcher::start(&a).await;
+    let last_event = || {
+        let log = a.read("../first.log").unwrap();
+        log.lines().last().unwrap().to_owned()
+    };
+    let [closed, old] = ["closed", "old"].map(|path| File::create(a.root.join(path)).unwrap());
+    eventually!(last_event().contains("and 1 more"));
+    b.sync();
+    assert_eq!(b.files(), ["closed=closed", "old=old"]);
+
+    drop(closed);
+    backdate(&old);
+    eventually!(last_event().contains("\"synced\""));
+    b.sync();
+    assert_eq!(b.files(), ["closed=", "old="]);
 }
