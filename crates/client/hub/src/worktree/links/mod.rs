@@ -7,6 +7,7 @@
 
 mod routes;
 mod target;
+mod untracked;
 mod writer;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -17,6 +18,7 @@ use rustix::fs::{AtFlags, unlinkat};
 use self::routes::RouteSearch;
 pub(super) use self::target::leads_to_synced_path;
 use self::target::{Relative, is_ignored};
+use self::untracked::stays_in_untracked;
 use self::writer::LinkWriter;
 use super::directory::Cursor;
 use super::ignore_rules::IgnoreRules;
@@ -69,7 +71,11 @@ impl LinkPlan {
             is_resumed,
             ..LinkPlan::default()
         };
-        if links_of(old).chain(links_of(wanted)).next().is_none() {
+        let has_departure = old.paired_with(wanted).any(|(entry, same)| {
+            (entry.is_directory() || entry.is_link())
+                && same.is_none_or(|same| same.node != entry.node)
+        });
+        if !has_departure && links_of(old).chain(links_of(wanted)).next().is_none() {
             return Ok(plan);
         }
         let mut disk = LinkWriter::new(worktree, old)?;
@@ -112,11 +118,10 @@ impl LinkPlan {
             plan.own.extend(new.filter(|_| is_own).map(|new| new.node));
 
             let is_discarded = local_changes == LocalChanges::Discard && target.is_none();
-            // No member can rearrange an untracked directory, so a link within one stays harmless.
-            let relative = target.as_deref().and_then(Relative::parse);
-            let start = relative.and_then(|target| target.start(&entry.path));
             let is_private = !is_own
-                && start.is_some_and(|path| !path.is_empty() && old.node_at(path).is_none());
+                && target
+                    .as_deref()
+                    .is_some_and(|target| stays_in_untracked(old, &entry.path, target));
             if is_discarded || is_private || (is_resumed && !is_own && !is_intact) {
                 plan.gone.insert(entry.node);
                 continue;
@@ -168,12 +173,15 @@ impl LinkPlan {
                 }
             }
             if is_staying && (is_own || !is_intact) {
-                guarded.push(&entry.path);
+                guarded.push(entry.path.clone());
             }
             staying.extend(new.map(|new| (new.node, (blob, entry.form))));
         }
 
-        if !guarded.is_empty() {
+        let may_reroute = has_departure
+            || links_of(wanted)
+                .any(|link| old.blob_at(&link.path) != link.blob && plan.may_resolve(link, wanted));
+        if may_reroute || !guarded.is_empty() {
             let search = RouteSearch {
                 root: &worktree.root().canonicalize().map_err(Error::io("."))?,
                 old,
@@ -183,8 +191,11 @@ impl LinkPlan {
                 wanted_links: &plan.links,
                 is_resumed,
             };
+            if may_reroute {
+                guarded.extend(search.untracked_links());
+            }
             for path in guarded {
-                plan.immovable.extend(search.harmful_changes(rules, path));
+                plan.immovable.extend(search.harmful_changes(rules, &path));
             }
         }
 
@@ -201,14 +212,19 @@ impl LinkPlan {
     }
 
     fn names_wanted_path(&self, link: &Entry, wanted: &Index) -> bool {
-        let target = self
-            .links
-            .get(&link.path)
-            .and_then(|link| link.target.as_deref().ok());
-        let destination = target
-            .and_then(Relative::parse)
-            .and_then(|target| target.destination(&link.path));
+        let destination = self.destination(link);
         destination.is_some_and(|path| wanted.entry_at(&path).is_some())
+    }
+
+    /// Whether `link` names a wanted path, or a path through a wanted link.
+    fn may_resolve(&self, link: &Entry, wanted: &Index) -> bool {
+        let has_link = |path: String| ancestors(&path).any(|at| self.links.contains_key(at));
+        self.names_wanted_path(link, wanted) || self.destination(link).is_some_and(has_link)
+    }
+
+    fn destination(&self, link: &Entry) -> Option<String> {
+        let target = self.links.get(&link.path)?.target.as_deref().ok()?;
+        Relative::parse(target)?.destination(&link.path)
     }
 
     /// Removes the links that must not move, and tells the next phases what to leave alone.

@@ -129,6 +129,11 @@ impl RouteSearch<'_> {
         if present == Some(&end.before) {
             return false;
         }
+        // Tools leave many untracked links, which an honest move may break.
+        let is_missing = self.find_on_disk(&end.before).is_none();
+        if is_missing && self.entry(self.old, &link.before).is_none() {
+            return false;
+        }
         let Some(path) = self.inside(&end.before) else {
             return true;
         };
@@ -138,7 +143,7 @@ impl RouteSearch<'_> {
         if self.old.entry_at(path).is_some() {
             return rules.is_held_back(path);
         }
-        if end.before.symlink_metadata().is_ok() {
+        if !is_missing {
             return true;
         }
 
@@ -209,14 +214,11 @@ impl RouteSearch<'_> {
 
     /// Returns the place that has the path `before` now.
     fn place_before(&self, before: &Path) -> Place {
-        let moved = before.ancestors().find_map(|directory| {
-            let node = self.entry(self.old, directory)?.node;
-            let moved = self.root.join(&self.wanted_by_node.get(&node)?.path);
-            Some(moved.join(before.strip_prefix(directory).ok()?))
-        });
+        let mut directories = before.ancestors();
+        let moved = directories.find_map(|directory| self.moved_with(before, directory));
         Place {
             before: before.to_owned(),
-            after: moved.map_or(before.to_owned(), |path| path.components().collect()),
+            after: moved.unwrap_or_else(|| before.to_owned()),
         }
     }
 
@@ -247,12 +249,27 @@ impl RouteSearch<'_> {
         (!is_merged).then(|| self.root.join(&old.path))
     }
 
-    /// Reads no link outside the folder. An interrupted checkout may have moved the link already.
+    /// Reads no link outside the folder.
     fn read_link(&self, place: &Place) -> Option<PathBuf> {
         self.inside(&place.before)?;
-        let is_moved = || self.is_resumed && place.before.symlink_metadata().is_err();
-        let moved = || is_moved().then(|| place.after.read_link().ok())?;
-        place.before.read_link().ok().or_else(moved)
+        self.find_on_disk(&place.before)?.read_link().ok()
+    }
+
+    /// Returns the present path of what had the path `before`, if it exists. An interrupted checkout
+    /// may have made any of the moves above it.
+    pub(super) fn find_on_disk(&self, before: &Path) -> Option<PathBuf> {
+        let directories = before.ancestors().filter(|_| self.is_resumed);
+        let moved = directories.filter_map(|directory| self.moved_with(before, directory));
+        let mut paths = [before.to_owned()].into_iter().chain(moved);
+        paths.find(|path| path.symlink_metadata().is_ok())
+    }
+
+    /// Returns where the move of `directory`, which is at or above `before`, takes that path.
+    fn moved_with(&self, before: &Path, directory: &Path) -> Option<PathBuf> {
+        let node = self.entry(self.old, directory)?.node;
+        let moved = self.root.join(&self.wanted_by_node.get(&node)?.path);
+        let path = moved.join(before.strip_prefix(directory).ok()?);
+        Some(path.components().collect())
     }
 
     fn entry<'i>(&self, index: &'i Index, path: &Path) -> Option<&'i Entry> {

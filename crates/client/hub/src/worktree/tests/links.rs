@@ -322,6 +322,93 @@ fn directories_that_move_together_keep_the_users_link_to_a_private_file() {
 }
 
 #[test]
+fn untracking_the_users_link_or_its_directory_does_not_let_a_move_reroute_it() {
+    for untracked in ["pub/sub/in/l", "pub/sub/in"] {
+        for is_one_checkout in [false, true] {
+            let mut tree = with_private_key("");
+            tree.write("pub/sub/in/ pub/key=public");
+            symlink("../../key", tree.path("pub/sub/in/l")).unwrap();
+            tree.record();
+            let [node, sub, y] = [untracked, "pub/sub", "y"].map(|path| tree.node(path));
+            if !is_one_checkout {
+                let version = tree.remote(|draft, _| draft.untrack(node).unwrap());
+                tree.receive(&version);
+            }
+            let version = tree.remote(|draft, _| {
+                if is_one_checkout {
+                    draft.untrack(node).unwrap();
+                }
+                draft.move_to(sub, y, "sub").unwrap();
+            });
+            for _ in 0..2 {
+                tree.receive(&version);
+                assert_eq!(tree.links(), "pub/sub/in/l>../../key", "{untracked}");
+            }
+
+            fs::remove_file(tree.path("pub/sub/in/l")).unwrap();
+            tree.receive(&version);
+            assert!(tree.path("y/sub/in").is_dir());
+            assert_eq!(tree.unmaterialized(), []);
+        }
+    }
+}
+
+#[test]
+fn no_change_on_its_way_leads_an_untracked_link_to_something_private() {
+    for is_link in [false, true] {
+        let mut tree = with_private_key("pub/l>../new/key");
+        let link = tree.node("pub/l");
+        let version = tree.remote(|draft, _| draft.untrack(link).unwrap());
+        tree.receive(&version);
+        if is_link {
+            tree.receive_links("new>y");
+        } else {
+            tree.receive_move("y", "new");
+        }
+        assert_eq!(tree.links(), "pub/l>../new/key");
+        assert!(!tree.path("pub/l").exists());
+    }
+}
+
+#[test]
+fn a_resumed_checkout_finds_an_untracked_link_in_a_renamed_directory() {
+    for point in 0.. {
+        let mut tree = with_private_key("pub/sub/l>../key");
+        let [public, sub, link, y] =
+            ["pub", "pub/sub", "pub/sub/l", "y"].map(|path| tree.node(path));
+        let version = tree.remote(|draft, _| {
+            draft.untrack(link).unwrap();
+            draft.move_to(public, ROOT, "www").unwrap();
+            draft.move_to(sub, y, "sub").unwrap();
+        });
+        let is_interrupted = tree.interrupt(&version, LocalChanges::Keep, point);
+        tree.receive(&version);
+        assert_eq!(tree.links(), "www/sub/l>../key", "{point}");
+        if !is_interrupted {
+            break;
+        }
+    }
+}
+
+#[test]
+fn ignored_links_that_expose_nothing_move_with_their_directory() {
+    let mut tree = Fixture::new("app/main=1 libs/ .hubignore=modules");
+    tree.write("app/modules/bin/ app/modules/tool=2 modules/hoisted=3");
+    for (name, target) in [
+        ("inside", "../tool"),
+        ("tracked", "../../main"),
+        ("absolute", "/etc"),
+        ("hoisted", "../../../modules/hoisted"),
+        ("outside", "../../../../missing"),
+    ] {
+        symlink(target, tree.path("app/modules/bin").join(name)).unwrap();
+    }
+    tree.receive_move("app", "libs/app");
+    assert_eq!(tree.unmaterialized(), []);
+    assert!(tree.path("libs/app/modules/bin/inside").exists());
+}
+
+#[test]
 fn a_checkout_of_links_resumes_from_every_step() {
     for point in 0.. {
         let mut tree = Fixture::new("a/b/y=1 x=2 file=3");
