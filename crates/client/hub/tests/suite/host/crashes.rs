@@ -323,6 +323,41 @@ fn a_killed_restore_is_completed_by_the_next_one() {
 
 #[test]
 #[ignore = "needs strace"]
+fn a_killed_restore_of_a_link_to_the_outside_is_completed_by_the_next_one() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    alice.shell("ln -s /opt/first link");
+    let first = alice.sync();
+    // One restore creates the link, and the other replaces it.
+    let cases = [
+        ("rm link", vec!["restore", "link"]),
+        (
+            "ln -sfn /opt/second link",
+            vec!["restore", "link", "--at", &first],
+        ),
+    ];
+    for (change, restore) in cases {
+        kill_repeatedly(50, |round, kill_at| {
+            alice.shell(&format!("{change} && hub record"));
+            let trace = trace(&alice, &restore, kill_at);
+            if round % 2 == 0 {
+                alice.sync();
+            }
+            // The command fails if the killed one has left nothing to restore.
+            alice.shell(&format!("hub {} || true", restore.join(" ")));
+            alice.sync();
+            alice.assert_settled();
+            assert_eq!(
+                alice.shell("ls -A; hub ls; readlink link; hub cat link"),
+                ".hub\nlink\nlink\n/opt/first\n/opt/first"
+            );
+            trace
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs strace"]
 fn a_killed_prune_is_completed_by_the_next_one() {
     let host = Host::start(&[]);
     let alice = host.init("alice");
