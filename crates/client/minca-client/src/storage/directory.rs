@@ -11,10 +11,11 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use durable_fs::{Directory as Handle, ignore_not_found};
 use minca_record::hex;
-use rustix::fs::{FileType, Mode, fchmod, fstat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, fchmod, fstat, linkat};
 
 use super::{StorageError, probe};
 use crate::model::identity::randomness::{SystemRandomness, random_bytes};
@@ -200,6 +201,31 @@ impl Directory {
             written.and_then(|()| directory.sync())
         };
         write().map_err(StorageError::at(&self.path(name)))
+    }
+
+    /// Adds a hard link to the durable file at `source`, and gives it the mode of a new file. The
+    /// entry is durable after the next write to the directory. Fails if `name` exists.
+    pub(crate) fn link(&self, name: &str, source: &Path) -> Result<(), StorageError> {
+        let link = || {
+            let (directory, access) = self.open_or_create()?;
+            let file = File::open(source)?;
+            fchmod(&file, Mode::RUSR | Mode::WUSR)?;
+            access.apply_to_file(&file);
+            linkat(CWD, source, &directory, checked(name)?, AtFlags::empty())?;
+            // Some file systems save the number of links only with the file.
+            durable_fs::sync_file(&file)
+        };
+        link().map_err(StorageError::at(&self.path(name)))
+    }
+
+    /// Sets the times of a file to the present.
+    pub(crate) fn touch(&self, name: &str) -> Result<(), StorageError> {
+        let touched = self.if_present(name, |directory| {
+            let file = directory.open_file(checked(name)?)?;
+            file.map(|file| file.set_modified(SystemTime::now()))
+                .transpose()
+        });
+        touched.map(drop)
     }
 
     /// Makes existing files and their directory entries durable.

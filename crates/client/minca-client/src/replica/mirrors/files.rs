@@ -126,13 +126,15 @@ impl FileIndex {
     ) -> Result<(), StorageError> {
         drain_referenced(cached, store, |id| {
             let stamp = match self.mirror.verify_and_sync(writer, id)? {
-                None => self.write(writer, id, files)?,
+                None => self.link_or_write(writer, id, files)?,
                 stamp => stamp,
             };
-            if let Some(stamp) = stamp {
-                self.record_copy(*id, stamp);
+            if stamp.is_some() {
                 // If this fails, the file is removed when the space is next opened.
                 let _ = files.remove(id);
+                if let Some(stamp) = self.mirror.restamp(writer, id) {
+                    self.record_copy(*id, stamp);
+                }
             }
             Ok(())
         })
@@ -165,6 +167,22 @@ impl FileIndex {
         result
     }
 
+    /// Like [`write`](FileIndex::write), but copies no content if a hard link is possible.
+    fn link_or_write(
+        &self,
+        writer: &str,
+        id: &FileId,
+        files: &mut dyn FileStore,
+    ) -> Result<Option<Stamp>, StorageError> {
+        if let Some(path) = files.fresh_path(id)
+            && let Ok(Some(list)) = files.chunk_list(id)
+            && let Ok(stamp) = self.mirror.link(writer, &list, &path)
+        {
+            return Ok(stamp);
+        }
+        self.write(writer, id, files)
+    }
+
     /// Returns `None` if `files` has no intact copy.
     fn write(
         &self,
@@ -175,8 +193,7 @@ impl FileIndex {
         let Ok(Some(list)) = files.chunk_list(id) else {
             return Ok(None);
         };
-        self.mirror
-            .write(writer, &list, |index| files.chunk(id, index).ok()?)
+        self.mirror.write(writer, &list, files)
     }
 
     fn record_copy(&mut self, id: FileId, stamp: Stamp) {

@@ -4,7 +4,9 @@
 //! New and downloaded files enter the cache, and the next push moves them to the data folder.
 //! Reading writes to the cache only to repair a damaged copy.
 
+use std::collections::HashSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::mpsc::Sender;
 
 use minca_record::files::{ChunkList, FileId};
@@ -20,6 +22,8 @@ pub(crate) struct MirroredFileStore {
     extra: Vec<FileMirror>,
     /// The chunk list of the file that was last read.
     reading: Option<ChunkList>,
+    /// The files that were already complete in the cache, and may have been damaged there.
+    inherited: HashSet<FileId>,
     completed: Sender<FileId>,
 }
 
@@ -36,9 +40,13 @@ impl MirroredFileStore {
             folder,
             extra,
             reading: None,
+            inherited: HashSet::new(),
             completed,
         };
         for file in store.cache.file_ids()? {
+            if store.cache.is_complete(&file) {
+                store.inherited.insert(file);
+            }
             if store.is_damaged(&file) {
                 // The read error may have been temporary. A full disk must not keep the space
                 // closed.
@@ -205,16 +213,22 @@ impl FileStore for MirroredFileStore {
     }
 
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>> {
-        let chunk = self.with_list(file, |store, list| {
-            if store.has_cached_chunk(file, index)?
-                && let Some(chunk) = store.cache.chunk(file, index)?
-                && list.matches_chunk(index.into(), &chunk)
-            {
-                return Ok(Some(chunk));
-            }
-            Ok(store.read_mirrored(list, index))
-        })?;
-        Ok(chunk.flatten().inspect(|chunk| READ_BYTES.add(chunk.len())))
+        let chunk = self.with_list(file, |store, list| store.verified_chunk(list, index))?;
+        Ok(chunk.flatten())
+    }
+
+    fn verified_chunk(&mut self, list: &ChunkList, index: u32) -> io::Result<Option<Vec<u8>>> {
+        let mut chunk = None;
+        if self.has_cached_chunk(&list.id(), index)? {
+            chunk = self.cache.verified_chunk(list, index)?;
+        }
+        let chunk = chunk.or_else(|| self.read_mirrored(list, index));
+        Ok(chunk.inspect(|chunk| READ_BYTES.add(chunk.len())))
+    }
+
+    fn fresh_path(&self, file: &FileId) -> Option<PathBuf> {
+        let is_fresh = self.cache.is_complete(file) && !self.inherited.contains(file);
+        is_fresh.then(|| self.cache.complete_path(file))
     }
 
     /// Returns only the cached files.

@@ -90,7 +90,7 @@ impl DiskFileStore {
         File::create(self.path_with_extension(file, DAMAGED)).map(drop)
     }
 
-    fn complete_path(&self, file: &FileId) -> PathBuf {
+    pub(super) fn complete_path(&self, file: &FileId) -> PathBuf {
         self.folder.join(file.to_string())
     }
 

@@ -7,11 +7,12 @@
 
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
 
 use minca_record::content_id::ContentId;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId};
 
-use super::{chunk_indexes, chunk_span, unknown_file_error};
+use super::{FileStore, chunk_indexes, chunk_span, unknown_file_error};
 use crate::storage::StorageError;
 use crate::storage::directory::{Directory, Stamp};
 use crate::storage::local_store::Checked;
@@ -96,20 +97,20 @@ impl FileMirror {
         })
     }
 
-    /// Durably writes a copy from the chunks that `source` returns. Returns `None`, and writes
+    /// Durably writes a copy from the chunks in `source`. Returns `None`, and writes
     /// nothing, if a chunk is missing or does not match the list.
     pub(crate) fn write(
         &self,
         writer: &str,
         list: &ChunkList,
-        mut source: impl FnMut(u32) -> Option<Vec<u8>>,
+        source: &mut dyn FileStore,
     ) -> Result<Option<Stamp>, StorageError> {
         let own = self.writers.join(writer);
         let id = list.id();
         let mut is_source_intact = true;
         let written = own.write_with(&id.to_string(), |out| {
             chunk_indexes(list).try_for_each(|index| {
-                let chunk = source(index).filter(|chunk| list.matches_chunk(index.into(), chunk));
+                let chunk = source.verified_chunk(list, index).ok().flatten();
                 is_source_intact = chunk.is_some();
                 out.write_all(&chunk.ok_or_else(unknown_file_error)?)
             })
@@ -119,6 +120,30 @@ impl FileMirror {
         }
         written.and_then(|()| own.write(&list_name(&id), list.as_bytes()))?;
         Ok(stamp_copy(&own, &id))
+    }
+
+    /// Durably makes the intact file at `source` a writer's copy, without copying its content.
+    /// Fails if it is on another file system, or the writer has a copy.
+    pub(crate) fn link(
+        &self,
+        writer: &str,
+        list: &ChunkList,
+        source: &Path,
+    ) -> Result<Option<Stamp>, StorageError> {
+        let own = self.writers.join(writer);
+        let id = list.id();
+        own.link(&id.to_string(), source)?;
+        own.write(&list_name(&id), list.as_bytes())?;
+        Ok(stamp_copy(&own, &id))
+    }
+
+    /// Makes a writer's intact copy count as [unmodified](FileMirror::has_unmodified_copy), and
+    /// returns its stamp. Removing another link to the copy alters its change time.
+    pub(crate) fn restamp(&self, writer: &str, id: &FileId) -> Option<Stamp> {
+        let own = self.writers.join(writer);
+        // After a failure, the copy is read more often than necessary.
+        let _ = own.touch(&list_name(id));
+        stamp_copy(&own, id)
     }
 
     /// Removes a writer's temporary files, and returns the ids of its other files and chunk lists.

@@ -13,6 +13,7 @@ mod tests;
 
 use std::fmt::Debug;
 use std::io;
+use std::path::PathBuf;
 
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, MAX_FILE_SIZE, chunk_len};
 use minca_record::hash::sha256;
@@ -103,6 +104,21 @@ pub trait FileStore: Debug + Send {
     /// # Errors
     /// The store cannot be read.
     fn chunk(&mut self, file: &FileId, index: u32) -> io::Result<Option<Vec<u8>>>;
+
+    /// Returns a chunk if it is stored and matches `list`.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    fn verified_chunk(&mut self, list: &ChunkList, index: u32) -> io::Result<Option<Vec<u8>>> {
+        let chunk = self.chunk(&list.id(), index)?;
+        Ok(chunk.filter(|chunk| list.matches_chunk(index.into(), chunk)))
+    }
+
+    /// Returns the path of a complete, durable file whose chunks were all hashed since the store
+    /// was opened. The store never changes that file, so the caller can link it instead of copying.
+    fn fresh_path(&self, _file: &FileId) -> Option<PathBuf> {
+        None
+    }
 
     /// Returns the ids of all complete and incomplete files.
     ///

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use clock::UnixTime;
@@ -83,6 +84,71 @@ fn a_pushed_file_leaves_the_cache_and_reading_does_not_bring_it_back() {
         assert!(cache(&shared, client).is_empty());
     }
     assert_eq!(copies(&shared).len(), 1);
+}
+
+/// Returns the path of the only file in a client's cache.
+fn cached_file(shared: &SharedFolder, client: &str) -> PathBuf {
+    let mut paths = cache(shared, client).into_keys();
+    paths.find(|path| path.extension().is_none()).unwrap()
+}
+
+#[test]
+fn a_new_file_moves_to_the_folder_without_being_written_again() {
+    let shared = SharedFolder::new();
+    let mut replica = shared.replica("a");
+    let (_, file) = write_film(&mut replica);
+    let cached = fs::File::open(cached_file(&shared, "a")).unwrap();
+    replica.sync_mirrors().unwrap();
+
+    let path = copies(&shared).remove(0);
+    let copy = path.metadata().unwrap();
+    assert_eq!(copy.ino(), cached.metadata().unwrap().ino());
+    assert_eq!(copy.nlink(), 1);
+    assert_eq!(copy.mode() & 0o777, 0o600);
+    // A copy that is newer than its list would be read in full at each check.
+    let list = path.with_extension("list").metadata().unwrap();
+    assert!((copy.ctime(), copy.ctime_nsec()) <= (list.ctime(), list.ctime_nsec()));
+    assert_eq!(read_file(&mut shared.replica("b"), &file).unwrap(), film());
+}
+
+#[test]
+fn a_move_that_a_crash_interrupts_after_the_link_is_completed() {
+    for has_list in [false, true] {
+        let shared = SharedFolder::new();
+        let mut replica = shared.replica("a");
+        let (_, file) = write_film(&mut replica);
+        let cached = cached_file(&shared, "a");
+        let cached_list = fs::read(cached.with_extension("list")).unwrap();
+        drop(replica);
+        let copy = copies(&shared).remove(0);
+        fs::hard_link(&copy, &cached).unwrap();
+        plant(&cached.with_extension("list"), cached_list);
+        if !has_list {
+            fs::remove_file(copy.with_extension("list")).unwrap();
+        }
+
+        shared.replica("a");
+        assert!(cache(&shared, "a").is_empty());
+        assert_eq!(read_file(&mut shared.replica("b"), &file).unwrap(), film());
+    }
+}
+
+#[test]
+fn a_file_that_was_damaged_in_the_cache_does_not_reach_the_folder() {
+    let shared = SharedFolder::new();
+    let obstacle = shared.stored("spaces/files");
+    let mut replica = shared.replica("a");
+    plant(&obstacle, "");
+    write_film(&mut replica);
+    drop(replica);
+    fs::remove_file(obstacle).unwrap();
+    let cached = cached_file(&shared, "a");
+    let mut bytes = fs::read(&cached).unwrap();
+    bytes[0] ^= 1;
+    plant(&cached, bytes);
+
+    shared.replica("a");
+    assert!(copies(&shared).is_empty());
 }
 
 #[test]
