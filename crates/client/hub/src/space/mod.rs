@@ -101,8 +101,8 @@ struct State {
     /// a skipped one.
     by_replica: HashMap<ReplicaId, RecordId>,
     index: BlobIndex,
-    /// The ids of the access changes and the number of space keys when the batches' verdicts were
-    /// last checked. If either changes, the verdicts are checked again.
+    /// The ids of the access changes followed by the gatekeeper's `withdrawal_inputs`, and the
+    /// number of space keys, when the batches' verdicts were last checked.
     access: (Vec<RecordId>, usize),
 }
 

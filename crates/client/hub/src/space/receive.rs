@@ -188,21 +188,34 @@ impl Store {
 
         // Compare the ids of all access changes with those at the last check. The heads of the
         // access history are not enough, because they omit revocations and fork proofs.
-        let changes = replica.gatekeeper().history().ids();
-        let changes = changes.into_iter().map(RecordId::from).collect();
-        let access = (changes, replica.space().space_keys().count());
-        if access != self.state.access {
-            self.state.access = access;
-            for batch in self.state.batches.values_mut() {
-                batch.is_standing = is_standing(replica, batch.id);
-            }
-            self.pending.clear();
-            self.state
-                .skipped
-                .retain(|id, _| !is_standing(replica, *id));
-            let count = self.state.batches.len() + self.state.skipped.len();
-            self.add_unsaved_work(count as u64 * WORK_PER_RECORD);
+        let gatekeeper = replica.gatekeeper();
+        let digest = gatekeeper.withdrawal_inputs();
+        let changes = gatekeeper.history().ids();
+        let ids = changes.into_iter().chain([digest]).map(RecordId::from);
+        let access = (ids.collect(), replica.space().space_keys().count());
+        if access == self.state.access {
+            return;
         }
+        let (earlier_ids, _) = std::mem::replace(&mut self.state.access, access);
+
+        // A batch that stands keeps standing if the history has only grown, and the digest is the
+        // same. A snapshot from before the digest was saved lacks it.
+        let ids: HashSet<&RecordId> = self.state.access.0.iter().collect();
+        let is_gain = earlier_ids.last() == Some(&digest.into())
+            && earlier_ids.iter().all(|id| ids.contains(id));
+
+        let mut judged = self.state.skipped.len();
+        for batch in self.state.batches.values_mut() {
+            if !(is_gain && batch.is_standing) {
+                batch.is_standing = is_standing(replica, batch.id);
+                judged += 1;
+            }
+        }
+        self.pending.clear();
+        self.state
+            .skipped
+            .retain(|id, _| !is_standing(replica, *id));
+        self.add_unsaved_work(judged as u64 * WORK_PER_RECORD);
     }
 
     /// Applies or excludes the pending batches in dependency order. Batches that still lack a

@@ -1,6 +1,7 @@
 //! Stores on in-memory replicas that exchange versions and packs directly.
 
 mod times;
+mod verdicts;
 
 use std::fs;
 use std::io::{self, Read};

@@ -183,7 +183,7 @@ impl Gatekeeper {
     /// Like [`verdict_inputs`](Gatekeeper::verdict_inputs), for the records whose `seen` heads the
     /// history has. Those are judged as of these heads, so a change that only gives access or
     /// defines a collection leaves this digest unchanged.
-    pub(crate) fn withdrawal_inputs(&self) -> ContentId {
+    pub fn withdrawal_inputs(&self) -> ContentId {
         let reductions = self.reductions_digest().map(|digest| digest.to_string());
         let mut history = self.history();
         let memo = &self.summaries.overruled_digest;
