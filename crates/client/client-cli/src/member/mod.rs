@@ -88,9 +88,16 @@ impl MemberArgs {
     }
 
     /// Whether the command takes access away in the default space `id`, and first reads its
-    /// mirrors. [`run_reduction`] runs such a command on another device.
+    /// mirrors. [`run_on_device`] runs such a command on another device.
     pub fn reads_mirrors_to_reduce(&self, id: &str) -> bool {
         let selector = self.command.space_read_to_reduce();
+        selector.is_some_and(|selector| selector.selects(id))
+    }
+
+    /// Whether the command concerns only the default space `id`, and has the same effect on each of
+    /// the account's devices. [`run_on_device`] runs such a command on another device.
+    pub fn can_run_on_any_device(&self, id: &str) -> bool {
+        let selector = self.command.space_of_any_device();
         selector.is_some_and(|selector| selector.selects(id))
     }
 
@@ -181,19 +188,50 @@ enum Command {
 }
 
 impl Command {
+    /// Returns the options of a command that takes access away, other than `leave`.
+    fn reduce_args(&self) -> Option<&reduction::ReduceArgs> {
+        match self {
+            Command::Remove(args) => Some(&args.options.reduce),
+            Command::StepDown(args) => Some(args),
+            Command::Invite(invites::InviteCommand::Close(args)) => Some(&args.options),
+            Command::Key(keys::KeyCommand::Revoke(args)) => Some(&args.options.reduce),
+            Command::Role(roles::RoleCommand::Leave(args)) => Some(&args.options),
+            Command::Role(roles::RoleCommand::Unassign(args)) => Some(&args.options.reduce),
+            _ => None,
+        }
+    }
+
     /// Returns the command's space, if it takes access away there and first reads the mirrors.
     fn space_read_to_reduce(&self) -> Option<&SpaceSelector> {
-        let reduce = match self {
-            Command::Leave(args) => return Some(&args.common.selector),
-            Command::Remove(args) => &args.options.reduce,
-            Command::StepDown(args) => args,
-            Command::Invite(invites::InviteCommand::Close(args)) => &args.options,
-            Command::Key(keys::KeyCommand::Revoke(args)) => &args.options.reduce,
-            Command::Role(roles::RoleCommand::Leave(args)) => &args.options,
-            Command::Role(roles::RoleCommand::Unassign(args)) => &args.options.reduce,
-            _ => return None,
-        };
+        if let Command::Leave(args) = self {
+            return Some(&args.common.selector);
+        }
+        let reduce = self.reduce_args()?;
         (!reduce.no_sync).then_some(&reduce.common.selector)
+    }
+
+    /// Returns the command's space, if any device can run it. Writes of records and files are not
+    /// among these, because only their own device keeps them as lost edits.
+    fn space_of_any_device(&self) -> Option<&SpaceSelector> {
+        let common = match self {
+            Command::Access(common)
+            | Command::Key(keys::KeyCommand::Change(common) | keys::KeyCommand::Share(common)) => {
+                common
+            }
+            Command::Invite(
+                invites::InviteCommand::Open { args, .. } | invites::InviteCommand::View(args),
+            ) => &args.common,
+            Command::Role(roles::RoleCommand::Define(args)) => &args.common,
+            Command::Role(roles::RoleCommand::Assign(args)) => &args.common,
+            Command::List(args) => return Some(&args.selector),
+            Command::Define(args) => &args.common,
+            Command::Relays(args) => &args.common,
+            Command::Keepers(args) => &args.common,
+            Command::Succeed(args) => &args.common,
+            Command::Profile(args) => &args.common,
+            _ => &self.reduce_args()?.common,
+        };
+        Some(&common.selector)
     }
 }
 
@@ -208,21 +246,28 @@ pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture
     })
 }
 
-/// Like [`run`], with `client` as the device. The command must be one that
-/// [takes access away](MemberArgs::reads_mirrors_to_reduce).
-pub fn run_reduction<'a>(
+/// Like [`run`], with `client` as the device. The command must
+/// [take access away](MemberArgs::reads_mirrors_to_reduce), or be one that
+/// [any device can run](MemberArgs::can_run_on_any_device).
+pub fn run_on_device<'a>(
     client: &'a Client,
     args: &'a MemberArgs,
     out: &'a mut (dyn std::io::Write + Send),
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
         let _progress = Progress::start();
-        let result = change_access(client, &args.command, &mut Suspending(out)).await;
+        let result = dispatch_in_space(client, args, &mut Suspending(out)).await;
         result.map_err(hints::add_hint)
     })
 }
 
-async fn change_access(client: &Client, command: &Command, out: output::Output<'_>) -> Result<()> {
+async fn dispatch_in_space(
+    client: &Client,
+    args: &MemberArgs,
+    out: output::Output<'_>,
+) -> Result<()> {
+    let location = &args.folder;
+    let command = &args.command;
     if command.space_read_to_reduce().is_some() {
         mirrors::wait_for_mirrors(client)?;
     }
@@ -233,7 +278,14 @@ async fn change_access(client: &Client, command: &Command, out: output::Output<'
         Command::Remove(args) => membership::remove(client, args, out).await,
         Command::Leave(args) => membership::leave(client, args, out).await,
         Command::StepDown(args) => membership::step_down(client, args, out).await,
-        _ => bail!("this command does not change access"),
+        Command::Access(args) => show::show(client.folder(), location, args, out),
+        Command::List(args) => records::list(client.folder(), args, out),
+        Command::Define(args) => collections::define(client, args, out),
+        Command::Relays(args) => relays_and_keepers::relays(client, args, out),
+        Command::Keepers(args) => relays_and_keepers::keepers(client, args, out),
+        Command::Succeed(args) => membership::succeed(client, args, out),
+        Command::Profile(args) => membership::profile(client, args, out),
+        _ => bail!("this command cannot run on another device"),
     }
 }
 
@@ -261,17 +313,17 @@ async fn dispatch(args: &MemberArgs, out: output::Output<'_>) -> Result<()> {
         Command::Sync(args) => sync::sync(client()?, args, out).await,
         Command::Verify(args) => verify(&client()?, args, out).await,
         Command::Host(args) => hosts::run(client()?, args, out).await,
-        Command::Access(args) => show::show(&folder()?, args, out),
-        Command::Define(args) => collections::define(&client()?, args, out),
-        Command::Role(_)
+        Command::Access(args) => show::show(&folder()?, location, args, out),
+        Command::Define(_)
+        | Command::Relays(_)
+        | Command::Keepers(_)
+        | Command::Succeed(_)
+        | Command::Profile(_)
+        | Command::Role(_)
         | Command::Invite(_)
         | Command::Key(_)
         | Command::Remove(_)
         | Command::Leave(_)
-        | Command::StepDown(_) => change_access(&client()?, &args.command, out).await,
-        Command::Relays(args) => relays_and_keepers::relays(&client()?, args, out),
-        Command::Keepers(args) => relays_and_keepers::keepers(&client()?, args, out),
-        Command::Succeed(args) => membership::succeed(&client()?, args, out),
-        Command::Profile(args) => membership::profile(&client()?, args, out),
+        | Command::StepDown(_) => dispatch_in_space(&client()?, args, out).await,
     }
 }

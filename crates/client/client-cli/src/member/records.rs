@@ -48,7 +48,7 @@ pub(super) struct ListArgs {
     /// List only this collection. Defaults to all collections except `sys.*`.
     collection: Option<String>,
     #[command(flatten)]
-    selector: SpaceSelector,
+    pub(super) selector: SpaceSelector,
     /// Print one line of JSON per record.
     #[arg(long)]
     json: bool,

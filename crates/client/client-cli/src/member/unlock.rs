@@ -208,9 +208,13 @@ impl FolderArgs {
         folder.context("cannot find the home directory: set --folder")
     }
 
-    fn data_folder(&self) -> Result<DataFolder> {
+    pub(super) fn state(&self) -> Result<PathBuf> {
         let state = self.state.clone().or_else(DataFolder::default_state);
-        let state = state.context("cannot find the home directory: set --state")?;
+        state.context("cannot find the home directory: set --state")
+    }
+
+    fn data_folder(&self) -> Result<DataFolder> {
+        let state = self.state()?;
         match DataFolder::new(&self.folder()?, &state) {
             Err(error @ FolderError::StateInsideFolder(_)) => {
                 bail!("{error}: change --state or --folder")

@@ -7,12 +7,13 @@ use anyhow::Result;
 use client_cli::member::{FolderArgs, take_messages};
 use minca_client::advanced::folder::entry::SpaceEntry;
 use minca_client::{Client, ClientError, SyncOutcome};
+use minca_record::content_id::ContentId;
 use serde::Serialize;
 use terminal::escape_control;
 
 use super::Session;
 use crate::progress::Progress;
-use crate::repository::{Location, state_from_environment};
+use crate::repository::{Location, Login, Repository, state_from_environment};
 use crate::space::folder_name;
 
 /// The name of every space that hub creates. The host can read a space's name, so hub does not put
@@ -50,7 +51,12 @@ impl fmt::Display for Folders {
 pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
     let client = Client::new(account_flags(session)?.open()?);
     let _progress = Progress::activity("Working");
-    Box::pin(sync_records(&client, session)).await?;
+    // A working directory that cannot be opened must not hide the folders.
+    let working = Box::pin(working_folder(session, &client)).await;
+    let working = working.ok().flatten();
+    let working_space = working.as_ref().map(|(space, _)| *space);
+    Box::pin(sync_records_except(&client, session, working_space)).await?;
+
     let mut folders = Vec::new();
     for entry in client
         .folder()
@@ -58,14 +64,42 @@ pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
         .iter()
         .filter(|entry| is_folder(entry))
     {
-        let name = folder_name(&client.manual().replica(entry.space.id())?);
+        let id = entry.space.id();
+        let name = match &working {
+            Some((space, name)) if *space == id => Some(name.clone()),
+            _ => folder_name(&client.manual().replica(id)?),
+        };
         folders.push(Folder {
             name,
-            space: entry.space.id().to_string(),
+            space: id.to_string(),
         });
     }
     folders.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Folders { folders })
+}
+
+/// Returns the space and the name of the current working directory, if it belongs to the account of
+/// `client`. That client is another device, which would have to verify the history again.
+async fn working_folder(
+    session: &Session<'_>,
+    client: &Client,
+) -> Result<Option<(ContentId, String)>> {
+    let Some(location) = Location::find()?.filter(|_| session.account.folder.is_none()) else {
+        return Ok(None);
+    };
+    let account = client.account().clone();
+    let Some(login) = Login::with_account(location, account, &session.console)? else {
+        return Ok(None);
+    };
+
+    let space = login.space()?;
+    let mut name = None;
+    let read_name = async |device: &Client| {
+        name = folder_name(&device.manual().replica(space)?);
+        Ok(())
+    };
+    Repository::with_client_only(&login, read_name).await?;
+    Ok(name.map(|name| (space, name)))
 }
 
 /// Returns whether a space of the account is a hub folder.
@@ -79,9 +113,19 @@ pub(super) async fn sync_records(
     client: &Client,
     session: &Session<'_>,
 ) -> Result<Vec<SyncOutcome>> {
+    sync_records_except(client, session, None).await
+}
+
+async fn sync_records_except(
+    client: &Client,
+    session: &Session<'_>,
+    skipped: Option<ContentId>,
+) -> Result<Vec<SyncOutcome>> {
     let _progress = Progress::activity("Syncing");
+    let mut entries = client.folder().spaces()?;
+    entries.retain(|entry| Some(entry.space.id()) != skipped);
     let mut files = HashSet::new();
-    for entry in client.folder().spaces()? {
+    for entry in entries {
         let complete = client
             .manual()
             .replica(entry.space.id())?
@@ -90,7 +134,12 @@ pub(super) async fn sync_records(
         files.extend(complete.iter().map(|file| file.id));
     }
     client.manual().manage_files(files);
-    let outcomes = client.sync().await.or_else(ClientError::into_outcomes)?;
+
+    let outcomes = match skipped {
+        Some(space) => client.manual().sync_except(space).await,
+        None => client.sync().await,
+    };
+    let outcomes = outcomes.or_else(ClientError::into_outcomes)?;
     for message in take_messages(client) {
         session.console.notify(&message);
     }

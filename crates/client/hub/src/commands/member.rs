@@ -2,7 +2,7 @@
 //! user does not need the server binary.
 
 use std::ffi::OsString;
-use std::io::stdout;
+use std::io::{Write, stdout};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
@@ -87,15 +87,29 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
 
         // The embedded client is another device, which does not know the folder's drives.
-        if args.reads_mirrors_to_reduce(&location.config()?.space)
+        let space = location.config()?.space;
+        if args.reads_mirrors_to_reduce(&space)
             && let Some(login) = session.login_with(args.folder(), location)?
         {
             if args.is_unforced_leave() {
                 Box::pin(check_nothing_is_withdrawn(&login)).await?;
             }
             let reduce =
-                async |client: &Client| member::run_reduction(client, &args, &mut stdout()).await;
+                async |client: &Client| member::run_on_device(client, &args, &mut stdout()).await;
             return Box::pin(Repository::with_client_only(&login, reduce)).await;
+        }
+
+        // The embedded client would have to verify the folder's history again.
+        if args.can_run_on_any_device(&space)
+            && let Some(login) = session.login_with(args.folder(), location)?
+        {
+            // A pager must not keep the working directory locked.
+            let mut output = Vec::new();
+            let run =
+                async |client: &Client| member::run_on_device(client, &args, &mut output).await;
+            let result = Box::pin(Repository::with_client_only(&login, run)).await;
+            let printed = stdout().write_all(&output);
+            return result.and(printed.map_err(Into::into));
         }
 
         if let Some(HostChange::Use { url }) = args.host_change() {

@@ -98,6 +98,14 @@ impl<'a> Manual<'a> {
         .await
     }
 
+    /// Like [`Client::sync`], but leaves out a space that the caller syncs in another way.
+    ///
+    /// # Errors
+    /// The errors of [`Client::sync`].
+    pub async fn sync_except(self, space: ContentId) -> Result<Vec<SyncOutcome>> {
+        Box::pin(self.parts.syncer.sync_except(space)).await
+    }
+
     /// Declares that the caller knows which files it needs. A sync then does not look for files
     /// that this device lacks, and does not wait for the host to store the `unawaited` ones. It
     /// still serves them.

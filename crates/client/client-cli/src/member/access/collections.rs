@@ -16,7 +16,7 @@ pub(crate) struct DefineCollectionArgs {
     /// Replaces any earlier definition.
     definition: String,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 pub(crate) fn define(client: &Client, args: &DefineCollectionArgs, out: Output<'_>) -> Result<()> {

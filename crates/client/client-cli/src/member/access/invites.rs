@@ -45,7 +45,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "DURATION", requires = "link", value_parser = parse_lifetime)]
     expires: Option<Duration>,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 /// `holdfast member invite close`

@@ -39,7 +39,7 @@ pub(crate) struct SucceedArgs {
     /// The id of the successor space, created with `found --succeeds`.
     successor: String,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 /// `holdfast member profile`
@@ -48,7 +48,7 @@ pub(crate) struct ProfileArgs {
     /// The display name. `access` shows each member's.
     name: String,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 pub(crate) async fn remove(client: &Client, args: &RemoveArgs, out: Output<'_>) -> Result<()> {

@@ -20,7 +20,7 @@ pub(crate) struct RelaysArgs {
     #[arg(long, conflicts_with = "relay")]
     none: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 /// `holdfast member keepers`
@@ -37,7 +37,7 @@ pub(crate) struct KeepersArgs {
     #[arg(long, conflicts_with = "keeper")]
     none: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 pub(crate) fn relays(client: &Client, args: &RelaysArgs, out: Output<'_>) -> Result<()> {

@@ -50,7 +50,7 @@ pub(crate) struct DefineArgs {
     #[arg(long)]
     nest: Vec<String>,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 /// `holdfast member role assign`
@@ -61,7 +61,7 @@ pub(crate) struct AssignArgs {
     /// The role.
     role: String,
     #[command(flatten)]
-    common: CommonArgs,
+    pub(crate) common: CommonArgs,
 }
 
 /// `holdfast member role unassign`

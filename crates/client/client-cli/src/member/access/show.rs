@@ -9,6 +9,7 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{Object, Text, Value};
 
+use crate::member::FolderArgs;
 use crate::member::args::{CommonArgs, inspect};
 use crate::member::output::{Output, describe_space, print_json, print_line, warn_if_key_due};
 use crate::member::program::working_state;
@@ -19,11 +20,35 @@ use minca_client::advanced::replica::Replica;
 /// The sections that are printed even if they are empty.
 const ALWAYS_SHOWN: [&str; 4] = ["Members", "Roles", "Invites", "Heads"];
 
-pub(crate) fn show(folder: &MemberFolder, args: &CommonArgs, out: Output<'_>) -> Result<()> {
+/// The keys with which this machine signs.
+#[derive(Clone, Copy)]
+struct LocalKeys {
+    /// The key of the state directory that the flags select.
+    device: Did,
+    /// The key with which the current hub working directory signs its changes.
+    working: Option<Did>,
+}
+
+pub(crate) fn show(
+    folder: &MemberFolder,
+    location: &FolderArgs,
+    args: &CommonArgs,
+    out: Output<'_>,
+) -> Result<()> {
+    let mut keys = LocalKeys {
+        device: folder.device().did(),
+        working: None,
+    };
+    if let Some(path) = working_state() {
+        // `folder` may be either of the two devices.
+        keys.device = folder.device_in(&location.state()?)?.unwrap_or(keys.device);
+        keys.working = folder.device_in(path)?;
+    }
+
     let entry = args.selector.find(folder)?;
     let mut text = Vec::new();
     inspect(folder, &entry, |replica| {
-        print_access(folder, &entry, replica, args.json, &mut text)
+        print_access(folder, &entry, replica, keys, args.json, &mut text)
     })??;
     Ok(out.write_all(&text)?)
 }
@@ -32,19 +57,16 @@ fn print_access(
     folder: &MemberFolder,
     entry: &SpaceEntry,
     replica: &Replica,
+    keys: LocalKeys,
     json: bool,
     out: Output<'_>,
 ) -> Result<()> {
     let state = replica.gatekeeper().history().current();
     let known_spaces = folder.spaces()?;
-    let working_key = match working_state() {
-        Some(path) => folder.device_in(path)?,
-        None => None,
-    };
 
     if json {
-        let mut json = to_json(replica, &state, &known_spaces);
-        if let Some(key) = working_key {
+        let mut json = to_json(replica, keys, &state, &known_spaces);
+        if let Some(key) = keys.working {
             json.insert("workingDirectory", key.to_string());
         }
         return print_json(out, &json);
@@ -66,7 +88,7 @@ fn print_access(
         ("Keys", space_keys(&state, replica)),
         (
             "Signing keys of this account",
-            marked_signing_keys(replica, working_key),
+            marked_signing_keys(replica, keys),
         ),
         ("Relays", relays.map(str::to_owned).collect()),
         (&keepers, keeper_lines(&state)),
@@ -93,7 +115,12 @@ fn print_access(
 /// Returns the state's JSON plus `members`, `names`, `successorStatus`, `heads`, `localKeys`,
 /// `revoked`, `forks` and `malformedKeys`. `account`, `device` and `devices` are this member's
 /// account, its device key, and every key known to sign for the account.
-fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Object {
+fn to_json(
+    replica: &Replica,
+    keys: LocalKeys,
+    state: &State,
+    known_spaces: &[SpaceEntry],
+) -> Object {
     let mut json = state.to_json();
     let profiles = replica.profiles().into_iter();
     let names = profiles.map(|(account, profile)| (account.to_string(), profile.name));
@@ -106,8 +133,8 @@ fn to_json(replica: &Replica, state: &State, known_spaces: &[SpaceEntry]) -> Obj
     json.insert("members", members.collect::<Object>());
 
     json.insert("account", replica.device().account().did().to_string());
-    json.insert("device", replica.device().did().to_string());
-    json.insert("devices", Value::array(signing_keys(replica)));
+    json.insert("device", keys.device.to_string());
+    json.insert("devices", Value::array(signing_keys(replica, keys.device)));
     json.insert("space", replica.space().id().to_string());
 
     let mut history = replica.gatekeeper().history();
@@ -227,24 +254,23 @@ fn space_keys(state: &State, replica: &Replica) -> Vec<String> {
 
 /// Returns this device's key and every key that signed a stored version for this account. These are
 /// the keys that `key revoke` accepts.
-fn signing_keys(replica: &Replica) -> BTreeSet<String> {
+fn signing_keys(replica: &Replica, device: Did) -> BTreeSet<String> {
     let mut keys = replica
         .keys()
         .signing_keys(&replica.device().account().did());
-    keys.insert(replica.device().did().to_string());
+    keys.insert(device.to_string());
     keys
 }
 
-/// `working_key` is the key with which the current hub working directory signs its changes.
-fn marked_signing_keys(replica: &Replica, working_key: Option<Did>) -> Vec<String> {
-    let device = replica.device().did().to_string();
-    let working_key = working_key.map(|key| key.to_string());
-    let mut keys = signing_keys(replica);
+fn marked_signing_keys(replica: &Replica, local: LocalKeys) -> Vec<String> {
+    let device = local.device.to_string();
+    let working_key = local.working.map(|key| key.to_string());
+    let mut keys = signing_keys(replica, local.device);
     keys.extend(working_key.clone());
     let lines = keys.iter().map(|key| {
         let marker = match &working_key {
             Some(working_key) if key == working_key => "  (this working directory)",
-            Some(_) if *key == device => "  (`hub member` commands on this device)",
+            Some(_) if *key == device => "  (other `hub member` commands on this device)",
             None if *key == device => "  (this device)",
             _ => "",
         };

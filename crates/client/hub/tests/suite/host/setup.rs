@@ -109,6 +109,24 @@ fn access_marks_the_key_that_signs_the_working_directorys_changes() {
 }
 
 #[test]
+fn listings_and_access_changes_do_not_copy_the_history_to_the_accounts_device() {
+    let home = tempfile::tempdir().unwrap();
+    let alice = Device::new(home.path().canonicalize().unwrap());
+    alice.run(&["init"]);
+    let space = alice.space();
+
+    alice.shell("hub member profile Alice && hub member role define guest");
+    assert!(alice.shell("hub member access").contains("\"Alice\""));
+    let folders = alice.run(&["folders"]);
+    assert_eq!(text(&folders["folders"][0]["space"]), space);
+    assert!(folders["folders"][0]["name"].is_string());
+
+    let holders = alice.shell(&format!("find ~ -path '*/writers/{space}'"));
+    assert_eq!(holders.lines().count(), 1, "{holders}");
+    assert!(holders.contains("/.hub/"), "{holders}");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_clone_records_nothing_before_the_history_arrives() {
     let mut host = Host::start(&[]);

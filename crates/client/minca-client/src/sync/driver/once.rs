@@ -100,6 +100,14 @@ impl Syncer {
         self.sync_user_spaces(pass_age).await
     }
 
+    /// See [`Manual::sync_except`](crate::advanced::Manual::sync_except).
+    pub(crate) async fn sync_except(&self, space: ContentId) -> Result<Vec<SyncOutcome>> {
+        let pass_age = self.account.sync_account().await?;
+        let mut entries = self.spaces.user_spaces()?;
+        entries.retain(|entry| entry.space.id() != space);
+        self.sync_spaces(entries, SyncRequest::new(pass_age)).await
+    }
+
     /// Like [`sync_all`](Syncer::sync_all), for a caller that has just synced the account.
     pub(crate) async fn sync_user_spaces(&self, pass_age: PassAge) -> Result<Vec<SyncOutcome>> {
         self.sync_spaces(self.spaces.user_spaces()?, SyncRequest::new(pass_age))
