@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use minca_client::advanced::replica::mirrors::check_answers;
 use minca_client::restore::{Backup, RestoreProblem, SkipReason};
 use minca_client::{Client, ContentId};
 use units::{format_time, plural};
@@ -22,6 +23,7 @@ pub(super) const CHECK_MEMBERS: &str = "Check the members and the dates: an olde
 /// Returns whether the argument of `recover` is a directory, and not a host's URL.
 pub(super) fn is_directory(source: &str) -> Result<bool> {
     let Some((scheme, _)) = source.split_once("://") else {
+        check_answers(Path::new(source))?;
         ensure!(
             Path::new(source).is_dir(),
             "{source:?} is neither a directory nor a host's URL, such as https://host.example"

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use client_cli::member::{self, FolderArgs, HostChange, MemberArgs, MirrorCommand};
 use minca_client::Client;
+use minca_client::advanced::replica::mirrors::check_answers;
 use units::plural;
 
 use super::{Session, hosts, mirrors};
@@ -118,6 +119,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
     }
 
     if let Some(MirrorCommand::Add { directory }) = args.mirror_command() {
+        check_answers(directory)?;
         Location::check_outside(directory, None)?;
     }
     if let Some(HostChange::Leave {

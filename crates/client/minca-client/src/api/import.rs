@@ -8,6 +8,7 @@ use minca_record::content_id::ContentId;
 use super::client::Client;
 use crate::replica::mirrors::{self, EarlierCopy, ImportReport};
 use crate::reports::{ClientError, Result};
+use crate::storage::StorageError;
 use crate::storage::directory::Directory;
 
 impl Client {
@@ -37,12 +38,14 @@ impl Client {
         let directory = directory.as_ref();
         let spaces = &self.parts().spaces;
         let entry = spaces.user_space(space)?;
-        let root = blob_store_in(directory, space);
+        mirrors::check_answers(directory)?;
+        let root = mirrors::examine(directory, move |directory| blob_store_in(directory, space));
+        let root = root.map_err(StorageError::at(directory))?;
         if self.is_own_mirror(&root, space)? {
             return Err(ClientError::OwnMirror(directory.to_owned()));
         }
 
-        let copy = EarlierCopy::open(&Directory::new(&root), space).map_err(|problems| {
+        let copy = EarlierCopy::open(&mirrors::unmarked(&root), space).map_err(|problems| {
             ClientError::SpaceNotInCopy {
                 directory: directory.to_owned(),
                 problems,
@@ -60,7 +63,8 @@ impl Client {
 
         // A bind mount gives a directory a second path.
         let identity = |root: &Path| {
-            let metadata = root.join(space.to_string()).metadata().ok()?;
+            let stat = move |root: &Path| root.join(space.to_string()).metadata();
+            let metadata = mirrors::examine(root, stat).ok()?.ok()?;
             Some((metadata.dev(), metadata.ino()))
         };
         let mut roots = folder.mirrors()?;

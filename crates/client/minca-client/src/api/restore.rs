@@ -16,7 +16,7 @@ use crate::model::space::Space;
 use crate::network::hosting::registry::has_carrier;
 use crate::network::hosting::{account_spaces, memberships, retirements};
 use crate::replica::Replica;
-use crate::replica::mirrors::{Cards, Import, Problems, RestoreProblem};
+use crate::replica::mirrors::{Cards, Import, Problems, RestoreProblem, check_answers, unmarked};
 use crate::reports::{ClientError, Result};
 use crate::storage::directory::Directory;
 
@@ -43,9 +43,10 @@ impl Backup {
     /// listed.
     pub fn open(directory: impl AsRef<Path>, account: &Account) -> Result<Backup> {
         let directory = directory.as_ref();
+        check_answers(directory)?;
         let registry = account_spaces::registry(account)?.id();
         let mut backup = Backup {
-            root: Directory::new(directory),
+            root: unmarked(directory),
             account: account.clone(),
             has_registry: false,
             opened: Vec::new(),

@@ -1,7 +1,6 @@
 //! A device's list of extra mirrors, and when each was last complete.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use clock::UnixTime;
@@ -12,8 +11,9 @@ use super::FolderError;
 use super::data_folder::resolve;
 use super::entry::string_list;
 use super::state::{read_parsed, write, writer_id_at};
-use crate::replica::mirrors::answers;
+use crate::replica::mirrors::{answers, check_answers, examine, unmarked};
 use crate::storage::StorageError;
+use crate::storage::directory::Directory;
 use crate::storage::registry::parse_object;
 
 const FILE_NAME: &str = "mirrors.json";
@@ -69,16 +69,16 @@ impl ListedMirror {
     }
 }
 
-/// Checks that a mirror's path is not a URL or an rclone remote. The prefix `./` allows a name with
-/// a colon.
+/// Checks that a mirror's path is not a URL or an rclone remote, and that its file system answers
+/// within 30 s. The prefix `./` allows a name with a colon.
 ///
 /// # Errors
 /// [`FolderError::SshMirror`] or [`FolderError::RemoteMirror`] if the path's first component
-/// contains a colon.
+/// contains a colon, or [`FolderError::Storage`].
 pub fn check_mirror_is_local(path: &Path) -> Result<(), FolderError> {
     let first = path.iter().next().unwrap_or_default().to_string_lossy();
     match first.split_once(':') {
-        None => Ok(()),
+        None => Ok(check_answers(path)?),
         Some(("ssh" | "sftp" | "scp", _)) => Err(FolderError::SshMirror),
         Some((login, _)) if login.contains('@') => Err(FolderError::SshMirror),
         Some(_) => Err(FolderError::RemoteMirror),
@@ -98,11 +98,11 @@ pub(super) fn listed_path(path: &Path) -> Result<PathBuf, StorageError> {
             other => plain.push(other),
         }
     }
-    if answers(&plain) {
-        resolve(path)
-    } else {
-        Ok(plain)
+    if !answers(&plain) {
+        return Ok(plain);
     }
+    let path = path.to_owned();
+    examine(&plain, move |_| resolve(&path)).unwrap_or(Ok(plain))
 }
 
 /// Reads the list in an account's state directory. This needs no lock, because the file is replaced
@@ -167,21 +167,24 @@ fn format_time(time: Option<UnixTime>) -> Value {
 /// Adds up the files in the mirror at `path` that the device with the state directory `state` has
 /// not written under its current store writer ids. A directory that cannot be read counts as empty.
 pub(super) fn foreign_bytes(state: &Path, path: &Path) -> u64 {
-    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let subdirectories = |directory: &Directory| directory.subdirectories().unwrap_or_default();
     if !answers(path) {
         return 0;
     }
 
+    let root = unmarked(path);
     let mut total = 0;
-    for space in entries(path).chain(entries(&path.join("files"))) {
-        let Ok(id) = ContentId::parse(&space.file_name().to_string_lossy()) else {
-            continue;
-        };
-        let own = writer_id_at(state, id);
-        for writer in entries(&space.path()) {
-            if writer.file_name().to_str() != own.as_deref() {
-                let files = entries(&writer.path()).filter_map(|file| file.metadata().ok());
-                total += files.map(|metadata| metadata.len()).sum::<u64>();
+    for parent in [root.join("files"), root] {
+        for space in subdirectories(&parent) {
+            let Ok(id) = ContentId::parse(&space) else {
+                continue;
+            };
+            let own = writer_id_at(state, id);
+            let writers = parent.join(space);
+            for writer in subdirectories(&writers) {
+                if Some(&writer) != own.as_ref() {
+                    total += writers.join(writer).total_bytes().unwrap_or(0);
+                }
             }
         }
     }

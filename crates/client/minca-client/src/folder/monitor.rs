@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
 
 use crate::model::alarm::Alarm;
-use crate::replica::mirrors::answers;
+use crate::replica::mirrors::{answers, examine};
 
 /// The delay between a change and the sync, in which further changes are collected.
 const BATCH_DELAY: Duration = Duration::from_millis(250);
@@ -26,7 +26,7 @@ const RECHECK_AFTER: Duration = Duration::from_secs(25);
 
 /// Waits for other clients' writes. See [`MemberFolder::monitor`](super::MemberFolder::monitor).
 pub struct FolderMonitor {
-    _watcher: Option<RecommendedWatcher>,
+    _watchers: Vec<RecommendedWatcher>,
     /// Closed if the system provides no file system events.
     changes: Receiver<()>,
     due_at: Option<Instant>,
@@ -40,7 +40,9 @@ impl FolderMonitor {
         let (sender, changes) = channel(1);
         let now = Instant::now();
         FolderMonitor {
-            _watcher: account.and_then(|account| start_watcher(account, mirrors, sender).ok()),
+            _watchers: account
+                .map(|account| start_watchers(account, mirrors, &sender))
+                .unwrap_or_default(),
             changes,
             // The folder may have changed between the opening of a replica and the start of the
             // events.
@@ -94,11 +96,27 @@ impl fmt::Debug for FolderMonitor {
     }
 }
 
-fn start_watcher(
+/// Each mirror gets a watcher of its own, because one that stops answering blocks its watcher.
+fn start_watchers(
     account: &Path,
     mirrors: &[PathBuf],
-    sender: Sender<()>,
-) -> notify::Result<RecommendedWatcher> {
+    sender: &Sender<()>,
+) -> Vec<RecommendedWatcher> {
+    let Ok(watcher) = start_watcher(account, sender.clone()) else {
+        return Vec::new();
+    };
+    let mut watchers = vec![watcher];
+    for mirror in mirrors.iter().filter(|mirror| answers(mirror)) {
+        let sender = sender.clone();
+        // The mirror's drive may be unplugged.
+        if let Ok(Ok(watcher)) = examine(mirror, |mirror| start_watcher(mirror, sender)) {
+            watchers.push(watcher);
+        }
+    }
+    watchers
+}
+
+fn start_watcher(directory: &Path, sender: Sender<()>) -> notify::Result<RecommendedWatcher> {
     let handler = move |_: notify::Result<Event>| {
         // A full channel already has a signal.
         let _ = sender.try_send(());
@@ -108,10 +126,6 @@ fn start_watcher(
         .with_event_kinds(EventKindMask::CORE)
         .with_follow_symlinks(false);
     let mut watcher = RecommendedWatcher::new(handler, config)?;
-    watcher.watch(account, RecursiveMode::Recursive)?;
-    for mirror in mirrors.iter().filter(|mirror| answers(mirror)) {
-        // The mirror's drive may be unplugged.
-        let _ = watcher.watch(mirror, RecursiveMode::Recursive);
-    }
+    watcher.watch(directory, RecursiveMode::Recursive)?;
     Ok(watcher)
 }

@@ -7,8 +7,8 @@
 //! New entries are private to their owner, unless every user may read the root's marker file.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -17,10 +17,15 @@ use durable_fs::{Directory as Handle, ignore_not_found};
 use minca_record::hex;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, fchmod, fstat, linkat};
 
+use super::new_file::NewFile;
+use super::watchdog::{self, Pulse};
 use super::{StorageError, probe};
 use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 
 const TEMP_SUFFIX: &str = ".tmp";
+
+/// The bytes that are read between two [beats](Pulse::beat).
+const PIECE_BYTES: u64 = 128 << 10;
 
 const SHARED_FILE_MODE: Mode = Mode::RUSR
     .union(Mode::WUSR)
@@ -75,6 +80,8 @@ pub(crate) struct Directory {
     root: PathBuf,
     /// The name of a file that the root must contain.
     marker: Option<&'static str>,
+    /// The path that is probed, if the operations run under the [`watchdog`].
+    probed: Option<PathBuf>,
     names: Vec<String>,
 }
 
@@ -84,17 +91,27 @@ impl Directory {
         Directory {
             root: root.to_owned(),
             marker: None,
+            probed: None,
             names: Vec::new(),
         }
     }
 
-    /// Like [`new`](Directory::new), but operations also fail while `root` lacks the file `marker`.
-    /// If a drive is unplugged between two operations, the second one thus leaves the mount point
-    /// empty. Operations also fail while the root's file system [does not answer](probe).
+    /// Like [`new`](Directory::new), but an operation fails if the root's file system
+    /// [stops answering](watchdog). The file `marker` need not exist.
+    pub(crate) fn watched(root: &Path, marker: &str) -> Directory {
+        Directory {
+            probed: Some(root.join(marker)),
+            ..Directory::new(root)
+        }
+    }
+
+    /// Like [`watched`](Directory::watched), but operations also fail while `root` lacks the file
+    /// `marker`. If a drive is unplugged between two operations, the second one thus leaves the
+    /// mount point empty. No operation starts while the file system [does not answer](probe).
     pub(crate) fn with_marker(root: &Path, marker: &'static str) -> Directory {
         Directory {
             marker: Some(marker),
-            ..Directory::new(root)
+            ..Directory::watched(root, marker)
         }
     }
 
@@ -113,8 +130,8 @@ impl Directory {
 
     /// Creates the directory and its parents below the root.
     pub(crate) fn create(&self) -> Result<(), StorageError> {
-        let created = self.open_or_create().map(drop);
-        created.map_err(StorageError::at(&self.path("")))
+        let created = self.run(|this, _| this.open_or_create().map(drop));
+        created.flatten().map_err(StorageError::at(&self.path("")))
     }
 
     /// Returns the sorted names of the regular files, except temporary ones.
@@ -136,9 +153,11 @@ impl Directory {
         &self,
         names: impl IntoIterator<Item = String>,
     ) -> Result<BTreeMap<String, Stamp>, StorageError> {
-        let stamps = self.if_present("", |directory| {
+        let names: Vec<String> = names.into_iter().collect();
+        let stamps = self.if_present("", |directory, pulse| {
             let mut stamps = BTreeMap::new();
             for name in names {
+                pulse.beat()?;
                 if let Some(stat) = directory.stat(checked(&name)?)? {
                     // Unlike the modification time, a writer cannot set the change time.
                     let time =
@@ -151,24 +170,48 @@ impl Directory {
         Ok(stamps?.unwrap_or_default())
     }
 
-    /// Opens a regular file for reading.
-    pub(crate) fn open_file(&self, name: &str) -> Result<Option<File>, StorageError> {
-        self.if_present(name, |directory| directory.open_file(checked(name)?))
+    /// Adds up the sizes of the regular files, including temporary ones.
+    pub(crate) fn total_bytes(&self) -> Result<u64, StorageError> {
+        let total = self.if_present("", |directory, pulse| {
+            let mut total = 0;
+            for entry in directory.entries()? {
+                pulse.beat()?;
+                let stat = directory.file_stat(&entry.name)?;
+                total += stat.map_or(0, |stat| stat.st_size.unsigned_abs());
+            }
+            Ok(Some(total))
+        });
+        Ok(total?.unwrap_or_default())
+    }
+
+    /// Returns the metadata of a regular file that can be opened.
+    pub(crate) fn metadata(&self, name: &str) -> Result<Option<Metadata>, StorageError> {
+        self.with_file(name, |file, _| file.metadata())
     }
 
     /// Reads a regular file. Fails if it is larger than `max_bytes`.
     pub(crate) fn read(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>, StorageError> {
-        let read = |file: File| {
-            if file.metadata()?.len() > max_bytes {
+        self.with_file(name, move |file, pulse| {
+            let length = file.metadata()?.len();
+            if length > max_bytes {
                 let message = format!("the file exceeds the limit of {max_bytes} bytes");
                 return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
             }
-            let mut bytes = Vec::new();
-            file.take(max_bytes).read_to_end(&mut bytes)?;
-            Ok(bytes)
-        };
-        let bytes = self.open_file(name)?.map(read).transpose();
-        bytes.map_err(StorageError::at(&self.path(name)))
+            read_in_pieces(file.take(max_bytes), length as usize, pulse)
+        })
+    }
+
+    /// Reads up to `length` bytes of a regular file, from `offset` on.
+    pub(crate) fn read_at(
+        &self,
+        name: &str,
+        offset: u64,
+        length: usize,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        self.with_file(name, move |mut file, pulse| {
+            file.seek(SeekFrom::Start(offset))?;
+            read_in_pieces(file.take(length as u64), length, pulse)
+        })
     }
 
     /// Atomically and durably replaces a file, creating the directory if necessary.
@@ -180,25 +223,49 @@ impl Directory {
     pub(crate) fn write_with(
         &self,
         name: &str,
-        fill: impl FnOnce(&mut File) -> io::Result<()>,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        self.replace(name, None, fill)
+    }
+
+    /// Like [`write`](Directory::write), for a marker file that decides the mirror's `access`.
+    pub(crate) fn write_marker(&self, name: &str, access: Access) -> Result<(), StorageError> {
+        self.replace(name, Some(access), |_| Ok(()))
+    }
+
+    /// `access` overrides that of the root.
+    fn replace(
+        &self,
+        name: &str,
+        access: Option<Access>,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<(), StorageError> {
         // Another client may be replacing the same file.
         let unique = hex::encode(&random_bytes::<8>(&mut SystemRandomness)?);
         let write = || -> io::Result<()> {
-            let temp = format!("{name}.{unique}{TEMP_SUFFIX}");
-            let name = checked(name)?;
-            let temp = temp.as_bytes();
-            let (directory, access) = self.open_or_create()?;
-            let mut file = directory.create_file(temp)?;
-            access.apply_to_file(&file);
-            let written = fill(&mut file)
-                .and_then(|()| durable_fs::sync_file(&file))
-                .and_then(|()| directory.rename(temp, &directory, name));
-            if written.is_err() {
-                // Report the original error, not a cleanup failure.
-                let _ = directory.remove_file(temp);
-            }
-            written.and_then(|()| directory.sync())
+            let temp = format!("{name}.{unique}{TEMP_SUFFIX}").into_bytes();
+            let name = checked(name)?.to_owned();
+            let created = self.run(move |this, _| {
+                let (directory, root_access) = this.open_or_create()?;
+                let file = directory.create_file(&temp)?;
+                access.unwrap_or(root_access).apply_to_file(&file);
+                Ok((directory, temp, file))
+            });
+            let (directory, temp, file) = created.flatten()?;
+
+            let mut file = NewFile::new(file, self.probed.as_deref());
+            let filled = fill(&mut file);
+            file.take(move |file, pulse| {
+                let written = filled
+                    .and_then(|()| durable_fs::sync_file(&file))
+                    .and_then(|()| pulse.beat())
+                    .and_then(|()| directory.rename(&temp, &directory, &name));
+                if written.is_err() {
+                    // Report the original error, not a cleanup failure.
+                    let _ = directory.remove_file(&temp);
+                }
+                written.and_then(|()| directory.sync())
+            })?
         };
         write().map_err(StorageError::at(&self.path(name)))
     }
@@ -206,39 +273,45 @@ impl Directory {
     /// Adds a hard link to the durable file at `source`, and gives it the mode of a new file. The
     /// entry is durable after the next write to the directory. Fails if `name` exists.
     pub(crate) fn link(&self, name: &str, source: &Path) -> Result<(), StorageError> {
-        let link = || {
-            let (directory, access) = self.open_or_create()?;
-            let file = File::open(source)?;
+        let source = source.to_owned();
+        let target = name.to_owned();
+        let linked = self.run(move |this, _| {
+            let (directory, access) = this.open_or_create()?;
+            let file = File::open(&source)?;
             fchmod(&file, Mode::RUSR | Mode::WUSR)?;
             access.apply_to_file(&file);
-            linkat(CWD, source, &directory, checked(name)?, AtFlags::empty())?;
+            linkat(
+                CWD,
+                &source,
+                &directory,
+                checked(&target)?,
+                AtFlags::empty(),
+            )?;
             // Some file systems save the number of links only with the file.
             durable_fs::sync_file(&file)
-        };
-        link().map_err(StorageError::at(&self.path(name)))
+        });
+        linked.flatten().map_err(StorageError::at(&self.path(name)))
     }
 
     /// Sets the times of a file to the present.
     pub(crate) fn touch(&self, name: &str) -> Result<(), StorageError> {
-        let touched = self.if_present(name, |directory| {
-            let file = directory.open_file(checked(name)?)?;
-            file.map(|file| file.set_modified(SystemTime::now()))
-                .transpose()
-        });
+        let touched = self.with_file(name, |file, _| file.set_modified(SystemTime::now()));
         touched.map(drop)
     }
 
     /// Makes existing files and their directory entries durable.
     pub(crate) fn sync(&self, names: impl IntoIterator<Item = String>) -> Result<(), StorageError> {
-        let sync = || {
-            let (directory, _) = self.open_or_create()?;
+        let names: Vec<String> = names.into_iter().collect();
+        let synced = self.run(|this, pulse| {
+            let (directory, _) = this.open_or_create()?;
             for name in names {
+                pulse.beat()?;
                 let file = directory.open_file(checked(&name)?)?;
                 durable_fs::sync_file(file.ok_or(io::ErrorKind::NotFound)?)?;
             }
             directory.sync()
-        };
-        sync().map_err(StorageError::at(&self.path("")))
+        });
+        synced.flatten().map_err(StorageError::at(&self.path("")))
     }
 
     /// Durably removes those of `names` that exist.
@@ -246,9 +319,11 @@ impl Directory {
         &self,
         names: impl IntoIterator<Item = String>,
     ) -> Result<(), StorageError> {
-        let removed = self.if_present("", |directory| {
+        let names: Vec<String> = names.into_iter().collect();
+        let removed = self.if_present("", |directory, pulse| {
             let mut removed = None;
             for name in names {
+                pulse.beat()?;
                 removed = removed.or(ignore_not_found(directory.remove_file(checked(&name)?))?);
             }
             removed.map(|()| directory.sync()).transpose()
@@ -272,14 +347,15 @@ impl Directory {
                 child.remove_tree(&directory, depth)?;
             }
         }
-        let removed = self.if_present(name, |directory| {
-            Ok(Some(directory.remove_directory(checked(name)?)))
+        let target = name.to_owned();
+        let removed = self.if_present(name, move |directory, _| {
+            Ok(Some(directory.remove_directory(checked(&target)?)))
         });
         removed.map(drop)
     }
 
     fn list(&self, wanted: FileType) -> Result<Vec<String>, StorageError> {
-        let names = self.if_present("", |directory| {
+        let names = self.if_present("", move |directory, _| {
             let entries = directory.entries()?.into_iter();
             let mut names: Vec<String> = entries
                 .filter(|entry| entry.is_directory == wanted.is_dir())
@@ -292,33 +368,61 @@ impl Directory {
         Ok(names?.unwrap_or_default())
     }
 
-    /// Runs an operation on the entry `name`. Returns `None` if the directory is absent.
-    fn if_present<T>(
+    /// Runs an operation on a regular file. Returns `None` if the file is absent.
+    fn with_file<T: Send + 'static>(
         &self,
         name: &str,
-        operation: impl FnOnce(&Handle) -> io::Result<Option<T>>,
+        operation: impl FnOnce(File, &Pulse) -> io::Result<T> + Send + 'static,
     ) -> Result<Option<T>, StorageError> {
-        let (mut directory, _) = self.open_root().map_err(StorageError::at(&self.root))?;
-        let run = || {
-            for name in &self.names {
-                match directory.child(checked(name)?)? {
-                    Some(child) => directory = child,
-                    None => return Ok(None),
+        let target = name.to_owned();
+        self.if_present(name, move |directory, pulse| {
+            let file = directory.open_file(checked(&target)?)?;
+            file.map(|file| operation(file, pulse)).transpose()
+        })
+    }
+
+    /// Runs an operation on the entry `name`. Returns `None` if the directory is absent.
+    fn if_present<T: Send + 'static>(
+        &self,
+        name: &str,
+        operation: impl FnOnce(&Handle, &Pulse) -> io::Result<Option<T>> + Send + 'static,
+    ) -> Result<Option<T>, StorageError> {
+        let result = self.run(|this, pulse| {
+            let (mut directory, _) = this.open_root()?;
+            let below_root = || {
+                for name in &this.names {
+                    match directory.child(checked(name)?)? {
+                        Some(child) => directory = child,
+                        None => return Ok(None),
+                    }
                 }
-            }
-            operation(&directory)
+                operation(&directory, pulse)
+            };
+            Ok(below_root())
+        });
+        let result = result.flatten().map_err(StorageError::at(&self.root))?;
+        result.map_err(StorageError::at(&self.path(name)))
+    }
+
+    /// Runs a step that uses the file system. Every operation starts here.
+    fn run<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&Directory, &Pulse) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let Some(probed) = &self.probed else {
+            return Ok(step(self, &Pulse::default()));
         };
-        run().map_err(StorageError::at(&self.path(name)))
+        if self.marker.is_some() && !probe::answers(probed) {
+            return Err(probe::silence());
+        }
+        let this = self.clone();
+        watchdog::run(probed, move |pulse| step(&this, pulse))
     }
 
     fn open_root(&self) -> io::Result<(Handle, Access)> {
         let Some(marker) = self.marker else {
             return Ok((Handle::open(&self.root)?, Access::Owner));
         };
-        if !probe::answers(&self.root.join(marker)) {
-            return Err(io::Error::other("the drive does not answer"));
-        }
-
         let root = Handle::open(&self.root)?;
         let Some(stat) = root.file_stat(marker.as_bytes())? else {
             return Err(io::Error::other(format!("{marker} is missing")));
@@ -350,6 +454,15 @@ impl Directory {
         }
         Ok((directory, access))
     }
+}
+
+/// Reads `source` to its end, which is expected after `length` bytes.
+fn read_in_pieces(mut source: impl Read, length: usize, pulse: &Pulse) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(length);
+    while source.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes)? == PIECE_BYTES as usize {
+        pulse.beat()?;
+    }
+    Ok(bytes)
 }
 
 /// Rejects a name that could reach outside its directory (05 §14.4).

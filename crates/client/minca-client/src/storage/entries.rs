@@ -26,7 +26,7 @@ impl Entries {
 
     pub(super) fn contains(&self, name: &str) -> Result<bool, StorageError> {
         match self {
-            Entries::Directory(directory) => Ok(directory.open_file(name)?.is_some()),
+            Entries::Directory(directory) => Ok(directory.metadata(name)?.is_some()),
             Entries::Memory(values) => Ok(values.lock().contains_key(name)),
         }
     }

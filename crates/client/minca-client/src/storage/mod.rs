@@ -8,10 +8,12 @@ mod entries;
 mod error;
 pub(crate) mod files;
 pub(crate) mod local_store;
+mod new_file;
 pub(crate) mod probe;
 pub(crate) mod registry;
 pub(crate) mod salvage;
 pub(crate) mod space_locks;
+pub(crate) mod watchdog;
 pub(crate) mod work_done;
 pub(crate) mod writer;
 

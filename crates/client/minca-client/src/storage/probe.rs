@@ -2,21 +2,27 @@
 //!
 //! A probe opens the mirror's marker file in a child process. A thread would not do: Linux cannot
 //! kill a thread whose FUSE request is unanswered, so this process could never exit or release its
-//! locks. Each mirror has at most one pending probe.
+//! locks. Each mirror has at most one pending probe. The [`watchdog`](super::watchdog) covers a
+//! file system that stops answering after its probe.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::watchdog::Pulse;
+
 /// How long a caller waits for a mirror whose last answer was quick.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a caller waits for a disk that may be waking.
-const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const WAKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An answer that took longer than this was an outage, and says nothing about the mirror's speed.
 const MAX_LATENCY: Duration = Duration::from_secs(5);
@@ -39,9 +45,19 @@ struct State {
     /// The duration of the last probe that was no outage.
     latency: Duration,
     allows_waking: bool,
+    /// The steps that have taken long. Each entry is dead once its step has ended.
+    overdue: Vec<Weak<Pulse>>,
 }
 
 impl State {
+    fn overdue_steps(&self) -> impl Iterator<Item = Arc<Pulse>> {
+        self.overdue.iter().filter_map(Weak::upgrade)
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.overdue_steps().any(|step| step.is_abandoned())
+    }
+
     fn timeout(&self) -> Duration {
         if self.allows_waking {
             WAKE_TIMEOUT
@@ -52,9 +68,33 @@ impl State {
 }
 
 /// Returns whether the file system of `marker` answers, even if only that the file is missing.
-/// Returns at once while an overdue probe is pending.
+/// Returns at once while an overdue probe or an abandoned step is pending.
 pub(crate) fn answers(marker: &Path) -> bool {
-    answers_with(marker, touch)
+    answers_with(marker, Duration::ZERO, touch)
+}
+
+/// Like [`answers`], but waits for up to 30 s.
+pub(crate) fn wakes(marker: &Path) -> bool {
+    answers_with(marker, WAKE_TIMEOUT, touch)
+}
+
+/// The error for a mirror that does not answer.
+pub(crate) fn silence() -> io::Error {
+    io::Error::other("the drive does not answer")
+}
+
+/// Returns whether an abandoned step is pending on a mirror.
+pub(super) fn is_stuck(marker: &Path) -> bool {
+    MIRRORS.lock().get(marker).is_some_and(State::is_stuck)
+}
+
+/// Remembers a step that takes long, until it ends.
+pub(super) fn note_overdue(marker: &Path, step: &Arc<Pulse>) {
+    let mut mirrors = MIRRORS.lock();
+    let overdue = &mut mirrors.entry(marker.to_owned()).or_default().overdue;
+    let step = Arc::downgrade(step);
+    overdue.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&step));
+    overdue.push(step);
 }
 
 /// Makes this process wait for up to 30 s for each answer about `marker`.
@@ -63,9 +103,17 @@ pub(crate) fn allow_waking(marker: &Path) {
     mirrors.entry(marker.to_owned()).or_default().allows_waking = true;
 }
 
-fn answers_with(marker: &Path, probe: impl FnOnce(&Path) + Send + 'static) -> bool {
+fn answers_with(
+    marker: &Path,
+    min_timeout: Duration,
+    probe: impl FnOnce(&Path) + Send + 'static,
+) -> bool {
     let mut mirrors = MIRRORS.lock();
     let state = mirrors.entry(marker.to_owned()).or_default();
+    if state.is_stuck() {
+        return false;
+    }
+
     let now = Instant::now();
     if state.pending_since.is_none() {
         if state.valid_until.is_some_and(|time| now < time) {
@@ -83,7 +131,7 @@ fn answers_with(marker: &Path, probe: impl FnOnce(&Path) + Send + 'static) -> bo
     }
 
     let started_at = *state.pending_since.get_or_insert(now);
-    let deadline = started_at + state.timeout();
+    let deadline = started_at + state.timeout().max(min_timeout);
     let is_pending = |mirrors: &mut BTreeMap<PathBuf, State>| {
         let state = mirrors.get(marker);
         state.is_some_and(|state| state.pending_since == Some(started_at))
@@ -93,6 +141,13 @@ fn answers_with(marker: &Path, probe: impl FnOnce(&Path) + Send + 'static) -> bo
 }
 
 fn touch(marker: &Path) {
+    // A child would inherit the file of an overdue step, and hang when it closes that file.
+    let has_overdue_step = |state: &State| state.overdue_steps().next().is_some();
+    if MIRRORS.lock().values().any(has_overdue_step) {
+        let _ = marker.is_file().then(|| File::open(marker));
+        return;
+    }
+
     // The child may outlive this process, so it must not keep the pipes of its output open.
     let _ = Command::new("/bin/sh")
         .args(["-c", SCRIPT])
@@ -128,13 +183,13 @@ mod tests {
     fn a_silent_mirror_has_one_probe_and_counts_again_once_it_answers() {
         let marker = Path::new("/silent/marker");
         let (release, released) = sync_channel::<()>(0);
-        assert!(!answers_with(marker, move |_| _ = released.recv()));
+        assert!(!answers_with(marker, Duration::ZERO, move |_| _ = released.recv()));
         // A second probe would answer at once.
-        assert!(!answers_with(marker, |_| {}));
+        assert!(!answers_with(marker, Duration::ZERO, |_| {}));
         assert!(answers(Path::new("/other/marker")));
 
         allow_waking(marker);
-        let waiting = thread::spawn(move || answers_with(marker, |_| {}));
+        let waiting = thread::spawn(move || answers_with(marker, Duration::ZERO, |_| {}));
         drop(release);
         assert!(waiting.join().unwrap());
     }

@@ -210,3 +210,28 @@ fn a_mirror_that_stops_answering_counts_as_unplugged_as_root() {
         "1\n1\nThis working directory has no mirror.\n"
     );
 }
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn a_mirror_that_stops_answering_during_a_write_is_given_up_as_root() {
+    // The filter stops forwarding requests after 1 MB, so the server stops within the pack.
+    let script = r#"
+        cat > ssh <<'END'
+#!/bin/sh
+cd "${0%/*}"
+{ stdbuf -o0 head -c 1000000; until test -e resumed; do sleep 0.1; done; cat; } | /usr/lib/openssh/sftp-server
+END
+        mount_it; hub -C a sync --mirror "$PWD/usb/m" > /dev/null
+        ( for i in $(seq 200); do sleep 1; test -e done && break; done; touch resumed ) &> /dev/null &
+
+        head -c 3000000 /dev/urandom > a/large
+        hub -C a sync &> log &
+        until grep -q 'is not connected' log || test -e resumed; do sleep 0.1; done
+        hub -C a log > /dev/null
+        test ! -e resumed; touch done; wait
+
+        s a; hub -C a member verify --all > /dev/null
+        find server/m -name '*.tmp' | wc -l
+    "#;
+    assert_eq!(run(SSHFS, script), "0\n");
+}

@@ -28,7 +28,7 @@ use crate::storage::local_store::LocalStore;
 use crate::storage::registry::Registry;
 use crate::storage::space_locks::SpaceLock;
 use crate::storage::writer::WriterState;
-use crate::storage::{StorageError, Warnings, probe};
+use crate::storage::{StorageError, Warnings, probe, watchdog};
 use files::FileIndex;
 use segments::SegmentMirror;
 pub(crate) use segments::{is_valid_copy, read_versions};
@@ -51,15 +51,15 @@ pub(crate) fn create(path: &Path, access: Access) -> Result<(), StorageError> {
     if has_marker(path) {
         return Ok(());
     }
-    if !path.is_dir() {
-        durable_fs::Directory::open_root(path)
-            .and_then(|root| access.apply_to_directory(&root))
-            .map_err(StorageError::at(path))?;
-    }
-    Directory::new(path).write_with(MARKER, |marker| {
-        access.apply_to_file(marker);
-        Ok(())
-    })?;
+    let root = path.to_owned();
+    let created = watchdog::run(&path.join(MARKER), move |_| {
+        if root.is_dir() {
+            return Ok(());
+        }
+        access.apply_to_directory(&durable_fs::Directory::open_root(&root)?)
+    });
+    created.flatten().map_err(StorageError::at(path))?;
+    unmarked(path).write_marker(MARKER, access)?;
     match access {
         Access::Owner => Ok(()),
         // Other users may be unable to create entries in the root, such as that of a drive.
@@ -72,9 +72,31 @@ pub fn is_available(path: &Path) -> bool {
     answers(path) && has_marker(path)
 }
 
-/// This waits for as long as the drive takes, which suits a directory that the user has just named.
+/// This waits for a disk that is waking, which suits a directory that the user has just named.
 fn has_marker(path: &Path) -> bool {
-    path.join(MARKER).is_file()
+    examine(path, |path| path.join(MARKER).is_file()).unwrap_or(false)
+}
+
+/// Calls `read` with `path`, and fails if that directory's file system stops answering.
+pub(crate) fn examine<T: Send + 'static>(
+    path: &Path,
+    read: impl FnOnce(&Path) -> T + Send + 'static,
+) -> io::Result<T> {
+    let root = path.to_owned();
+    watchdog::run(&path.join(MARKER), move |_| read(&root))
+}
+
+/// Waits for up to 30 s for the file system of a directory that the user has named. The directory
+/// need not exist.
+///
+/// # Errors
+/// [`StorageError::Io`] if the file system does not answer.
+pub fn check_answers(path: &Path) -> Result<(), StorageError> {
+    if probe::wakes(&path.join(MARKER)) {
+        Ok(())
+    } else {
+        Err(StorageError::at(path)(probe::silence()))
+    }
 }
 
 /// Returns whether the file system of the extra mirror at `path` answers within about 2 s. A mirror
@@ -102,12 +124,17 @@ pub fn wait_until_awake(paths: &[PathBuf], mut on_wait: impl FnMut(&Path)) {
 
 /// Returns whether `path` is a hub drive, by its [cards].
 pub(crate) fn is_shared_drive(path: &Path) -> bool {
-    Cards::of_all_spaces(&Directory::new(path)).is_ok_and(|spaces| spaces.iter().any(Cards::exist))
+    Cards::of_all_spaces(&unmarked(path)).is_ok_and(|spaces| spaces.iter().any(Cards::exist))
 }
 
 /// Returns the blob store of the extra mirror at `path`.
 pub(crate) fn blob_store(path: &Path) -> Directory {
     Directory::with_marker(path, MARKER)
+}
+
+/// Like [`blob_store`], for a directory that may lack the marker, such as a copy of a mirror.
+pub(crate) fn unmarked(path: &Path) -> Directory {
+    Directory::watched(path, MARKER)
 }
 
 /// Returns whether the blob store `root` has a version of `space` that one of its founders has
@@ -122,7 +149,8 @@ pub(crate) fn has_founders_version(root: &Directory, space: &Space) -> bool {
 
 /// Returns whether the extra mirror at `path` has a directory for the space `id`.
 pub fn has_space(path: &Path, id: ContentId) -> bool {
-    has_marker(path) && path.join(id.to_string()).is_dir()
+    has_marker(path)
+        && examine(path, move |path| path.join(id.to_string()).is_dir()).unwrap_or(false)
 }
 
 /// Returns the directories of the extra mirror at `path` that hold the space `id`: its versions,
@@ -144,7 +172,8 @@ pub fn delete_files(path: &Path, id: ContentId) -> Result<(), StorageError> {
 /// Returns whether the extra mirror at `path` does not [answer](answers), or its marker is known to
 /// be missing. A mirror that this user may not read is neither absent nor available.
 pub fn is_absent(path: &Path) -> bool {
-    !answers(path) || matches!(path.join(MARKER).try_exists(), Ok(false))
+    let lacks_marker = |path: &Path| matches!(path.join(MARKER).try_exists(), Ok(false));
+    !answers(path) || examine(path, lacks_marker).unwrap_or(true)
 }
 
 /// What an extra mirror lacks of one space. For an absent mirror, this is what it lacked when this
@@ -277,12 +306,14 @@ impl Mirror {
     ) -> Result<bool, StorageError> {
         let was_pulled = std::mem::take(&mut self.is_pulled);
         if let Some(path) = self.extra_path.as_ref().filter(|path| is_absent(path)) {
-            let message = if answers(path) {
-                format!("{MARKER} is missing: connect the drive, or add the mirror again")
+            let error = if answers(path) {
+                io::Error::other(format!(
+                    "{MARKER} is missing: connect the drive, or add the mirror again"
+                ))
             } else {
-                "the drive does not answer".to_owned()
+                probe::silence()
             };
-            return Err(StorageError::at(path)(io::Error::other(message)));
+            return Err(StorageError::at(path)(error));
         }
         // Listing the files is expensive, and they rarely change without a segment.
         let has_changed = self.segments.pull(replica, writer, pulled)? || !was_pulled;

@@ -5,8 +5,7 @@
 //! files/<space id>/<store writer id>/<id>.list   its chunk list
 //! ```
 
-use std::io::Write;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use minca_record::content_id::ContentId;
@@ -88,7 +87,7 @@ impl FileMirror {
     /// written last. This reads no content, so the copy may still be damaged.
     pub(crate) fn has_unmodified_copy(&self, list: &ChunkList) -> bool {
         self.writers().any(|writer| {
-            let metadata = |name: String| writer.open_file(&name).ok()??.metadata().ok();
+            let metadata = |name: String| writer.metadata(&name).ok()?;
             let [Some(copy), Some(list_file)] = names(&list.id()).map(metadata) else {
                 return false;
             };
@@ -212,16 +211,16 @@ fn stamp_copy(writer: &Directory, id: &FileId) -> Option<Stamp> {
 }
 
 fn read_list(writer: &Directory, id: &FileId) -> Option<ChunkList> {
-    let file = writer.open_file(&id.to_string()).ok()??;
+    let copy = writer.metadata(&id.to_string()).ok()??;
     // The list of the largest file is as long as one chunk.
     let list = writer.read(&list_name(id), CHUNK_SIZE).ok()??;
-    ChunkList::parse(id, file.metadata().ok()?.len(), &list).ok()
+    ChunkList::parse(id, copy.len(), &list).ok()
 }
 
 fn read_chunk(writer: &Directory, list: &ChunkList, index: u32) -> Option<Vec<u8>> {
     let (offset, length) = chunk_span(list, index)?;
-    let file = writer.open_file(&list.id().to_string()).ok()??;
-    let mut chunk = vec![0; length];
-    file.read_exact_at(&mut chunk, offset).ok()?;
+    let chunk = writer
+        .read_at(&list.id().to_string(), offset, length)
+        .ok()??;
     list.matches_chunk(index.into(), &chunk).then_some(chunk)
 }
