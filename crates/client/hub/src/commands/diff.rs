@@ -164,10 +164,7 @@ pub(super) async fn diff(
                 .any(|scope| Path::new(&side.path).starts_with(scope))
     };
     let mut pairs = pair(old, new);
-    pairs.retain(|sides| match sides {
-        [Some(old), Some(new)] if (&old.path, old.blob) == (&new.path, new.blob) => false,
-        _ => sides.iter().flatten().any(is_selected),
-    });
+    pairs.retain(|sides| sides.iter().flatten().any(is_selected));
 
     let is_changed = |sides: &&[Option<Side>; 2]| !matches!(sides, [Some(old), Some(new)] if old.blob == new.blob);
     let blobs = pairs
@@ -250,12 +247,16 @@ fn files_of(repository: &mut Repository, version: &Frontier) -> Result<Vec<Side>
 
 /// Pairs each old file with its new counterpart. Files are matched by node id, which survives a
 /// rename, and the remaining files by path. An added or deleted file has `None` on one side. The
-/// result is sorted by path.
+/// result is sorted by path, and has no unchanged file.
 fn pair(old: Vec<Side>, new: Vec<Side>) -> Vec<[Option<Side>; 2]> {
     let mut by_node: HashMap<_, _> = old.into_iter().map(|side| (side.node, side)).collect();
     let mut by_path = BTreeMap::new();
     for side in new {
-        by_path.insert(side.path.clone(), [by_node.remove(&side.node), Some(side)]);
+        let old = by_node.remove(&side.node);
+        let is_same = |old: &Side| old.blob == side.blob && old.path == side.path;
+        if !old.as_ref().is_some_and(is_same) {
+            by_path.insert(side.path.clone(), [old, Some(side)]);
+        }
     }
     let mut replaced = Vec::new();
     for side in by_node.into_values() {
