@@ -274,7 +274,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             confirm_deletions,
         } => return record(message.as_deref(), RecordOptions::new(*confirm_deletions)).await,
         Command::Commit { message } => {
-            return record(Some(message), RecordOptions::default()).await;
+            return record(Some(message), RecordOptions::new(false)).await;
         }
         Command::Checkout { version, force } => {
             let repository = Repository::open_and_repair(&session.login()?).await?;

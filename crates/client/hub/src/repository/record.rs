@@ -49,6 +49,9 @@ pub(crate) struct RecordOptions<'a> {
     /// Whether to leave the new paths to a later recording if a checkout is about to bring an ignore
     /// file above them. See [`Recording::awaits_rules`].
     pub(crate) awaits_rules: bool,
+    /// Whether to wait for the content of an emptied, open file. A command that goes on to change
+    /// files must not, or that file would stand in its way as an unrecorded change.
+    spares_truncated: bool,
     /// The directories that may have changed.
     pub(crate) scope: Scope,
     review: Option<Review<'a>>,
@@ -72,9 +75,11 @@ impl<'a> RecordOptions<'a> {
         }
     }
 
+    /// The options of a command that only records or syncs.
     pub(crate) fn new(confirm_deletions: bool) -> Self {
         RecordOptions {
             confirm_deletions,
+            spares_truncated: true,
             ..RecordOptions::default()
         }
     }
@@ -148,6 +153,7 @@ impl Repository {
             scan.postpone_unconfirmed_deletions();
         }
 
+        scan.spares_truncated = options.spares_truncated;
         if let Some(deferral) = options.deferral {
             scan.defer(deferral);
         }

@@ -165,7 +165,7 @@ impl Recorder {
             self.pacer
                 .defers(&mut decisions, path, size, age, Instant::now())
         };
-        let mut options = RecordOptions::default();
+        let mut options = RecordOptions::new(false);
         options.recent_deletions = recent_deletions;
         options.scope = self.monitor.scope();
         options.deferral = Some(&mut deferral);

@@ -85,7 +85,8 @@ impl Scan<'_> {
         let mut nodes = vec![ROOT; items.len()];
         let mut entries = Vec::with_capacity(items.len().max(self.index.entries.len()));
         let mut times = Vec::new();
-        let writers = OnceCell::new();
+        let writers = self.spares_truncated.then(OnceCell::new);
+        let writers = writers.as_ref();
 
         // Process the items in path order, which puts parents before their children. Each directory
         // is then in its final place before anything moves into it, so no directory is moved into
@@ -103,7 +104,7 @@ impl Scan<'_> {
                     item.stat.cached_at(self.started),
                 )),
                 Content::Skipped => previous,
-                Content::Different => match read(&mut cursor, item, old, &writers, &mut store)? {
+                Content::Different => match read(&mut cursor, item, old, writers, &mut store)? {
                     Ok((blob, stat)) => Some((Some(blob), stat)),
                     Err(reason) => {
                         skipped.push(SkippedPath {
@@ -333,7 +334,7 @@ fn read(
     cursor: &mut Cursor,
     item: &Item,
     old: Option<&Entry>,
-    writers: &OnceCell<OpenWriters>,
+    writers: Option<&OnceCell<OpenWriters>>,
     store: &mut impl FnMut(&mut dyn Read, u64) -> Result<BlobId, BoxError>,
 ) -> Result<Result<(BlobId, Stat), SkipReason>, Error> {
     let path = item.path.as_str();
@@ -372,7 +373,7 @@ fn read(
         Err(error) => return Ok(Err(SkipReason::Unreadable(error.kind()))),
     };
     let had_content = old.is_some_and(|old| old.blob != Some(BlobId::EMPTY));
-    if had_content && awaits_content(&metadata, writers) {
+    if had_content && writers.is_some_and(|writers| awaits_content(&metadata, writers)) {
         return Ok(Err(SkipReason::Truncated));
     }
     let stat = Stat::of(&metadata);

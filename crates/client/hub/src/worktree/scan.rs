@@ -125,6 +125,8 @@ pub struct Scan<'a> {
     pub(super) postpones_deletions: bool,
     /// See [`Index::is_deletion_pending`].
     pub(super) needs_confirmation: bool,
+    /// Whether a recording leaves files out as [`SkipReason::Truncated`](super::SkipReason::Truncated).
+    pub spares_truncated: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -163,6 +165,7 @@ impl<'a> Scan<'a> {
             missing: Missing::default(),
             moved_to_excluded: moved_to_excluded.unwrap_or_default(),
             postpones_deletions: false,
+            spares_truncated: false,
             needs_confirmation: false,
         };
 

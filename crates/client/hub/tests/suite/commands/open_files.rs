@@ -143,3 +143,21 @@ async fn watch_waits_for_the_content_of_an_emptied_file() {
     b.sync();
     assert_eq!(b.files(), ["closed=", "old="]);
 }
+
+#[test]
+fn restore_and_rm_apply_to_an_emptied_file_once_it_is_closed() {
+    let paths = ["removed", "restored"];
+    let (a, b) = Directory::pair(&paths);
+    a.run(&["commit", "-m", "good"]);
+
+    let restored = File::create(a.root.join("restored")).unwrap();
+    a.output(&["restore", "restored", "--at", "good"]);
+    let removed = File::create(a.root.join("removed")).unwrap();
+    a.output(&["rm", "removed"]);
+    drop((restored, removed));
+
+    a.sync();
+    b.sync();
+    assert_eq!(a.files(), ["restored=restored"]);
+    assert_eq!(b.files(), a.files());
+}
