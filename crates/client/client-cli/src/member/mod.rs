@@ -211,7 +211,8 @@ impl Command {
     }
 
     /// Returns the command's space, if any device can run it. Writes of records and files are not
-    /// among these, because only their own device keeps them as lost edits.
+    /// among these, because only their own device keeps them as lost edits. Nor is a command that
+    /// waits for input or uploads a link, because it would keep the device from its other work.
     fn space_of_any_device(&self) -> Option<&SpaceSelector> {
         let common = match self {
             Command::Access(common)
@@ -220,11 +221,11 @@ impl Command {
             }
             Command::Invite(
                 invites::InviteCommand::Open { args, .. } | invites::InviteCommand::View(args),
-            ) => &args.common,
+            ) if !args.link => &args.common,
             Command::Role(roles::RoleCommand::Define(args)) => &args.common,
             Command::Role(roles::RoleCommand::Assign(args)) => &args.common,
             Command::List(args) => return Some(&args.selector),
-            Command::Define(args) => &args.common,
+            Command::Define(args) if args.definition != "-" => &args.common,
             Command::Relays(args) => &args.common,
             Command::Keepers(args) => &args.common,
             Command::Succeed(args) => &args.common,

@@ -12,7 +12,7 @@ use minca_client::advanced::replica::mirrors::check_answers;
 use units::plural;
 
 use super::{Session, hosts, mirrors};
-use crate::repository::{Location, Login, Repository};
+use crate::repository::{Location, Lock, Login, Repository};
 use crate::sync::{Departure, exchange_records, recover_withdrawn};
 
 /// Manage the account: its members, keys, hosts and recovery.
@@ -100,8 +100,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
             return Box::pin(Repository::with_client_only(&login, reduce)).await;
         }
 
-        // The embedded client would have to verify the folder's history again.
+        // The embedded client would have to verify the folder's history again. That is still better
+        // than waiting for another command, but `watch` hands the lock over.
         if args.can_run_on_any_device(&space)
+            && (!Lock::is_held(location) || Lock::is_watching(location))
             && let Some(login) = session.login_with(args.folder(), location)?
         {
             // A pager must not keep the working directory locked.

@@ -14,7 +14,7 @@ use minca_client::{Client, access};
 pub(crate) struct DefineCollectionArgs {
     /// The definition as JSON with `name`, `version` and `schema`, or `-` to read standard input.
     /// Replaces any earlier definition.
-    definition: String,
+    pub(crate) definition: String,
     #[command(flatten)]
     pub(crate) common: CommonArgs,
 }

@@ -40,7 +40,7 @@ pub(crate) struct CreateArgs {
     /// Print a short link instead, and store the encrypted invite on the space's host. The link
     /// ends when it expires or the space's key changes.
     #[arg(long)]
-    link: bool,
+    pub(crate) link: bool,
     /// How long the link lasts, such as `12h` or `30d`. The default is 7 days.
     #[arg(long, value_name = "DURATION", requires = "link", value_parser = parse_lifetime)]
     expires: Option<Duration>,

@@ -314,3 +314,18 @@ fn cloning_into_an_old_copy_sets_the_deleted_and_moved_files_aside() {
         "deletedgone/file"
     );
 }
+
+#[test]
+fn member_commands_that_read_or_wait_for_input_need_no_lock() {
+    let directory = Directory::with_files(&["f"]);
+    directory.record();
+    let lock = fs::File::open(directory.root.join(".hub/lock")).unwrap();
+    lock.lock().unwrap();
+    assert_contains(&directory.shell("timeout 60 hub member access"), "Members");
+    drop(lock);
+
+    directory.shell(
+        r#"(sleep 1; hub log >&2; echo '{"name":"app.a","version":1,"schema":{}}') |
+           timeout 60 hub member define -"#,
+    );
+}
