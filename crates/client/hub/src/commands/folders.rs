@@ -13,7 +13,7 @@ use terminal::escape_control;
 
 use super::Session;
 use crate::progress::Progress;
-use crate::repository::{Location, Login, Repository, state_from_environment};
+use crate::repository::{Location, Lock, Login, Repository, state_from_environment};
 use crate::space::folder_name;
 
 /// The name of every space that hub creates. The host can read a space's name, so hub does not put
@@ -84,7 +84,8 @@ async fn working_folder(
     session: &Session<'_>,
     client: &Client,
 ) -> Result<Option<(ContentId, String)>> {
-    let Some(location) = Location::find()?.filter(|_| session.account.folder.is_none()) else {
+    let location = Location::find()?.filter(Lock::is_available);
+    let Some(location) = location.filter(|_| session.account.folder.is_none()) else {
         return Ok(None);
     };
     let account = client.account().clone();

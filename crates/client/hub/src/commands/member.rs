@@ -101,9 +101,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &[OsString]) -> Result
         }
 
         // The embedded client would have to verify the folder's history again. That is still better
-        // than waiting for another command, but `watch` hands the lock over.
+        // than waiting for another command.
         if args.can_run_on_any_device(&space)
-            && (!Lock::is_held(location) || Lock::is_watching(location))
+            && Lock::is_available(location)
             && let Some(login) = session.login_with(args.folder(), location)?
         {
             // A pager must not keep the working directory locked.

@@ -58,6 +58,11 @@ impl Lock {
         matches!(Lock::try_acquire(&location.state_path("lock")), Ok(None))
     }
 
+    /// Returns whether the lock is free, or held by `hub watch`, which hands it over.
+    pub(crate) fn is_available(location: &Location) -> bool {
+        !Lock::is_held(location) || Lock::is_watching(location)
+    }
+
     /// Takes the lock that only one `hub watch` can hold. Returns `None` if another one runs.
     pub(crate) async fn for_watch(location: &Location) -> Result<Option<Lock>> {
         loop {

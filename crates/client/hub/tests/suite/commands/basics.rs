@@ -322,6 +322,7 @@ fn member_commands_that_read_or_wait_for_input_need_no_lock() {
     let lock = fs::File::open(directory.root.join(".hub/lock")).unwrap();
     lock.lock().unwrap();
     assert_contains(&directory.shell("timeout 60 hub member access"), "Members");
+    directory.shell("timeout 60 hub folders");
     drop(lock);
 
     directory.shell(
