@@ -44,7 +44,7 @@ pub(super) enum Command {
     Init(InitArgs),
     /// List the account's folders.
     Folders,
-    /// Download a folder. If others can read it, a directory with other files needs --merge.
+    /// Download a folder. A directory with other files needs --merge.
     Clone(CloneArgs),
     /// Sync, then print a link with which someone else can clone this folder.
     Invite {

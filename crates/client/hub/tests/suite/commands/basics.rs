@@ -304,7 +304,7 @@ fn cloning_into_an_old_copy_sets_the_deleted_and_moved_files_aside() {
     first.shell("rm -r deleted gone empty && mv renamed other && mv old moved && hub record");
 
     let space = first.status()["space"].as_str().unwrap().to_owned();
-    let report = copy.shell(&format!("hub clone {space} . 2>&1"));
+    let report = copy.shell(&format!("hub clone {space} . --merge 2>&1"));
     assert_contains(&report, "deleted, gone/file, old/file, renamed");
     first.sync();
     assert_eq!(first.shell("ls"), "empty\nkept\nmoved\nnew\nother\n");

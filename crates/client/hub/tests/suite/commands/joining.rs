@@ -50,7 +50,12 @@ fn a_clone_leaves_out_what_either_version_of_a_gitignore_ignores() {
         let old = alice.sibling("old");
         old.write(".gitignore", own_rules);
         old.shell("touch .env a.log note");
-        old.run(&["clone", alice.status()["space"].as_str().unwrap(), "."]);
+        old.run(&[
+            "clone",
+            alice.status()["space"].as_str().unwrap(),
+            ".",
+            "--merge",
+        ]);
         old.sync();
         assert_eq!(old.shell("hub ls | grep -v gitignore"), "note\nreadme\n");
     }
@@ -58,20 +63,21 @@ fn a_clone_leaves_out_what_either_version_of_a_gitignore_ignores() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_clone_by_name_finds_the_other_readers_on_the_mirror() {
+fn a_clone_by_name_compares_the_directory_with_the_mirrors_version() {
     let alice = Directory::with_files(&["readme"]);
     alice.shell("hub sync --mirror ../drive && hub member recovery-code > ../code");
     let laptop = alice.sibling("laptop");
     let account = "--folder ../laptop-account --state ../laptop-state";
     let clone = format!("hub clone first --mirror ../drive {account}");
     laptop.shell(&format!(
-        "hub member recover ../drive --passphrase-file ../code {account} \
-         && mkdir ../own && echo own > ../own/own && {clone} ../own"
+        "hub member recover ../drive --passphrase-file ../code {account}"
     ));
 
-    alice.run(&["invite"]);
+    alice.shell("echo later > later && hub sync && mkdir ../copy && cp * ../copy");
+    laptop.shell(&format!("{clone} ../copy"));
+
     let error = laptop.shell(&format!("echo private > tax && ! {clone} . 2>&1"));
     assert_contains(&error, "add `--merge`");
     alice.sync();
-    assert_eq!(alice.run(&["ls"]), "own\nreadme\n");
+    assert_eq!(alice.run(&["ls"]), "later\nreadme\n");
 }

@@ -65,7 +65,7 @@ fn a_clone_reports_a_path_that_a_symlink_occupies() {
     let source = Directory::with_files(&["plain", "taken"]);
     let target = source.sibling("second");
     target.shell("ln -s elsewhere taken");
-    let report = target.run(&["clone", &text(&source.status()["space"]), "."]);
+    let report = target.run(&["clone", &text(&source.status()["space"]), ".", "--merge"]);
     assert_contains(&report, "Partly cloned");
     assert_contains(&report, "\"taken\" is not updated: an ignored or untracked");
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use testkit::strace::{Threads, Trace};
 
-use super::fixture::{Device, Host, hub_binary, noise, output, packs, text};
+use super::fixture::{Device, Host, failure, hub_binary, noise, output, packs, text};
 
 /// Calls `round` once without a kill point to list the changes, and then with points spread over
 /// all of them, until `kills` rounds were killed, or a fifth of that in a quick run.
@@ -524,7 +524,29 @@ fn kill_adoptions(exit_code: i32, prepare: impl Fn(&Device, &str) -> Vec<String>
 #[ignore = "needs strace"]
 fn a_killed_clone_into_an_old_copy_is_completed_by_any_command() {
     kill_adoptions(0, |_, space| {
-        ["clone", space, "."].map(str::to_owned).to_vec()
+        ["clone", space, ".", "--merge"].map(str::to_owned).to_vec()
+    });
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_clone_that_is_killed_before_it_refuses_a_directory_shares_nothing() {
+    let host = Host::start(&[]);
+    let alice = host.init("alice");
+    kill_repeatedly(25, |round, kill_at| {
+        alice.shell(&format!("echo {round} > shared; hub sync"));
+        let documents = Device {
+            home: alice.home.clone(),
+            root: alice.home.join(format!("documents-{round}")),
+        };
+        documents.write("tax", "private");
+
+        let mut clone = documents.command(&["clone", &alice.space(), "."]);
+        let trace = Trace::run_with_exit_code(&clone, &alice.home, Threads::All, kill_at, 1);
+        failure(&mut documents.command(&["sync"]));
+        assert!(failure(&mut clone).contains("add `--merge`"));
+        assert_eq!(alice.shell("hub sync > /dev/null; ls"), "shared\n");
+        trace
     });
 }
 

@@ -156,45 +156,37 @@ fn a_clone_records_nothing_before_the_history_arrives() {
 
 #[test]
 #[ignore = "slow"]
-fn a_clone_by_name_or_id_shares_files_with_other_readers_only_with_merge() {
-    let host = Host::start(&[]);
-    let invitations = [
-        "hub invite",
-        "hub invite --view",
-        "hub clone $(hub invite) ../guest --folder ../guest-account",
-    ];
-    for (case, invitation) in invitations.into_iter().enumerate() {
-        let alice = host.init(&format!("alice-{case}"));
-        alice.shell("echo 1 > f; touch gone; echo 2 > gone; ln -s f link; hub sync");
-        alice.shell("mkdir ../old; cp -P * ../old; rm gone; echo 3 > f; hub sync");
-        // This device learns of the invitation only from the host.
-        let laptop = host.recover(&format!("laptop-{case}"), &alice);
-        laptop.shell("mkdir ../own ../docs; echo own > ../own/own; hub clone work ../own");
-        alice.shell(invitation);
-
-        for (source, file) in [(alice.space(), "tax"), ("work".to_owned(), "f")] {
-            laptop.shell(&format!("rm -f ../docs/*; echo private > ../docs/{file}"));
-            let error = failure(&mut laptop.command(&["clone", &source, "../docs"]));
-            assert!(error.contains("add `--merge`"), "{invitation}: {error}");
-            assert_eq!(laptop.shell("ls -A ../docs"), format!("{file}\n"));
-        }
-
-        // An old copy adds nothing, and a working directory is shared already.
-        alice.shell("hub clone work ../old; echo later > ../old/later; hub clone work ../old");
-        laptop.shell("mv ../docs/f ../docs/tax; hub clone work ../docs --merge");
-        alice.sync();
-        assert_eq!(alice.shell("echo *"), "f later link own tax\n");
-    }
-}
-
-#[test]
-#[ignore = "slow"]
-fn a_clone_that_cannot_learn_who_reads_the_folder_needs_merge() {
+fn a_clone_by_name_or_id_adds_files_only_with_merge() {
     let mut host = Host::start(&[]);
     let alice = host.init("alice");
-    alice.shell("hub sync; mkdir ../docs; echo private > ../docs/tax");
+    // This invite leaves no trace in the folder or the account.
+    alice.shell("hub invite --view --long");
+    let laptop = host.recover("laptop", &alice);
+    alice.shell("echo 1 > f; touch gone; echo 2 > gone; ln -s f link; hub sync");
+    laptop.shell(&format!(
+        "mkdir ../old ../docs; cp -P '{}'/* ../old",
+        alice.root.display()
+    ));
+    alice.shell("rm gone; echo 3 > f; hub sync");
+
+    // An old copy adds nothing, which this device learns only from the host.
+    laptop.shell("hub clone work ../old");
+    // A working directory is shared already.
+    laptop.shell("echo later > ../old/later; hub clone work ../old");
+
+    let assert_refused = |source: &str, file: &str| {
+        laptop.shell(&format!("rm -f ../docs/*; echo private > ../docs/{file}"));
+        let error = failure(&mut laptop.command(&["clone", source, "../docs"]));
+        assert!(error.contains("add `--merge`"), "{error}");
+        assert_eq!(laptop.shell("ls -A ../docs"), format!("{file}\n"));
+    };
+    assert_refused("work", "f");
+    assert_refused(&alice.space(), "tax");
     host.stop();
-    let error = failure(&mut alice.command(&["clone", &alice.space(), "../docs"]));
-    assert!(error.contains("no host could tell"), "{error}");
-    assert_eq!(alice.shell("ls -A ../docs"), "tax\n");
+    assert_refused("work", "tax");
+    host.start_again();
+
+    laptop.shell("hub clone work ../docs --merge");
+    alice.sync();
+    assert_eq!(alice.shell("echo *"), "f later link tax\n");
 }
