@@ -89,8 +89,8 @@ pub mod replica {
     /// The extra mirror directories.
     pub mod mirrors {
         pub use crate::replica::mirrors::{
-            MARKER, MirrorFailure, MirrorStatus, answers, check_answers, delete_files, has_space,
-            is_absent, is_available, space_directories, wait_until_awake,
+            MARKER, MirrorFailure, MirrorStatus, answers, check_answers, delete_files, examine,
+            file_bytes, has_space, is_absent, is_available, space_directories, wait_until_awake,
         };
     }
 }

@@ -1,7 +1,8 @@
 //! Checks that the new space fits on this device and on its mirrors, and frees the room that the
 //! old space takes.
 
-use std::path::PathBuf;
+use std::iter::once;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use minca_client::advanced::replica::mirrors::{self, MirrorFailure};
@@ -86,12 +87,18 @@ pub(super) fn full_mirrors(repository: &Repository, demand: Demand) -> Result<Ve
         if status.failure == Some(MirrorFailure::Absent) {
             continue;
         }
-        let free = free_bytes(&path);
+        let Ok(free) = mirrors::examine(&path, free_bytes) else {
+            continue;
+        };
         // A segment that cannot be read may have a change that only the old packs complete.
         let old_packs = match status.failure {
             Some(MirrorFailure::Read(_)) => 0,
-            _ => bytes_below(&mirrors::space_directories(&path, space)[1]),
+            _ => mirrors::file_bytes(&path, space),
         };
+        // A mirror that stopped answering meanwhile counts as unplugged, and not as full.
+        if !mirrors::answers(&path) {
+            continue;
+        }
         let shortfall = needed.saturating_sub(free.saturating_add(old_packs));
         ensure!(
             shortfall == 0,
@@ -124,13 +131,15 @@ pub(super) fn free_mirrors(repository: &Repository, id: ContentId, full: &[PathB
 pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<String>> {
     let mut sentences = Vec::new();
     for status in repository.replica.mirror_statuses() {
+        if !matches!(status.failure, Some(MirrorFailure::Write(_))) {
+            continue;
+        }
         for space in earlier_spaces(repository.login())? {
-            let [_, packs] = mirrors::space_directories(&status.path, space);
-            if matches!(status.failure, Some(MirrorFailure::Write(_))) && packs.is_dir() {
+            if let (packs, bytes @ 1..) = packs_on_mirror(&status.path, space) {
                 sentences.push(format!(
                     "`rm -r {}` frees the {} that the old space's contents take there",
                     path_word(&packs),
-                    describe_size(bytes_below(&packs))
+                    describe_size(bytes)
                 ));
             }
         }
@@ -142,16 +151,14 @@ pub(super) fn describe_remaining_packs(repository: &Repository) -> Result<Vec<St
 /// that still has contents of that space. Those stay, because a working directory that has not
 /// moved may need them.
 pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<()> {
-    let folder = repository.client.folder();
-    let mut directories = vec![folder.discard_contents(id)?];
-    for mirror in repository.replica.mirror_statuses() {
-        if mirrors::answers(&mirror.path) {
-            let [_, packs] = mirrors::space_directories(&mirror.path, id);
-            directories.push(packs);
-        }
-    }
-    for directory in directories {
-        if let bytes @ 1.. = bytes_below(&directory) {
+    let own = repository.client.folder().discard_contents(id)?;
+    let own_bytes = bytes_below(&own);
+    let statuses = repository.replica.mirror_statuses();
+    let on_mirrors = statuses
+        .iter()
+        .map(|status| packs_on_mirror(&status.path, id));
+    for (directory, bytes) in once((own, own_bytes)).chain(on_mirrors) {
+        if bytes > 0 {
             repository.console().notify(&format!(
                 "{directory:?} still has {} of the old space's contents, which other working directories may need. Once \
                  all of them have moved or are gone, `rm -r {}` frees that room.",
@@ -161,4 +168,10 @@ pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<
         }
     }
     Ok(())
+}
+
+/// Returns the directory and the size of a space's packs on a mirror.
+fn packs_on_mirror(mirror: &Path, id: ContentId) -> (PathBuf, u64) {
+    let [_, packs] = mirrors::space_directories(mirror, id);
+    (packs, mirrors::file_bytes(mirror, id))
 }

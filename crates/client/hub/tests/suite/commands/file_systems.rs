@@ -235,3 +235,32 @@ END
     "#;
     assert_eq!(run(SSHFS, script), "0\n");
 }
+
+#[test]
+#[ignore = "needs root and FUSE"]
+fn a_prune_gives_up_a_mirror_that_stops_answering_while_it_is_measured_as_root() {
+    // Only a prune asks for the free space before it writes.
+    let script = r#"
+        cat > ssh <<'END'
+#!/usr/bin/env python3
+import os, subprocess, sys, time
+os.chdir(os.path.dirname(sys.argv[0]))
+server = subprocess.Popen("/usr/lib/openssh/sftp-server", stdin=subprocess.PIPE)
+while request := os.read(0, 1 << 16):
+    while b"statvfs@" in request and os.path.exists("armed") and not os.path.exists("resumed"):
+        open("stalled", "w").close()
+        time.sleep(0.1)
+    server.stdin.write(request)
+    server.stdin.flush()
+END
+        mount_it; echo 1 > a/file; hub -C a sync --mirror "$PWD/usb/m" > /dev/null; echo 2 > a/file; s a
+        ( for i in $(seq 200); do sleep 1; test -e done && break; done; touch resumed ) &> /dev/null &
+
+        touch armed; hub -C a prune --yes &> log &
+        until grep -q 'is not connected' log || test -e resumed; do sleep 0.1; done
+        test -e stalled; test ! -e resumed; touch done; wait
+
+        hub -C a prune --yes &> /dev/null; s a; hub -C a member verify --all > /dev/null; cat a/file
+    "#;
+    assert_eq!(run(SSHFS, script), "2\n");
+}

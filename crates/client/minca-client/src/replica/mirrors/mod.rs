@@ -77,8 +77,11 @@ fn has_marker(path: &Path) -> bool {
     examine(path, |path| path.join(MARKER).is_file()).unwrap_or(false)
 }
 
-/// Calls `read` with `path`, and fails if that directory's file system stops answering.
-pub(crate) fn examine<T: Send + 'static>(
+/// Calls `read`, which must be brief, with the directory `path`.
+///
+/// # Errors
+/// If that directory's file system stops answering.
+pub fn examine<T: Send + 'static>(
     path: &Path,
     read: impl FnOnce(&Path) -> T + Send + 'static,
 ) -> io::Result<T> {
@@ -159,6 +162,11 @@ pub fn space_directories(path: &Path, id: ContentId) -> [PathBuf; 2] {
     let root = blob_store(path);
     let name = id.to_string();
     [root.path(&name), FileMirror::space_path(&root, id)]
+}
+
+/// Returns the size of the files of the space `id` that are readable on the extra mirror at `path`.
+pub fn file_bytes(path: &Path, id: ContentId) -> u64 {
+    FileMirror::new(&blob_store(path), id).total_bytes()
 }
 
 /// Deletes all writers' files of the space `id` from the extra mirror at `path`. The versions stay.

@@ -58,6 +58,14 @@ impl FileMirror {
         root.join(FILES).path(&space.to_string())
     }
 
+    /// Adds up the sizes of all writers' readable files.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        let sizes = self
+            .writers()
+            .filter_map(|writer| writer.total_bytes().ok());
+        sizes.fold(0, u64::saturating_add)
+    }
+
     /// Returns the copies that have a chunk list, without verifying them.
     pub(crate) fn copies(&self) -> Vec<(FileId, Stamp)> {
         let copies = |writer: Directory| stamp_copies(&writer, writer.files().unwrap_or_default());
