@@ -7,6 +7,9 @@ import shutil
 import sys
 import tempfile
 import time
+from collections import defaultdict
+from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import subcommands
@@ -29,26 +32,25 @@ def measure(world: World, row: Row) -> Sample:
     return Sample(usage, host_seconds, world.git(row.git).seconds if row.git else None)
 
 
-def run_steps(world: World, axis: Axis, steps: list[Step], errors: list[str]) -> dict[int, Sample]:
+def run_steps(
+    worlds: list[World], axis: Axis, steps: list[Step], errors: list[str]
+) -> dict[int, list[Sample]]:
     """Returns the samples by step. A failed preparation ends the run, but a failed row does not."""
-    samples = {}
-    try:
-        world.start_host()
-        for index, step in enumerate(steps):
-            try:
-                if isinstance(step, Row):
-                    samples[index] = measure(world, step)
-                elif isinstance(step, str):
-                    world.run(step)
-                else:
-                    step(world)
-            except Failure as failure:
-                name = label(axis, step) if isinstance(step, Row) else f"{axis.name}: {step}"
-                errors.append(f"{name}, at size {world.size}: {failure}")
-                if not isinstance(step, Row):
-                    break
-    finally:
-        world.stop_host()
+    samples: dict[int, list[Sample]] = defaultdict(list)
+    # The sizes take turns, because a shared machine's speed can halve within a minute.
+    for (index, step), world in product(enumerate(steps), worlds):
+        try:
+            if isinstance(step, Row):
+                samples[index].append(measure(world, step))
+            elif isinstance(step, str):
+                world.run(step)
+            else:
+                step(world)
+        except Failure as failure:
+            name = label(axis, step) if isinstance(step, Row) else f"{axis.name}: {step}"
+            errors.append(f"{name}, at size {world.size}: {failure}")
+            if not isinstance(step, Row):
+                break
     return samples
 
 
@@ -58,17 +60,20 @@ def run_axis(axis: Axis, options: argparse.Namespace, errors: list[str]) -> list
     selected = [index for index in rows if options.only.search(labels[index])]
     if not selected:
         return []
-    # A row depends on the steps before it, so those run too.
-    steps = axis.steps[: selected[-1] + 1]
-    usual_size, runs = max(1, round(axis.size * options.scale)), []
-    for size in (usual_size, usual_size * 10):
-        started = time.monotonic()
-        random.seed(size)
-        with tempfile.TemporaryDirectory(prefix="holdfast-speed-") as root:
-            runs.append(run_steps(World(options.binaries, Path(root), size), axis, steps, errors))
-        print(f"{axis.name}: {size} took {time.monotonic() - started:.0f} s", flush=True)
-    usual, large = runs
-    return [Result(labels[i], usual[i], large[i]) for i in selected if i in usual and i in large]
+    usual_size, started = max(1, round(axis.size * options.scale)), time.monotonic()
+    random.seed(usual_size)
+    with ExitStack() as stack:
+        worlds = []
+        for size in (usual_size, usual_size * 10):
+            root = stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-speed-"))
+            worlds.append(World(options.binaries, Path(root), size))
+            stack.callback(worlds[-1].stop_host)
+            worlds[-1].start_host()
+        # A row depends on the steps before it, so those run too.
+        samples = run_steps(worlds, axis, axis.steps[: selected[-1] + 1], errors)
+    seconds = time.monotonic() - started
+    print(f"{axis.name}: {usual_size} and {usual_size * 10} took {seconds:.0f} s", flush=True)
+    return [Result(labels[i], *samples[i]) for i in selected if len(samples[i]) == len(worlds)]
 
 
 def main() -> str | None:

@@ -1,7 +1,7 @@
 """What is timed. world.py explains how a command is written.
 
-An axis's steps run in order, at its usual size and again at ten times that. A `Row` is timed. A
-string or a function only prepares the later rows.
+An axis's steps run in order, each at the usual size and then at ten times that. A `Row` is timed.
+A string or a function only prepares the later rows.
 """
 
 from collections.abc import Callable
