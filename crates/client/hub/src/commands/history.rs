@@ -5,11 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Seek, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use hub_core::{BlobId, Frontier, Kind, NodeId, Payload, ReplicaId, Tree};
+use rustix::fs::{OFlags, fcntl_getfl};
 use serde::Serialize;
 use terminal::escape_control;
 
@@ -18,8 +20,8 @@ use crate::console::{Console, short};
 use crate::repository::{Change, Repository, label_names, resolve_version};
 use crate::sync::require_contents;
 
-/// The size up to which `cat` buffers a content in memory. A larger content goes through a temporary
-/// file, so that a slow reader does not keep the working directory locked.
+/// The size up to which `cat` buffers a content in memory. A larger one goes to the output file, or
+/// through a temporary file, so that a slow reader does not keep the working directory locked.
 const MAX_BUFFERED_BYTES: u64 = 4 << 20;
 /// The size up to which the JSON output of `cat` includes a content.
 const MAX_JSON_TEXT_BYTES: u64 = 32 << 20;
@@ -91,6 +93,8 @@ pub(super) struct Content {
 enum Buffer {
     Memory(Vec<u8>),
     File(File),
+    /// The output is a file, and already has the content.
+    Printed,
 }
 
 impl Content {
@@ -102,7 +106,7 @@ impl Content {
             buffer if console.is_json() => {
                 let text = match buffer {
                     Buffer::Memory(bytes) => String::from_utf8(bytes).ok(),
-                    Buffer::File(_) => None,
+                    Buffer::File(_) | Buffer::Printed => None,
                 };
                 let blob = self.blob.to_string();
                 let size = self.size;
@@ -114,6 +118,7 @@ impl Content {
                 file.rewind()?;
                 io::copy(&mut file, &mut out)?;
             }
+            Buffer::Printed => {}
         }
         out.flush()
     }
@@ -137,22 +142,39 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
     };
 
     require_contents(repository, vec![blob]).await?;
-    let limit = if repository.console().is_json() {
+    let is_json = repository.console().is_json();
+    let limit = if is_json {
         MAX_JSON_TEXT_BYTES
     } else {
         MAX_BUFFERED_BYTES
     };
-    let (size, buffer) = if repository.store.blob_size(&blob) > Some(limit) {
-        let mut file = repository.location().temporary_file()?;
-        (repository.read_blob(&blob, &mut file)?, Buffer::File(file))
-    } else {
+    let (size, buffer) = if repository.store.blob_size(&blob) <= Some(limit) {
         let mut bytes = Vec::new();
         (
             repository.read_blob(&blob, &mut bytes)?,
             Buffer::Memory(bytes),
         )
+    } else if let Some(mut file) = empty_output_file().filter(|_| !is_json) {
+        let size = repository.read_blob(&blob, &mut file);
+        if size.is_err() {
+            // The partial content is unverified. The read's error is the one to report.
+            file.set_len(0).and_then(|()| file.rewind()).ok();
+        }
+        (size?, Buffer::Printed)
+    } else {
+        let mut file = repository.location().temporary_file()?;
+        (repository.read_blob(&blob, &mut file)?, Buffer::File(file))
     };
     Ok(Content { blob, size, buffer })
+}
+
+/// Returns the standard output if it is an empty regular file, which can be emptied again. A file
+/// that is open for appending may have other writers.
+fn empty_output_file() -> Option<File> {
+    let file = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
+    let metadata = file.metadata().ok()?;
+    let appends = fcntl_getfl(&file).ok()?.contains(OFlags::APPEND);
+    (metadata.is_file() && metadata.len() == 0 && !appends).then_some(file)
 }
 
 #[derive(Serialize)]

@@ -187,3 +187,23 @@ fn nothing_is_recorded_until_the_old_files_have_copies() {
     assert_eq!(first.sync(), second.sync());
     assert_eq!(second.files(), ["emptied=emptied"]);
 }
+
+#[test]
+fn cat_leaves_in_a_file_either_a_whole_large_content_or_none_of_it() {
+    let directory = Directory::with_files(&["small"]);
+    directory.shell("head -c 5000000 /dev/urandom > large; hub record");
+    // A temporary copy cannot be created while this directory exists.
+    directory
+        .shell("mkdir .hub/unnamed; hub cat large > ../new; rmdir .hub/unnamed; cmp large ../new");
+    directory
+        .shell("echo 1 > ../old; hub cat large >> ../old; { echo 1; cat large; } | cmp - ../old");
+
+    directory.shell(
+        r#"pack=$(find .. -path '*/stores/*' -size +4M)
+           echo garbage | dd of="$pack" bs=1M seek=4 conv=notrunc"#,
+    );
+    directory.shell("! hub cat large > ../new && test ! -s ../new");
+    directory.shell("echo 1 > ../old; ! hub cat large >> ../old && echo 1 | cmp - ../old");
+    let printed = directory.shell("! hub cat large > ../new 2>&1 && cat ../new");
+    assert!(printed.starts_with("hub: "), "{printed:.200}");
+}
