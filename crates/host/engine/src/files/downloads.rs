@@ -7,6 +7,7 @@
 //!
 //! That client also skips a missing file for ten minutes, so a reply waits for one that is arriving.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -194,6 +195,8 @@ pub(crate) struct Downloads {
     queued: VecDeque<Reply>,
     /// Being streamed. The one that sent last is at the back.
     active: VecDeque<Reply>,
+    /// Whether the last frame overtook the reply that had sent the most of its part.
+    has_overtaken: bool,
     rate: RateLimiter,
     /// A rate limit delays the next reply until then.
     throttled_until: Option<Millis>,
@@ -205,6 +208,7 @@ impl Downloads {
         Downloads {
             queued: VecDeque::new(),
             active: VecDeque::new(),
+            has_overtaken: false,
             rate: RateLimiter::per_minute(config.file_wants_per_minute),
             throttled_until: None,
             sweep_at: None,
@@ -317,25 +321,37 @@ impl Downloads {
         (self.throttled_until, self.sweep_at) = (None, None);
     }
 
-    /// The reply that is closest to completing a part, or the one whose turn it is among equals.
+    /// Returns the reply that sends next, and whether it overtakes the one that has sent the most
+    /// of its part. Equals take turns.
+    ///
     /// The peer keeps only whole parts, so equal shares of a slow link could complete none in time.
-    fn next_sender(&self, now: Millis) -> Option<usize> {
+    /// The reply that is closest to completing a part therefore goes first. It overtakes only with
+    /// every second frame, or a stream of small files would starve a large one.
+    fn next_sender(&self, now: Millis) -> Option<(usize, bool)> {
         let replies = self.active.iter().enumerate();
-        replies
-            .filter(|(_, reply)| !reply.ready.is_empty() && !reply.is_over(now))
-            .min_by_key(|(_, reply)| reply.frames_left_in_part())
-            .map(|(index, _)| index)
+        let ready = replies.filter(|(_, reply)| !reply.ready.is_empty() && !reply.is_over(now));
+        let (furthest, _) = ready
+            .clone()
+            .min_by_key(|(_, reply)| Reverse(reply.next.1))?;
+        let (closest, _) = ready.min_by_key(|(_, reply)| reply.frames_left_in_part())?;
+        let next = if self.has_overtaken {
+            furthest
+        } else {
+            closest
+        };
+        Some((next, next != furthest))
     }
 
     /// Sends frames as far as the socket's window allows.
     fn send_frames(&mut self, io: &mut PeerIo<'_>) {
         let now = io.now();
-        while let Some(index) = self.next_sender(now)
+        while let Some((index, overtakes)) = self.next_sender(now)
             && let Some(frame) = self.active[index].ready.front()
             && io.admits_file_frame(frame.message.len())
             && let Some(mut reply) = self.active.remove(index)
         {
             reply.send_frame(io);
+            self.has_overtaken = overtakes;
             self.active.push_back(reply);
             for reply in &mut self.active {
                 reply.on_peer_progress(now);

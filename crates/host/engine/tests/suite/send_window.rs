@@ -1,6 +1,7 @@
 //! How many file frames the engine queues for a socket, behind a simulated front-end.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use engine::{Event, Millis, PeerId, PeerMessage};
 use minca_record::files::{CHUNK_SIZE, FileId, FileRef};
@@ -65,11 +66,15 @@ impl Front {
 
     /// Requests up to four chunks, starting with `first`.
     fn request(&mut self, file: FileId, first: u32) -> RequestId {
+        self.request_chunks(file, first..=first + 3)
+    }
+
+    fn request_chunks(&mut self, file: FileId, chunks: RangeInclusive<u32>) -> RequestId {
         self.last_request += 1;
         let want = WantFile {
             id: self.last_request.into(),
             file,
-            selection: PartSelection::Chunks(first..=first + 3),
+            selection: PartSelection::Chunks(chunks),
         };
         self.host.receive_sync(READER, Message::WantFile(want));
         self.last_request.into()
@@ -315,4 +320,26 @@ fn a_slow_socket_completes_chunks_in_time_beside_other_replies() {
         let completed = front.written.iter().filter(ends_a_chunk).count();
         assert_eq!(completed, expected);
     }
+}
+
+#[test]
+fn a_stream_of_small_files_leaves_a_chunk_half_of_the_frames() {
+    let mut front = Front::new(256, 1);
+    let thumbnail = front.store(20_000);
+    let photo = front.store(CHUNK_SIZE as usize);
+    front.request_chunks(thumbnail.id, 0..=0);
+    let request = front.request(photo.id, 0);
+    for _ in 0..20 {
+        front.request_chunks(thumbnail.id, 0..=0);
+    }
+
+    front.wait_for_reply(request);
+
+    let frames = front.written.iter().filter_map(|message| match message {
+        Message::File(frame) if !frame.bytes.is_empty() => Some(frame.id),
+        _ => None,
+    });
+    let (own, others): (Vec<_>, Vec<_>) = frames.partition(|id| *id == request);
+    assert_eq!(own.len(), 11);
+    assert!((9..=13).contains(&others.len()), "{}", others.len());
 }
