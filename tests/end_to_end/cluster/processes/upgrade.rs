@@ -38,7 +38,7 @@ fn next_release() -> PathBuf {
 fn previous_release() -> PathBuf {
     match std::env::var_os("PREVIOUS_RELEASE_BINARY") {
         Some(path) => PathBuf::from(path),
-        None => built_binary("release-6868713f/holdfast", "build-previous-release"),
+        None => built_binary("release-70c4a677/holdfast", "build-previous-release"),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_failure, expect_success};
+use crate::support::{BINARY, RunningHost, expect_success};
 
 fn member(program: &Path, home: &Path, line: &str) -> Command {
     fs::create_dir_all(home).unwrap();
@@ -67,9 +67,6 @@ fn an_upgraded_device_keeps_its_unsent_records_and_files() {
         fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
         file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
     }
-    // The device's database now has a format that the previous release must leave alone.
-    let refusal = expect_failure(&mut member(&old, &home, "list"));
-    assert!(refusal.contains("upgrade this program"), "{refusal}");
     run(&new, "sync");
     assert_complete(&new, &home, &file_keys);
 
