@@ -172,6 +172,53 @@ fn a_device_with_some_versions_receives_each_of_the_others_once() {
     }
 }
 
+/// What a new device's download takes on a distant link without a limit on its rate.
+#[derive(Debug)]
+struct Cost {
+    round_trips: usize,
+    messages: usize,
+    store_reads: usize,
+}
+
+fn cost_of_download(fixture: &mut Fixture) -> Cost {
+    let mut client = fixture.connect(true, FAST);
+    let host = &mut fixture.host;
+    let reads = host.reads;
+    let mut round_trips = 0;
+    while !client.is_synced() || client.version_count() < host.rows.versions.len() {
+        round_trips += 1;
+        assert!(round_trips < 200);
+        client.round_trip(host, 100);
+    }
+
+    let counters = client.counters();
+    assert_eq!(counters.duplicates, 0);
+    Cost {
+        round_trips,
+        messages: counters.messages_received,
+        store_reads: host.reads - reads,
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_first_download_that_the_host_leads_takes_no_more_round_trips() {
+    for (collections, records) in [(1, 3), (5, 100), (1, 3_000), (200, 2)] {
+        let mut fixture = Fixture::new(EngineConfig::default());
+        for number in 0..collections {
+            fixture.add_records(&format!("app.c{number}x"), records);
+        }
+        let requested = cost_of_download(&mut fixture);
+        (fixture.host).restart_expecting_discards(EngineConfig::default());
+        let led = cost_of_download(&mut fixture);
+
+        let case = format!("{collections} × {records}: {led:?} against {requested:?}");
+        assert!(led.round_trips <= requested.round_trips, "{case}");
+        assert!(2 * led.messages <= 3 * requested.messages, "{case}");
+        assert!(2 * led.store_reads <= 3 * requested.store_reads, "{case}");
+    }
+}
+
 #[test]
 fn versions_that_need_several_answers_per_want_are_sent_once() {
     let mut fixture = Fixture::new(EngineConfig {

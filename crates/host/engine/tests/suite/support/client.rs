@@ -65,6 +65,21 @@ impl Client {
         }
     }
 
+    /// Delivers all queued messages, and then all that the host sends without further input.
+    pub fn round_trip(&mut self, host: &mut Host, duration: Millis) {
+        host.now += duration;
+        self.model.tick(host.now);
+        host.event(Event::Tick);
+        self.send_all(host);
+        loop {
+            while host.step() {}
+            if host.sent.iter().all(|(peer, _)| *peer != PeerId(self.peer)) {
+                return;
+            }
+            self.receive_all(host);
+        }
+    }
+
     /// Advances one step without running the host's pending effects.
     pub fn step(&mut self, host: &mut Host) {
         host.now += self.step_millis;
