@@ -18,12 +18,14 @@ services:
       HOLDFAST_HOSTING_ENABLED: "true"
       HOLDFAST_HOSTING_FREE: "true"
       HOLDFAST_HOSTING_APPROVAL: "true"
+      # At most 4 GiB. With Postgres and a bucket, the host would otherwise have no spool.
+      HOLDFAST_FILES_SPOOL_FOLDER: /data
       # A published port cannot reach the container's loopback address.
       HOLDFAST_ADMIN_LISTEN: 0.0.0.0:4442
     ports:
       - "443:4440" # The certificate authority validates the domain on port 443.
       - "127.0.0.1:${CONSOLE_PORT:-4442}:4442" # The console has no TLS.
-    volumes: ["data:/data"] # It also holds the spool of uploads, of at most 4 GiB.
+    volumes: ["data:/data"]
     init: true # As process 1, the host would miss a SIGTERM that arrives in its first moments.
     read_only: true
     tmpfs: ["/tmp:mode=1777"]
