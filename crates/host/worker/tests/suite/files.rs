@@ -414,7 +414,7 @@ async fn a_bucket_outage_blocks_no_versions_and_uploads_stay_within_budget() {
 #[tokio::test]
 #[ignore = "slow"]
 async fn uploads_complete_despite_bucket_faults() {
-    for seed in 0..2 {
+    for (seed, config) in [(0, config()), (1, config()), (1, config_with_spool())] {
         let _seed_guard = SeedGuard(seed);
         let all: Vec<Vec<u8>> = (1..5)
             .map(|nth| file_contents(nth * PART / 3, nth as u8))
@@ -422,7 +422,7 @@ async fn uploads_complete_despite_bucket_faults() {
         let names: Vec<FileRef> = all.iter().map(|file| named_file(file)).collect();
         let folder = tempfile::tempdir().unwrap();
         let provider = FlakyBucket::new(objects(&folder).await, seed);
-        let mut fixture = Fixture::start_with_bucket(folder, config(), provider, &all).await;
+        let mut fixture = Fixture::start_with_bucket(folder, config, provider, &all).await;
         fixture.reference("a", &names).await;
         fixture.wait_until_stored(&names).await;
         fixture.provider.disable_faults();

@@ -1,8 +1,12 @@
-//! Uploads while other tenants hold the upload budget.
+//! Uploads while other tenants hold the upload budget, and while the spool or the bucket fails.
+
+use std::process::Command;
 
 use minca_record::files::ChunkList;
 use minca_sync::message::{write_file_bytes, write_file_done};
 use testkit::eventually_eq;
+use testkit::flaky_bucket::PutFault;
+use testkit::small_disk::SmallDisk;
 
 use super::*;
 
@@ -111,4 +115,92 @@ async fn uploads_use_memory_if_the_spool_cannot_be_written() {
 
     assert!(fixture.serves(2, &photo).await);
     assert_eq!(fixture.host.limit_hits("spool_disk"), 1);
+}
+
+/// A disk of 32 MiB, of which 2 are the database's reserve, and a worker that spools to it.
+async fn start_on_small_disk(files: &[Vec<u8>]) -> (Fixture, SmallDisk) {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(folder.path().join("spool"), 32);
+    let config = WorkerConfig {
+        spool_folder: Some(disk.outside_path()),
+        ..config()
+    };
+    (Fixture::restart(folder, config, files).await, disk)
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn the_spool_takes_half_of_a_disks_room_as_root() {
+    let (mut fixture, _disk) = start_on_small_disk(&[]).await;
+    stall_uploads(&mut fixture.host, 5).await;
+    eventually_eq!(fixture.host.limit_hits("spool_disk"), 2);
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_video_is_stored_whenever_the_spools_disk_fills_as_root() {
+    let video = file_contents(2 * PART + 1_000, 1);
+    let names = [named_file(&video)];
+    for chunks in [0, 7, 25] {
+        let (mut fixture, disk) = start_on_small_disk(std::slice::from_ref(&video)).await;
+        fixture.reference("a", &names).await;
+        let is_due = async |source: &FileSource| source.chunks >= chunks;
+        let front = &mut fixture.host.front;
+        fixture.source.serve_until(front, 1, is_due).await;
+
+        disk.fill();
+        fixture.wait_until_stored(&names).await;
+
+        assert!(fixture.serves(2, &video).await, "after {chunks} chunks");
+        let hits = fixture.host.limit_hits("spool_disk");
+        assert!(hits > 0, "after {chunks} chunks");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_video_is_stored_if_the_spools_disk_is_read_only_as_root() {
+    let video = file_contents(PART + 1_000, 1);
+    let (mut fixture, disk) = start_on_small_disk(std::slice::from_ref(&video)).await;
+    let mut remount = Command::new("mount");
+    remount.args(["-o", "remount,ro"]).arg(disk.folder());
+    assert!(disk.in_namespace(&remount).status().unwrap().success());
+
+    let names = [named_file(&video)];
+    fixture.reference("a", &names).await;
+    fixture.wait_until_stored(&names).await;
+
+    assert!(fixture.serves(2, &video).await);
+    assert_eq!(fixture.source.bytes, video.len(), "nothing is sent twice");
+    assert_eq!(fixture.host.limit_hits("spool_disk"), 2);
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn complete_parts_wait_in_the_spool_while_the_bucket_takes_none() {
+    let photos: Vec<_> = (0..12).map(|seed| file_contents(1 << 20, seed)).collect();
+    let names: Vec<_> = photos.iter().map(|photo| named_file(photo)).collect();
+    let config = WorkerConfig {
+        // Enough for two of this payer's photos.
+        file_memory: 4 << 20,
+        ..config_with_spool()
+    };
+    let mut fixture = Fixture::start(config, &photos).await;
+    fixture.provider.break_puts("files/", PutFault::Hang);
+    fixture.reference("a", &names).await;
+
+    // A space buffers eight parts.
+    let is_full = async |source: &FileSource| source.bytes == 8 << 20;
+    let front = &mut fixture.host.front;
+    fixture.source.serve_until(front, 1, is_full).await;
+    eventually_eq!(fixture.host.limit_hits("upload_memory"), 6);
+    fixture.write(&Draft::first("b", "one")).await;
+    assert_eq!(fixture.source.bytes, 8 << 20);
+
+    fixture.provider.release();
+    fixture.wait_until_stored(&names).await;
+    assert_eq!(fixture.source.bytes, 12 << 20, "nothing is sent twice");
+    for (connection, photo) in (2..).zip(&photos) {
+        assert!(fixture.serves(connection, photo).await);
+    }
 }
