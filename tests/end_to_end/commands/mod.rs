@@ -9,6 +9,7 @@ mod export_import;
 mod load;
 mod member_crashes;
 mod member_host_faults;
+mod member_input;
 mod member_watch;
 mod operator;
 mod power_cuts;
