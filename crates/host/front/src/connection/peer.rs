@@ -28,6 +28,10 @@ const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The fixed cost of a message or control frame, in bytes of the rate limit.
 const MESSAGE_COST: usize = 4 << 10;
 
+/// What a ping or pong costs its task's turn, in bytes. One read can hold thousands of them and no
+/// backpressure stops them, so a flood would otherwise delay every other task.
+const CONTROL_FRAME_COST: usize = 32 << 10;
+
 /// Why a socket ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Disconnect {
@@ -206,7 +210,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             match self.decode(now)? {
                 Decoded::Message(message) => return Ok(Event::Message(message)),
                 // More frames may already be buffered.
-                Decoded::Control => return Ok(Event::Woken),
+                Decoded::Control => {
+                    consume_budget_for(CONTROL_FRAME_COST).await;
+                    return Ok(Event::Woken);
+                }
                 Decoded::Inflated(cost) => {
                     self.report_memory(in_flight);
                     consume_budget_for(cost).await;
@@ -546,6 +553,25 @@ mod tests {
             end = serving => Some(end),
             () = reading => None,
         }
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_pongs_yields_after_a_few() {
+        let (io, mut client) = duplex(1 << 20);
+        let (mut peer, _worker) = peer(&FrontConfig::default(), io);
+        let pongs = [0x8a, 0x80, 0, 0, 0, 0].repeat(30_000);
+        client.write_all(&pongs).await.unwrap();
+        tokio::task::yield_now().await;
+
+        let reading = async { while peer.next_event(true, 0, None, None).await.is_ok() {} };
+        tokio::select! {
+            biased;
+            () = reading => panic!("the socket ended"),
+            () = std::future::ready(()) => {}
+        }
+
+        let handled = peer.permit.metrics().messages.with_label_values(&["pong"]);
+        assert!((1..=16).contains(&handled.get()), "{}", handled.get());
     }
 
     #[tokio::test]
