@@ -29,7 +29,8 @@ const LEVEL_HELLO_INTERVAL: Millis = 5_000;
 const HELLO_INTERVAL: Millis = 300_000;
 
 /// How long the first hello of a large space waits for the peer's, which decides its [`Format`].
-const GREETING_WAIT: Millis = 2_000;
+/// A hello of 1,000 collections takes about 7 s at 64 kbit/s.
+const GREETING_WAIT: Millis = 10_000;
 
 /// Memory limit for the collections of a hello that the host lacks. A later hello finds the others.
 const MAX_UNKNOWN_NAME_BYTES: usize = 16 << 20;

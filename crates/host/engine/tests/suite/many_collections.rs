@@ -262,13 +262,13 @@ fn the_app_syncs_5000_collections() {
     check_both_directions(&records(5_000, 0), check_app);
 }
 
-/// Connects a peer that sends `hello`, or none. Returns the hellos that it gets within 3 s.
+/// Connects a peer that sends `hello`, or none. Returns the hellos that it gets within 11 s.
 fn greeting(host: &mut Host, peer: u64, hello: Option<Hello>) -> Vec<Hello> {
     host.join(peer, did_after(host.node, false));
     if let Some(hello) = hello {
         host.receive_sync(peer, Message::Hello(hello));
     }
-    host.now += 3_000;
+    host.now += 11_000;
     host.event(Event::Tick);
     let as_hello = |message| match message {
         PeerMessage::Sync(Message::Hello(hello)) if !hello.reply => Some(hello),

@@ -382,7 +382,7 @@ impl Connection {
                         });
                     }
                     if self.is_quiet() {
-                        self.send_hello(&mut replica.replica());
+                        self.repeat_hello(&mut replica.replica());
                     }
                 }
                 Err(error) => return Err(error),
@@ -457,6 +457,15 @@ impl Connection {
     pub fn send_hello(&mut self, replica: &mut Replica) {
         let effects = replica.send_hello(self.node);
         self.apply_effects(effects);
+    }
+
+    /// Like [`send_hello`](Connection::send_hello), unless the host's answer to an earlier one may
+    /// only be waiting for a slow link.
+    pub(crate) fn repeat_hello(&mut self, replica: &mut Replica) {
+        let awaits_hello = replica.sync().status(&self.node) == SyncStatus::NoHello;
+        if !(awaits_hello && self.flow.is_active()) {
+            self.send_hello(replica);
+        }
     }
 
     /// Pushes a version that this device wrote (05 §7).
@@ -590,7 +599,8 @@ impl Connection {
 
     /// Tells the flow where the queued data ends, if the state machine has sent something new.
     fn note_new_data(&mut self, replica: &Replica) {
-        let count = replica.sync().counts(&self.node).sent;
+        let counts = replica.sync().counts(&self.node);
+        let count = counts.sent + counts.hellos;
         if std::mem::replace(&mut self.new_data_count, count) != count {
             let queued = self.queued_bytes + self.queue.len() * MAX_HEADER_BYTES;
             let buffered = self.writing_bytes as u64 + u64::from(SEND_BUFFER_BYTES);

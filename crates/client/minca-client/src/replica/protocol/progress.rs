@@ -10,6 +10,16 @@ use minca_sync::message::RequestId;
 /// Fewer bytes than this do not count as progress of a transfer. Pings have fewer.
 pub(crate) const MIN_PROGRESS_BYTES: usize = 1024;
 
+/// A hello with fewer bytes of sums crosses the slowest supported link before it is repeated.
+const LONG_HELLO_BYTES: usize = 8 << 10;
+
+/// The bytes that a sum takes in a hello, without its collection's name.
+const SUM_BYTES: usize = 38;
+
+/// The long hellos that count before the peers are level: an excerpt, the whole list, and the one
+/// that ends the exchange.
+const MAX_LONG_HELLOS: u8 = 3;
+
 /// Further rounds of reconciliation count as repeats.
 const MAX_ROUNDS: usize = 100_000;
 
@@ -25,6 +35,8 @@ const OVERDUE_MS: u64 = 19_000;
 pub(crate) struct Counts {
     /// Versions, pieces of files and large rounds of reconciliation that were sent.
     pub(crate) sent: u64,
+    /// Long hellos that were sent.
+    pub(crate) hellos: u64,
     /// Bytes of files that were sent.
     pub(crate) served_bytes: u64,
     /// Chunks that were sent completely.
@@ -53,6 +65,8 @@ pub(super) struct Progress {
     unacknowledged: usize,
     /// The hashes of the large rounds since the peers were last level.
     rounds: HashSet<u64>,
+    /// The long hellos that have counted since the peers were last level.
+    long_hellos: u8,
     /// The recent `want-file`s and when they were sent, oldest first.
     file_requests: VecDeque<(RequestId, u64)>,
     /// When the peer last answered a request with something new.
@@ -138,6 +152,15 @@ impl Progress {
         is_new
     }
 
+    /// Records a hello with the sums of these collections.
+    pub(super) fn note_hello<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
+        let bytes: usize = names.map(|name| name.len() + SUM_BYTES).sum();
+        if bytes >= LONG_HELLO_BYTES && self.long_hellos < MAX_LONG_HELLOS {
+            self.long_hellos += 1;
+            self.counts.hellos += 1;
+        }
+    }
+
     pub(super) fn note_served(&mut self, bytes: usize, completes_chunk: bool) {
         self.counts.served_chunks += u64::from(completes_chunk);
         self.counts.sent += 1;
@@ -165,5 +188,6 @@ impl Progress {
         self.sent = HashMap::new();
         self.unacknowledged = 0;
         self.rounds = HashSet::new();
+        self.long_hellos = 0;
     }
 }

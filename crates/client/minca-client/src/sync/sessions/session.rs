@@ -628,7 +628,7 @@ impl Link {
         self.hellos.observe(status, Instant::now());
 
         while alarm.poll_until(context, self.hellos.due_at()).is_ready() {
-            self.connection.send_hello(replica);
+            self.connection.repeat_hello(replica);
             if status != SyncStatus::Level {
                 self.connection.ping();
             }

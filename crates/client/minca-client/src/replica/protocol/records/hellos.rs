@@ -16,9 +16,6 @@ use crate::storage::local_store::LocalStore;
 /// invent. A host's whole list takes less.
 const MAX_UNKNOWN_NAME_BYTES: usize = 256 << 20;
 
-/// An unanswered request for the peer's sums is not repeated within this time.
-const REPEAT_AFTER_MS: u64 = 5_000;
-
 /// The exchange of hellos with one peer.
 #[derive(Debug, Default)]
 pub(super) struct Hellos {
@@ -27,8 +24,8 @@ pub(super) struct Hellos {
     peer_reads_long: bool,
     /// Whether the last hello to the peer was an excerpt.
     sent_excerpt: bool,
-    /// When [`Hellos::request`] sent a hello that is still unanswered.
-    requested_at: Option<u64>,
+    /// Whether [`Hellos::request`] has sent a hello that is still unanswered.
+    has_requested: bool,
     pages: HelloPages,
 }
 
@@ -39,7 +36,7 @@ impl Hellos {
         let is_known = |name: &str| store.sum(name).count() > 0;
         let joined = self.pages.add(hello, MAX_UNKNOWN_NAME_BYTES, is_known);
         if matches!(joined, Joined::Hello { .. }) {
-            self.requested_at = None;
+            self.has_requested = false;
         }
         joined
     }
@@ -51,8 +48,7 @@ impl Hellos {
 
     /// Asks for the peer's sums, unless they are already on their way.
     pub(super) fn request(&mut self, store: &LocalStore, cx: &mut Context) {
-        if (self.requested_at).is_none_or(|at| at + REPEAT_AFTER_MS <= cx.now) {
-            self.requested_at = Some(cx.now);
+        if !std::mem::replace(&mut self.has_requested, true) {
             self.send(false, store, cx);
         }
     }
@@ -62,6 +58,7 @@ impl Hellos {
     pub(super) fn send(&mut self, reply: bool, store: &LocalStore, cx: &mut Context) {
         let holds = cx.holds;
         let held = || store.sums().filter(|(name, _)| holds.includes(name));
+        cx.progress.note_hello(held().map(|(name, _)| name));
         let mut sums = held()
             .map(|(name, sum)| (name, sum.fingerprint()))
             .peekable();

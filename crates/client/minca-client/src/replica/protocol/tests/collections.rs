@@ -200,6 +200,9 @@ fn a_long_hello_goes_only_to_a_peer_whose_latest_hello_stated_an_extent() {
 
     receive_extent(&mut pair[0], host, Extent::Unstated);
     assert_eq!(lengths(pair[0].send_hello(host)), [MAX_HELLO_COLLECTIONS]);
+
+    // The first few count as data in transit, so that a slow link does not time out.
+    assert_eq!(pair[0].sync().counts(&host).hellos, 3);
 }
 
 #[test]
