@@ -27,7 +27,7 @@ pub struct WorkerConfig {
     /// The folder in which the parts of uploads wait until they are complete. Without one, they
     /// wait in `file_memory`.
     pub spool_folder: Option<PathBuf>,
-    /// The most bytes in `spool_folder`. It is not used if they are too few for one part.
+    /// The most bytes in `spool_folder`. It is not used if they are fewer than `file_memory`.
     pub spool_bytes: usize,
     /// Memory budget for file downloads, in bytes. A download that gets none is slower.
     pub download_memory: usize,

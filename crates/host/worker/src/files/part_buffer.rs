@@ -44,7 +44,9 @@ pub(crate) enum PartBuffer {
 
 impl PartBuffers {
     pub(crate) fn new(config: &WorkerConfig, metrics: &WorkerMetrics) -> PartBuffers {
-        let folder = (config.spool_folder.clone()).filter(|_| config.spool_bytes >= PART);
+        // A smaller spool would take fewer uploads at once than the memory does.
+        let is_useful = config.spool_bytes >= config.file_memory.max(PART);
+        let folder = config.spool_folder.clone().filter(|_| is_useful);
         let slots = FileMemory::for_uploads(config.spool_bytes, PART);
         let has_short_parts = folder.is_some() && config.file_memory >= 4 * SHORT_PART_MEMORY;
         let memory = config.file_memory - usize::from(has_short_parts) * SHORT_PART_MEMORY;

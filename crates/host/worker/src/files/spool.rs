@@ -21,6 +21,9 @@ use crate::accounts::Reservation;
 /// A disk that hangs blocks at most this many threads.
 const MAX_OPERATIONS: usize = 8;
 
+/// A disk has failed if an operation takes this long, including its wait for a thread.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long the spool takes no new part after its disk has failed.
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(60);
 
@@ -116,23 +119,33 @@ impl Spool {
         }))
     }
 
-    /// Runs a disk operation on a blocking thread. A failure makes the spool rest.
+    /// Runs a disk operation. A failure or a timeout makes the spool rest.
     async fn run<T: Send + 'static>(
         &self,
         operation: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Option<T> {
-        let turn = Arc::clone(&self.operations).acquire_owned().await.ok()?;
-        let task = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            operation()
-        });
         let report = |error: &io::Error| {
             let previous = self.failed_at.lock().replace(Instant::now());
             if previous.is_none_or(|at| at.elapsed() >= REST_AFTER_FAILURE) {
                 tracing::warn!(%error, "cannot use `files.spool-folder`, so uploads wait in memory");
             }
         };
-        task.await.ok()?.inspect_err(report).ok()
+        let outcome = tokio::time::timeout(OPERATION_TIMEOUT, self.on_thread(operation)).await;
+        let outcome = outcome.unwrap_or_else(|_| Some(Err(io::ErrorKind::TimedOut.into())));
+        outcome?.inspect_err(report).ok()
+    }
+
+    /// `None` if the runtime is shutting down.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let turn = Arc::clone(&self.operations).acquire_owned().await.ok()?;
+        let task = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            operation()
+        });
+        task.await.ok()
     }
 }
 
@@ -186,11 +199,7 @@ impl Drop for Slot {
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             let spool = Arc::clone(&self.spool);
             let place = self.place.take();
-            let discard = move || {
-                drop(place);
-                Ok(())
-            };
-            runtime.spawn(async move { spool.run(discard).await });
+            runtime.spawn(async move { spool.on_thread(move || drop(place)).await });
         }
     }
 }
@@ -265,6 +274,20 @@ mod tests {
 
         parts.clear();
         eventually!(spool.slots.lock().file.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_hangs_fails_a_write_and_the_spool_rests() {
+        let folder = tempfile::tempdir().unwrap();
+        let spool = Spool::new(folder.path().into());
+        let slot = take_slot(&spool).await.unwrap();
+
+        let threads = spool.operations.acquire_many(MAX_OPERATIONS as u32).await;
+        tokio::time::pause();
+        assert!(!slot.write(0, vec![vec![1; 100]]).await);
+
+        drop(threads);
+        assert!(take_slot(&spool).await.is_none());
     }
 
     #[tokio::test]

@@ -23,13 +23,14 @@ table! {
         pub upload_memory: u64,
 
         /// Existing folder on a disk, in which uploads wait until a part of 5MiB is complete. They
-        /// use memory while it is full or cannot be written [default: the data folder, unless it
-        /// is unused or on tmpfs]
+        /// use memory while that disk is full or fails [default: the data folder, unless it is
+        /// unused or on tmpfs]
         #[arg(value_name = "FOLDER")]
         pub spool_folder: Option<PathBuf>,
 
         /// Maximum size of the spool. Each device that uploads a large file takes 5MiB, and further
-        /// uploads wait. The spool also leaves half of the disk's free space. 0 turns it off
+        /// uploads wait. The spool also leaves half of the disk's free space. A size below
+        /// `files.upload-memory` turns it off
         #[arg(
             value_name = "SIZE",
             default_value = format_size(WorkerConfig::default().spool_bytes as u64),

@@ -92,12 +92,30 @@ async fn with_a_spool_stalled_uploads_leave_the_memory_to_a_video() {
 async fn uploads_wait_for_a_spool_that_has_reached_its_size() {
     let config = WorkerConfig {
         spool_bytes: 3 * PART,
+        file_memory: 2 * PART,
         ..config_with_spool()
     };
     let mut fixture = Fixture::start(config, &[]).await;
     stall_uploads(&mut fixture.host, 5).await;
     eventually_eq!(fixture.host.limit_hits("spool_size"), 2);
     assert_eq!(fixture.host.limit_hits("upload_memory"), 0);
+}
+
+#[tokio::test]
+async fn a_spool_that_is_smaller_than_the_memory_delays_no_photo() {
+    let photo = file_contents(600_000, 1);
+    let config = WorkerConfig {
+        spool_bytes: 2 * PART,
+        ..config_with_spool()
+    };
+    let mut fixture = Fixture::start(config, std::slice::from_ref(&photo)).await;
+    stall_uploads(&mut fixture.host, 2).await;
+
+    let names = [named_file(&photo)];
+    fixture.reference("a", &names).await;
+    fixture.wait_until_stored(&names).await;
+
+    assert_eq!(fixture.host.limit_hits("spool_size"), 0);
 }
 
 #[tokio::test]
