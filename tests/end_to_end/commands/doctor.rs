@@ -19,7 +19,7 @@ fn doctor(data: &Path, flags: &[&str], failing: &[&str]) -> String {
         .filter_map(|line| line.strip_prefix("fail  ")?.split("  ").next());
     assert_eq!(failed.collect::<Vec<_>>(), failing, "{text}");
     let is_optional = |line: &str| {
-        ["vacuum", "deletions"]
+        ["vacuum", "deletions", "spool"]
             .iter()
             .any(|name| line[6..].starts_with(name))
     };
@@ -128,6 +128,14 @@ async fn doctor_names_a_long_snapshot_and_a_deletion_without_progress() {
             .unwrap(),
     );
     assert!(text.contains("warn  deletions      the erasure"), "{text}");
+}
+
+#[test]
+fn doctor_warns_of_a_spool_folder_that_is_missing() {
+    let folder = tempfile::tempdir().unwrap();
+    let flag = format!("--files-spool-folder={}/typo", folder.path().display());
+    let text = doctor(&folder.path().join("data"), &[&flag], &[]);
+    assert!(text.contains("typo is not a writable folder"), "{text}");
 }
 
 #[test]

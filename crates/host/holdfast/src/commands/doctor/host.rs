@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use server::applied_settings;
@@ -26,6 +27,23 @@ pub(super) fn check_configuration(loaded: &LoadedConfig) -> Result<Finding> {
             names.join(", ")
         )),
     })
+}
+
+/// Checks a folder that the operator has chosen for the spool.
+pub(super) fn check_spool(folder: &Path) -> Finding {
+    let name = folder.display();
+    if !folder.is_dir() || data_folder::check_writable(folder).is_err() {
+        Finding::Warn(format!(
+            "{name} is not a writable folder, so slow uploads take memory: correct \
+             `files.spool-folder`"
+        ))
+    } else if durable_fs::is_in_memory(folder) {
+        Finding::Warn(format!(
+            "{name} takes memory that no budget counts: move `files.spool-folder` to a disk"
+        ))
+    } else {
+        Finding::Ok(format!("uploads wait in {name}"))
+    }
 }
 
 /// Returns `None` unless the running host has yet to apply some of the settings.

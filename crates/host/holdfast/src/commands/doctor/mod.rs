@@ -23,7 +23,9 @@ use tokio::runtime::Handle;
 
 use self::backups::check_bucket;
 use self::database::{check_data_folder, check_database};
-use self::host::{check_certificate, check_configuration, check_host, check_ports, check_restart};
+use self::host::{
+    check_certificate, check_configuration, check_host, check_ports, check_restart, check_spool,
+};
 use self::services::check_mail;
 use super::local_host::LocalHost;
 use super::output::format_error;
@@ -115,6 +117,9 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                 }
             }
             report.line("ports", check_ports(&loaded.config, &host))?;
+            if let Some(folder) = &loaded.config.files.spool_folder {
+                report.line("spool", Ok(check_spool(folder)))?;
+            }
             if let Ok(Some(source)) = loaded.config.certificate_source() {
                 let url = loaded.config.hosting.url.as_deref();
                 report.line("certificate", check_certificate(&source, url, &host))?;
