@@ -6,7 +6,7 @@ use minca_record::constitution::Visibility;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::client::TIMEOUT;
-use crate::cpu_limit::CpuLimit;
+use crate::cpu_limit::limit_cpu_or_skip;
 use crate::deployment::Deployment;
 use crate::fleet::{Arrival, Fleet, Pair, until, until_delivered, warm_up};
 use crate::network::Network;
@@ -51,7 +51,7 @@ pub(crate) async fn crowd(run: Run, report: &mut Report) {
     let mut pairs: Vec<_> = tenants.drain(crowd_size..).map(add_pair).collect();
     warm_up(&residents, &mut pairs).await;
     let pid = deployment.cluster[deployment.workers[0]].pid();
-    let Some(limit) = CpuLimit::apply_or_skip(pid, SLOW_WORKER_CORES, report) else {
+    let Some(limit) = limit_cpu_or_skip(pid, SLOW_WORKER_CORES, report) else {
         return;
     };
     let started = Instant::now();

@@ -37,7 +37,7 @@ pub(crate) struct Transfers {
 /// The throughput of one transfer, and the host's CPU time for it.
 pub(crate) struct Transfer {
     pub(crate) megabytes_per_second: f64,
-    cpu_seconds_per_gb: f64,
+    pub(crate) cpu_seconds_per_gb: f64,
 }
 
 pub(crate) async fn file(run: Run, report: &mut Report) {

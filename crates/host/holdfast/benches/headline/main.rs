@@ -103,6 +103,7 @@ const EXTENDED: &[Scenario] = &[
     scenario!(history::history, Postgres),
     scenario!(library::library, Sqlite),
     scenario!(uploads::phones, Sqlite),
+    scenario!(uploads::lockstep, Sqlite),
     scenario!(uploads::spool, Sqlite),
     cluster_part!(cluster::handover),
     cluster_part!(cluster::balance),

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use testkit::raw_client::RawSocket;
 use tokio::time::{Duration, Instant};
 
-use crate::cpu_limit::CpuLimit;
+use crate::cpu_limit::limit_cpu_or_skip;
 use crate::deployment::Deployment;
 use crate::report::Report;
 use crate::tenant::Tenant;
@@ -49,7 +49,7 @@ async fn writes_per_second(workers: usize, run: Run, report: &mut Report) -> Opt
     let mut limits = Vec::new();
     for &worker in &deployment.workers {
         let pid = deployment.cluster[worker].pid();
-        limits.push(CpuLimit::apply_or_skip(pid, WORKER_CORES, report)?);
+        limits.push(limit_cpu_or_skip(pid, WORKER_CORES, report)?);
     }
     let duration = Duration::from_secs(scaled(MEASURED_SECONDS, run.scale) as u64);
     let start = Instant::now() + WARM_UP;

@@ -4,44 +4,66 @@ use std::cell::Cell;
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
+use clock::UnixTime;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use minca_client::{Client, HostInfo, Visibility};
+use minca_client::Space;
+use minca_hosting::constants::{PASSES, SUBSCRIPTIONS_PATH};
+use minca_hosting::pass::{pass_body, pass_key};
+use minca_hosting::request::Request;
+use minca_record::content_id::ContentId;
+use minca_record::derive::SpaceKey;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileRef};
 use minca_record::hash::sha256;
+use minca_record::json::Object;
+use minca_record::version::Version;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
 use minca_sync::message::{MAX_FILE_BYTES, Message, Part, write_file_bytes, write_file_done};
+use testkit::accounts;
 use testkit::cgroup::Cgroup;
-use testkit::raw_client::{RawSocket, SocketEvent};
-use tokio::time::sleep;
+use testkit::raw_client::{BINARY, RawFrame, RawSocket, SocketEvent, http};
+use testkit::signer::{Draft, VersionSigner, key};
+use tokio::time::{sleep, timeout};
 
 use crate::client::TIMEOUT;
-use crate::file::{STORED_FILES, upload};
+use crate::file::{STORED_FILES, Transfer, upload};
 use crate::host::{self, Host, Storage};
 use crate::report::Report;
 use crate::report::Target::{AtLeast, AtMost};
 use crate::tenant::{Tenant, enroll};
-use crate::usage::memory_kib;
+use crate::usage::{cpu_seconds, memory_kib};
 use crate::{Run, scaled};
 
 const PHONES: usize = 500;
-const BITS_PER_SECOND: f64 = 1e6;
 const VIDEO_CHUNKS: usize = 400;
 const PHOTO_CHUNKS: usize = 8;
 
-/// The phones start together, so their first parts also reach the bucket together. The photos
-/// continue until they have sent this much, which is a part and a quarter.
-const BYTES_PER_PHONE: usize = 25 * CHUNK_SIZE as usize;
+const PART_BYTES: usize = 20 * CHUNK_SIZE as usize;
 
-const FREE_TIER: [&str; 4] = [
+const SPOOL_RUNS: usize = 7;
+
+const FREE_TIER: [&str; 5] = [
     "--billing-price-per-gb=1",
     "--free-tier-enabled=true",
+    "--free-tier-account-size=1GB",
     "--hosting-new-subscriptions-per-day=1000000",
     "--hosting-requests-per-minute=1000000",
 ];
 
+/// The phones start one after another, so their parts reach the bucket at an even rate.
 pub(crate) async fn phones(run: Run, report: &mut Report) {
+    photos_beside_videos(run, 1.0, 0.5, report).await;
+}
+
+/// The phones start in the same moment, so all their parts are complete at once.
+pub(crate) async fn lockstep(run: Run, report: &mut Report) {
+    photos_beside_videos(run, 0.0, 1.35, report).await;
+}
+
+/// The phones start during `ramp`, and the photos follow for `window`. Both are multiples of the
+/// time that a phone needs for one part.
+async fn photos_beside_videos(run: Run, ramp: f64, window: f64, report: &mut Report) {
     let cgroup = Cgroup::with_limit(1 << 30);
     let folder = tempfile::tempdir().unwrap();
     let script = folder.path().join("holdfast");
@@ -53,8 +75,16 @@ pub(crate) async fn phones(run: Run, report: &mut Report) {
     let storage = Storage::with_binary(script.display().to_string(), run.backend);
     let host = storage.serve(&FREE_TIER);
 
-    let sign_ups = stream::iter(0..=PHONES).map(|number| sign_up(&host, number));
-    let mut phones: Vec<Phone> = sign_ups.buffered(16).collect().await;
+    // The host would disconnect a phone that dialled early, and then answered no ping.
+    let count = scaled(PHONES, run.scale);
+    let sign_ups = stream::iter(0..=count).map(|number| sign_up(&host, number));
+    let tenants: Vec<Tenant> = sign_ups.buffered(16).collect().await;
+    let dials = stream::iter(tenants).map(async |tenant| {
+        let socket = tenant.dial(host.address).await.unwrap();
+        Phone { tenant, socket }
+    });
+    let mut phones: Vec<Phone> = dials.buffered(16).collect().await;
+    eprintln!("  measuring: pid {}", host.pid());
     let mut photographer = phones.remove(0);
     let mut idle = Vec::new();
     for _ in 0..5 {
@@ -63,64 +93,100 @@ pub(crate) async fn phones(run: Run, report: &mut Report) {
 
     let before = host.metrics().await;
     let video = File::new(VIDEO_CHUNKS);
-    let sent = vec![Cell::new(0); PHONES];
-    let total = || sent.iter().map(Cell::get).sum::<usize>();
-    let rate = BITS_PER_SECOND * run.scale;
-    let uploads = phones.iter_mut().zip(&sent);
-    let uploads = join_all(uploads.map(|(phone, sent)| phone.upload(&video, rate, sent)));
-    let started = Instant::now();
+    let sent = vec![Cell::new(0); count];
+    let megabits = std::env::var("MEGABITS").map_or(1.0, |text| text.parse().unwrap());
+    let rate = megabits * 1e6;
+    let part_time = Duration::from_secs_f64(wire_bits(PART_BYTES) / rate);
+    let (ramp, window) = (part_time.mul_f64(ramp), part_time.mul_f64(window));
+    let uploads = phones.iter_mut().zip(&sent).enumerate();
+    let uploads = join_all(uploads.map(async |(number, (phone, sent))| {
+        phone.idle(ramp.mul_f64(number as f64 / count as f64)).await;
+        phone.upload(&video, rate, sent).await;
+    }));
+
     let mut busy = Vec::new();
     let photos = async {
-        while total() < PHONES * BYTES_PER_PHONE {
+        photographer.idle(ramp).await;
+        sent.iter().for_each(|sent| sent.set(0));
+        let started = Instant::now();
+        let cpu_before = cpu_seconds(host.pid());
+        while started.elapsed() < window {
             sleep(Duration::from_secs(2)).await;
-            busy.push(photographer.time_photo(&host).await);
+            let photo = timeout(TIMEOUT, photographer.time_photo(&host)).await;
+            busy.push(photo.expect("the host did not store a photo"));
         }
+        let seconds = started.elapsed().as_secs_f64();
+        (seconds, (cpu_seconds(host.pid()) - cpu_before) / seconds)
     };
-    tokio::select! {
+    let (seconds, cores) = tokio::select! {
         _ = uploads => unreachable!("the uploads have no end"),
-        () = photos => {}
-    }
+        measured = photos => measured,
+    };
 
-    let seconds = started.elapsed().as_secs_f64();
-    let slowest = sent.iter().map(Cell::get).min().unwrap() as f64;
-    // A frame carries its bytes in base64.
-    let megabits = |bytes: f64| bytes * 4.0 / 3.0 * 8.0 / seconds / 1e6;
-    let mean = megabits(total() as f64 / PHONES as f64);
-    report.add("mean upload, Mbit/s", mean, AtLeast(0.8 * rate / 1e6));
-    report.add(
-        "slowest upload, to the mean",
-        megabits(slowest) / mean,
-        AtLeast(0.8),
-    );
+    let speed = |bytes: usize| wire_bits(bytes) / seconds / 1e6;
+    let mean = speed(sent.iter().map(Cell::get).sum::<usize>() / count);
+    let slowest = speed(sent.iter().map(Cell::get).min().unwrap());
+    report.add("mean upload, Mbit/s", mean, AtLeast(0.8 * megabits));
+    report.add("slowest upload, to the mean", slowest / mean, AtLeast(0.8));
+
     let idle = median(idle);
     let worst = busy.iter().copied().fold(0.0, f64::max);
     report.add("photo on an idle host, s", idle, None);
+    report.add("photos beside the uploads", busy.len() as f64, None);
     report.add("photo's median delay, s", median(busy) - idle, None);
     report.add("photo's worst delay, s", worst - idle, AtMost(2.0));
-    report.add(
-        "peak RSS, MiB",
-        memory_kib(host.pid(), "VmHWM") / 1024.0,
-        None,
-    );
+
+    let resident = memory_kib(host.pid(), "VmHWM") / 1024.0;
+    let charged = (cgroup.peak_bytes() >> 20) as f64;
+    report.add("peak RSS, MiB", resident, None);
+    report.add("peak with the page cache, MiB", charged, None);
+    report.add("host's cores", cores, None);
     host.metrics().await.limit_hits(&before);
 }
 
 pub(crate) async fn spool(run: Run, report: &mut Report) {
-    let mut speeds = [Vec::new(), Vec::new()];
-    for _ in 0..5 {
-        for (flags, speeds) in [&[][..], &["--files-spool-size=0"]].iter().zip(&mut speeds) {
-            let storage = Storage::new(run.backend);
-            let host = storage.serve(flags);
-            let tenant = enroll(&host, 1).await.remove(0);
-            let bytes = scaled(256 << 20, run.scale);
-            let (transfer, _) = upload(&host, &host.url, &tenant, bytes).await;
-            speeds.push(transfer.megabytes_per_second);
-        }
+    let measure = async |flags: &[&str]| {
+        let storage = Storage::new(run.backend);
+        let host = storage.serve(flags);
+        let tenant = enroll(&host, 1).await.remove(0);
+        let bytes = scaled(256 << 20, run.scale);
+        let (transfer, _) = upload(&host, &host.url, &tenant, bytes).await;
+        transfer
+    };
+    let mut spooled = Vec::new();
+    let mut in_memory = Vec::new();
+    for _ in 0..SPOOL_RUNS {
+        spooled.push(measure(&[]).await);
+        in_memory.push(measure(&["--files-spool-size=0"]).await);
     }
 
-    let [spooled, in_memory] = speeds.map(median);
-    report.add("upload with the spool, MB/s", spooled, None);
-    report.add("to an upload without it", spooled / in_memory, AtLeast(0.9));
+    // Neighbouring runs meet the same load from other programs.
+    let ratios = (spooled.iter().zip(&in_memory))
+        .map(|(with, without)| with.megabytes_per_second / without.megabytes_per_second);
+    let ratio = median(ratios.collect());
+    for (name, transfers) in [("with the spool", spooled), ("without it", in_memory)] {
+        let of = |value: fn(&Transfer) -> f64| median(transfers.iter().map(value).collect());
+        let speed = of(|transfer| transfer.megabytes_per_second);
+        let cpu = of(|transfer| transfer.cpu_seconds_per_gb);
+        report.add(&format!("upload {name}, MB/s"), speed, None);
+        report.add(&format!("host's CPU per GB {name}, s"), cpu, None);
+    }
+    report.add("speed with the spool, to that without", ratio, AtLeast(0.9));
+}
+
+/// A frame carries its bytes in base64.
+fn wire_bits(file_bytes: usize) -> f64 {
+    file_bytes as f64 * 4.0 / 3.0 * 8.0
+}
+
+/// Frames a message with a mask of zero, so that the phones need not mask its bytes.
+fn with_header(message: &[u8]) -> Vec<u8> {
+    let header = RawFrame {
+        mask: Some([0; 4]),
+        claimed_length: Some(message.len() as u64),
+        ..RawFrame::new(BINARY, [])
+    };
+    [&header.encode(), message].concat()
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -150,35 +216,81 @@ struct Phone {
     socket: RawSocket,
 }
 
-async fn sign_up(host: &Host, number: usize) -> Phone {
-    let directory = tempfile::tempdir().unwrap();
-    let client = Client::open_or_create(directory.path(), None).unwrap();
-    client.set_timeout(TIMEOUT);
-    let info = HostInfo::fetch(&format!("http://{}", host.address)).await;
-    Box::pin(client.hosts().subscribe(&info.unwrap()))
-        .await
-        .unwrap();
-    let id = client.found("Photos", Visibility::Private).unwrap().id();
-    Box::pin(client.sync()).await.unwrap();
+/// Makes a free account, and a pass for its space. A whole client would take far longer.
+async fn sign_up(host: &Host, number: usize) -> Tenant {
+    let tenant = Tenant::new(number);
+    let account = tenant.device.account();
+    let root = account.root_key();
+    let carry_key = SpaceKey::new(rand::random());
+    let carry = accounts::private_space(&[account.did()], &carry_key);
 
-    let space = client.manual().replica(id).unwrap().space().clone();
-    let tenant = Tenant::in_space(number, client.account(), space);
-    let socket = tenant.dial(host.address).await.unwrap();
-    Phone { tenant, socket }
+    let invite = accounts::invite(&carry, Some(&carry_key), None, root, None);
+    let body = Object::from([("account", account.did().to_string()), ("invite", invite)]);
+    let body = body.canonical();
+    let subscription = key(10_000 + number as u64);
+    let target = format!("{SUBSCRIPTIONS_PATH}{}/carry", subscription.did());
+    let request = Request {
+        method: "PUT",
+        target: &target,
+        body: &body,
+    };
+    let head = format!(
+        "PUT {target} HTTP/1.1\r\nHost: host\r\nConnection: close\r\n\
+         Authorization: {}\r\nContent-Length: {}\r\n\r\n",
+        request.authorize(&subscription, UnixTime::now().seconds()),
+        body.len()
+    );
+    let response = http(host.address, &[head.as_bytes(), &body].concat(), TIMEOUT).await;
+    assert_eq!(response.unwrap().status, 200);
+
+    let record = pass_key(&tenant.space.id());
+    let body = pass_body(tenant.space.constitution(), tenant.space.current_key());
+    let sealed = accounts::sealed(&carry_key, carry.id(), PASSES, &record, body);
+    let draft = Draft {
+        collection: PASSES,
+        ..Draft::first("", "")
+    };
+    let mut pass = VersionSigner::new(root.clone(), &carry).write_with(&draft, |version| {
+        version.insert("key", record);
+        version.insert("bodyHash", ContentId::of(&sealed.canonical()).to_string());
+    });
+    pass.insert("body", sealed);
+
+    let writer = Tenant::in_space(number, account, Space::with_keys(carry, [carry_key]));
+    let push = writer.request(&[Version::from_json(pass.into()).unwrap()]);
+    let mut socket = writer.dial(host.address).await.unwrap();
+    push.call(&mut socket).await.unwrap();
+    tenant
 }
 
 impl Phone {
+    /// Only answers pings.
+    async fn idle(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            let event = self.socket.recv(left).await.map(|timed| timed.event);
+            assert!(!matches!(
+                event,
+                Some(SocketEvent::Eof | SocketEvent::Reset)
+            ));
+        }
+    }
+
     /// Returns the seconds until the host has stored a new photo. No video ever completes.
     async fn time_photo(&mut self, host: &Host) -> f64 {
         let photo = File::new(PHOTO_CHUNKS);
         let before = host.metrics().await;
         let started = Instant::now();
+        let sent = Cell::new(0);
         let stored = async {
+            // A scrape costs the host CPU time.
+            while sent.get() < photo.list.size() as usize {
+                sleep(Duration::from_millis(10)).await;
+            }
             while host.metrics().await.since(&before, STORED_FILES) == 0.0 {
                 sleep(Duration::from_millis(50)).await;
             }
         };
-        let sent = Cell::new(0);
         tokio::select! {
             () = self.upload(&photo, f64::INFINITY, &sent) => unreachable!("an upload has no end"),
             () = stored => started.elapsed().as_secs_f64(),
@@ -223,7 +335,7 @@ impl Phone {
                         due += Duration::from_secs_f64(frame.len() as f64 * 8.0 / rate);
                         tokio::time::sleep_until(due).await;
                     }
-                    self.socket.send_binary(&frame).await.unwrap();
+                    self.socket.send_bytes(&with_header(&frame)).await.unwrap();
                     sent.set(sent.get() + piece.len());
                 }
             }
