@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
+use futures::{StreamExt, stream};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;
 use minca_record::json::Object;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{RequestId, write_push_update, write_want};
+use testkit::cgroup::CpuLimit;
 use testkit::cluster::{Cluster, NodeId, Role};
 use testkit::signer::{Draft, VersionSigner, key, version_id};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -215,8 +217,8 @@ async fn write_slowly(tenant: &Tenant, version: &Object) -> Outcome {
     peer.until_stored(version).await
 }
 
-/// Runs every attack against `roles`, each with its memory limit in MiB. The first serves devices.
-async fn attack(roles: &[(Role, u64)]) {
+/// Starts `roles`, each with its memory limit in MiB.
+async fn start(roles: &[(Role, u64)], more_flags: &[&str]) -> (Cluster, Vec<NodeId>) {
     server::config::raise_descriptor_limit();
     let flags = [
         "--hosting-free=false",
@@ -224,10 +226,12 @@ async fn attack(roles: &[(Role, u64)]) {
         "--free-tier-enabled=true",
         "--free-tier-account-size=100GB",
         "--proxy-addresses=127.0.0.1",
+        // A visitor answers no ping while it waits for the others to connect.
+        "--limits-ping-interval=5m",
         // No lease may expire on a busy machine.
         "--lease-ttl=120s",
     ];
-    let mut cluster = Cluster::direct(BINARY, &flags);
+    let mut cluster = Cluster::direct(BINARY, &[&flags, more_flags].concat());
     let mut nodes: Vec<NodeId> = Vec::new();
     for &(role, limit) in roles {
         let node = cluster.define(role);
@@ -236,6 +240,12 @@ async fn attack(roles: &[(Role, u64)]) {
     }
     cluster.start_all(&nodes).await;
     cluster.until_balanced().await;
+    (cluster, nodes)
+}
+
+/// Runs every attack against `roles`. The first serves devices.
+async fn attack(roles: &[(Role, u64)]) {
+    let (mut cluster, nodes) = start(roles, &[]).await;
     let front = cluster[nodes[0]].address();
     let origin = |number| Origin { front, number };
 
@@ -323,4 +333,59 @@ async fn a_front_end_and_a_worker_stay_within_their_memory_as_root() {
 #[ignore = "needs root"]
 async fn a_single_process_stays_within_its_memory_as_root() {
     Box::pin(attack(&[(Role::All, 1_024)])).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn a_front_end_that_is_short_of_cpu_time_limits_its_sockets_buffers_as_root() {
+    let roles = [(Role::Front, 512), (Role::Worker, 1_024)];
+    let (mut cluster, nodes) = start(&roles, &["--sync-peers-per-space=6000"]).await;
+    let (pid, front) = (cluster[nodes[0]].pid(), cluster[nodes[0]].address());
+    let origin = |number| Origin { front, number };
+    let publisher = Tenant::sign_up(origin(1), 1).await.unwrap();
+    let space = &publisher.spaces[0];
+    let dials = stream::iter(0..5_000).map(async |number| {
+        let session = key(100_000 + number);
+        loop {
+            match origin(100 + number % 20).dial(space, &session, None).await {
+                Ok(peer) => return peer,
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+    });
+    let dials = dials.buffer_unordered(50).collect();
+    let mut peers: Vec<Peer> = timeout(ATTACK_TIMEOUT, dials).await.unwrap();
+    log("connected");
+
+    let limit = CpuLimit::apply(pid, 0.05).unwrap();
+    let flood = async {
+        for _ in 0..20 {
+            for peer in &mut peers {
+                // The host has reset some of them.
+                let _ = timeout(Duration::ZERO, peer.send_raw(&PONGS[..18_000])).await;
+            }
+            sleep(10 * PAUSE).await;
+        }
+    };
+    let mut charged = 0;
+    let sample = async {
+        loop {
+            charged = charged.max(charged_memory(pid, front.port()).await);
+            sleep(3 * PAUSE).await;
+        }
+    };
+    tokio::select! {
+        () = sample => unreachable!(),
+        () = flood => {}
+    }
+    drop(limit);
+
+    cluster.assert_healthy();
+    let resets = r#"minca_host_connection_limit_hits_total{limit="socket_memory"}"#;
+    let resets = cluster[nodes[0]].metric(resets).await;
+    log(format_args!(
+        "{charged} MiB with the sockets, {resets} resets"
+    ));
+    assert!(resets > 0.0);
+    assert!(charged < 512 * 4 / 5, "{charged} MiB");
 }
