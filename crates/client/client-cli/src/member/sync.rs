@@ -137,7 +137,7 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
         Err(error) => {
             let host = outcome.url.as_ref().map(|url| format!(" with {url}"));
             let host = host.unwrap_or_default();
-            let reason = explain(error);
+            let reason = explain_for(error, outcome.space);
             if outcome.has_lost_access {
                 return print_line(out, &format!("{name} {LOST_ACCESS}{host}: {reason}"));
             }
@@ -163,6 +163,11 @@ fn print_outcome(client: &Client, outcome: &SyncOutcome, out: Output<'_>) -> Res
         writeln!(out, "  lost     {lost} ({advice})")?;
     }
     Ok(())
+}
+
+/// Adds the space's id, by which a host's support finds the cause even for a guest.
+fn explain_for(error: &ClientError, space: ContentId) -> String {
+    format!("{} (space {space})", explain(error))
 }
 
 fn to_json(outcome: &SyncOutcome, messages: Vec<String>) -> Object {
@@ -205,11 +210,14 @@ pub(super) fn print_space_summaries(
             Ok(stats) => format!("synced   {name} (versions {})", stats.versions),
             Err(ClientError::NoHost) => continue,
             Err(error) if outcome.has_lost_access => {
-                format!("skipped  {name} {LOST_ACCESS}: {}", explain(error))
+                format!(
+                    "skipped  {name} {LOST_ACCESS}: {}",
+                    explain_for(error, outcome.space)
+                )
             }
             Err(error) => {
                 failed += 1;
-                format!("failed   {name}: {}", explain(error))
+                format!("failed   {name}: {}", explain_for(error, outcome.space))
             }
         };
         if !json {
@@ -301,9 +309,12 @@ async fn print_events(
                 format!("Connected. Waiting for changes from {url}; stop with Ctrl-C.")
             }
             Event::Disconnected {
-                error, retry_in, ..
+                space,
+                error,
+                retry_in,
+                ..
             } => {
-                writeln!(out, "{prefix}Not connected: {}", explain(&error))?;
+                writeln!(out, "{prefix}Not connected: {}", explain_for(&error, space))?;
                 format!("Reconnecting in {:.0} s", retry_in.as_secs_f64())
             }
             Event::Stalled {

@@ -67,6 +67,8 @@ pub(super) async fn status(client: &Client, args: &StatusArgs, out: Output<'_>) 
             Some(status) => print_status(host, &status, ShownLimits::All, out)?,
             None => writeln!(out, "  No earlier status is available.")?,
         }
+        let id = host.subscription_key().did();
+        writeln!(out, "The host's support finds this subscription as {id}")?;
         print_other_addresses(client, host, out)?;
     }
 
