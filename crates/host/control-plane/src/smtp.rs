@@ -14,7 +14,7 @@ use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::transport::smtp::{self, SMTP_PORT, SUBMISSION_PORT, SUBMISSIONS_PORT};
 use lettre::{Address, Message};
-use minca_hosting::reminder::{EmailAddress, EmailAddressError};
+use minca_hosting::reminder::EmailAddress;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use tokio::time::timeout;
@@ -24,29 +24,63 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the reply to `QUIT`. The wait is short, because the reply changes nothing.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Why a text is not one address. Messages never quote the text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected one email address such as name@example.com, but {0}")]
+pub struct AddressError(&'static str);
+
+impl AddressError {
+    const NO_AT: AddressError = AddressError("this has no @");
+    const SEVERAL: AddressError = AddressError("this has more than one @");
+    const NAME: AddressError = AddressError("the name has a control character");
+    const USER: AddressError = AddressError("the part before the @ is not valid");
+    const DOMAIN: AddressError = AddressError("the part after the @ is not a domain");
+    const NOT_ASCII: AddressError = AddressError("this has a letter that is not ASCII");
+}
+
 /// Parses one address as a person types or pastes it, such as `Ada <ada@bücher.example>`.
 ///
 /// # Errors
 /// The text is not one address, or the part before its `@` is not ASCII.
-pub fn parse_address(text: &str) -> Result<EmailAddress, EmailAddressError> {
+pub fn parse_address(text: &str) -> Result<EmailAddress, AddressError> {
     let text = text.trim().trim_end_matches('.');
     let text = match text.split_once(':') {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("mailto") => rest,
         _ => text,
     };
-    let mailbox = parse_mailbox(text).ok_or(EmailAddressError)?;
-    let domain = idna::domain_to_ascii(mailbox.email.domain()).map_err(|_| EmailAddressError)?;
-    EmailAddress::try_from(format!("{}@{domain}", mailbox.email.user()))
+    let email = parse_mailbox(text)?.email;
+    if !email.user().is_ascii() {
+        return Err(AddressError::NOT_ASCII);
+    }
+
+    let domain = idna::domain_to_ascii(email.domain()).map_err(|_| AddressError::DOMAIN)?;
+    EmailAddress::try_from(format!("a@{domain}")).map_err(|_| AddressError::DOMAIN)?;
+    EmailAddress::try_from(format!("{}@{domain}", email.user())).map_err(|_| AddressError::USER)
 }
 
 /// Parses one address with an optional name. People do not quote a name that has a comma.
-fn parse_mailbox(text: &str) -> Option<Mailbox> {
-    text.parse().ok().or_else(|| {
-        let (name, address) = text.trim().strip_suffix('>')?.split_once('<')?;
-        let is_name = !name.contains(|letter: char| letter == '@' || letter.is_control());
-        let address = address.parse().ok().filter(|_| is_name)?;
-        Some(Mailbox::new(Some(name.trim().to_owned()), address))
-    })
+fn parse_mailbox(text: &str) -> Result<Mailbox, AddressError> {
+    if let Ok(mailbox) = text.parse() {
+        return Ok(mailbox);
+    }
+    if text.matches('@').count() > 1 {
+        return Err(AddressError::SEVERAL);
+    }
+
+    let text = text.trim();
+    let parts = text.strip_suffix('>').and_then(|rest| rest.split_once('<'));
+    let (name, address) = parts.unwrap_or(("", text));
+    if name.contains(char::is_control) {
+        return Err(AddressError::NAME);
+    }
+
+    let address = address.parse().map_err(|error| match error {
+        lettre::address::AddressError::MissingParts => AddressError::NO_AT,
+        lettre::address::AddressError::InvalidUser => AddressError::USER,
+        _ => AddressError::DOMAIN,
+    })?;
+    let name = Some(name.trim()).filter(|name| !name.is_empty());
+    Ok(Mailbox::new(name.map(str::to_owned), address))
 }
 
 /// The mail settings are invalid. Messages never quote the URL, which may contain a password.
@@ -59,8 +93,8 @@ pub enum SmtpConfigError {
     )]
     Url,
     /// The sender is malformed.
-    #[error("expected an ASCII address such as host@example.com or \"Name <host@example.com>\"")]
-    Sender,
+    #[error(transparent)]
+    Sender(#[from] AddressError),
     /// The CA certificate is malformed.
     #[error("expected a certificate in PEM format")]
     Certificate,
@@ -167,14 +201,16 @@ impl SmtpClient {
             (user, Some(password)) => Some(Credentials::new(decode(user), decode(password))),
             (_, None) => return Err(SmtpConfigError::Url),
         };
-        let sender = parse_mailbox(sender);
-        let sender = sender.filter(|sender| sender.email.to_string().is_ascii());
+        let sender = parse_mailbox(sender)?;
+        if !sender.email.to_string().is_ascii() {
+            return Err(AddressError::NOT_ASCII.into());
+        }
         Ok(SmtpClient {
             host: host.to_owned(),
             port: url.port().unwrap_or(default_port),
             security,
             credentials,
-            sender: sender.ok_or(SmtpConfigError::Sender)?,
+            sender,
         })
     }
 
@@ -352,8 +388,17 @@ mod tests {
         ] {
             assert_eq!(parse_address(text).unwrap().as_str(), "a@example.org");
         }
-        for text in ["b@example.org, <a@example.org>", "A, B\r\n <a@example.org>"] {
-            assert!(parse_address(text).is_err(), "{text}");
+        for (text, cause) in [
+            ("b@example.org, <a@example.org>", AddressError::SEVERAL),
+            ("A, B\r\n <a@example.org>", AddressError::NAME),
+            ("ada", AddressError::NO_AT),
+            ("a b@example.org", AddressError::USER),
+            ("a%b@example.org", AddressError::USER),
+            ("a@example", AddressError::DOMAIN),
+            ("a@example..org", AddressError::DOMAIN),
+            ("zoë@example.org", AddressError::NOT_ASCII),
+        ] {
+            assert_eq!(parse_address(text), Err(cause), "{text}");
         }
         assert!(
             SmtpClient::new("smtp://mail.example", "Example, Inc. <a@example.org>", None).is_ok()

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::http::Uri;
 use minca_hosting::description::{NameTooLongError, check_name};
 use minca_hosting::policy::{DEFAULT_QUOTA_BYTES, MissingAllowlistError, Policy};
-use minca_hosting::reminder::EmailAddressError;
 use minca_record::did::Did;
 
 use super::Config;
@@ -178,7 +177,7 @@ fn web_address(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a web address, such as https://host.example/privacy")
 }
 
-fn email_address(text: &str) -> Result<String, EmailAddressError> {
+fn email_address(text: &str) -> Result<String, control_plane::smtp::AddressError> {
     Ok(control_plane::smtp::parse_address(text)?
         .as_str()
         .to_owned())

@@ -81,7 +81,7 @@ impl Config {
         let client = SmtpClient::new(url.trim(), from, ca.as_deref().map(str::as_bytes));
         client.map(Some).map_err(|error| match error {
             SmtpConfigError::Url => Invalid(url_key, error),
-            SmtpConfigError::Sender => Invalid("mail.from", error),
+            SmtpConfigError::Sender(_) => Invalid("mail.from", error),
             SmtpConfigError::Certificate => Invalid("mail.ca-file", error),
         })
     }
