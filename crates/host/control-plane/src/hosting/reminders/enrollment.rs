@@ -240,6 +240,19 @@ impl Unsubscription<'_> {
             has_checksum: checked.is_some(),
         })
     }
+
+    fn key(&self) -> ContentId {
+        ContentId::of(self.token.as_bytes())
+    }
+
+    async fn address(&self, service: &SubscriptionService) -> Option<EmailAddress> {
+        let row = service
+            .store
+            .recipient_to_unsubscribe(&self.key())
+            .await
+            .ok()??;
+        Some(Recipient::open(&row.id, &row.sealed, &service.secret)?.address)
+    }
 }
 
 /// The pages behind the links in mails.
@@ -249,7 +262,8 @@ enum Page {
     Full,
     Invalid,
     InvalidStop,
-    Stop,
+    /// The address is unknown if it is not confirmed, or already removed.
+    Stop(Option<EmailAddress>),
     Stopped,
     Unavailable,
 }
@@ -278,7 +292,7 @@ pub(in crate::hosting) async fn serve_page(
         }
         (_, Some(token)) => match Unsubscription::parse(token, &service.secret) {
             Some(request) if is_post => Box::pin(unsubscribe(service, request)).await,
-            Some(_) => Ok(Page::Stop),
+            Some(request) => Ok(Page::Stop(request.address(service).await)),
             None => Ok(Page::InvalidStop),
         },
         _ => Ok(Page::Invalid),
@@ -321,8 +335,7 @@ async fn unsubscribe(
     service: &SubscriptionService,
     request: Unsubscription<'_>,
 ) -> Result<Page, Error> {
-    let key = ContentId::of(request.token.as_bytes());
-    let removed = service.store.remove_recipients(&key).await?;
+    let removed = service.store.remove_recipients(&request.key()).await?;
     if removed.is_empty() && !request.has_checksum {
         return Ok(Page::InvalidStop);
     }
@@ -375,12 +388,18 @@ impl Page {
                 "Nothing was changed. If you still get reminders, open the whole link from the latest one.",
                 None,
             ),
-            Page::Stop => (
-                StatusCode::OK,
-                "Stop reminders?",
-                "We will no longer email you before the paid time runs out, hosting ends or data is deleted. Hosting itself is not affected.",
-                Some("Stop reminders"),
-            ),
+            Page::Stop(address) => {
+                question = format!(
+                    "We will no longer email {} before the paid time runs out, hosting ends or data is deleted. Hosting itself is not affected.",
+                    address.as_ref().map_or("you", EmailAddress::as_str)
+                );
+                (
+                    StatusCode::OK,
+                    "Stop reminders?",
+                    &*question,
+                    Some("Stop reminders"),
+                )
+            }
             Page::Stopped => (
                 StatusCode::OK,
                 "Reminders are off",

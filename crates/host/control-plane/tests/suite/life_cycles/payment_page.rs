@@ -131,6 +131,8 @@ async fn a_mails_link_hides_the_details_after_thirty_days_or_once_the_address_is
         let mail = user.last_mail(&world);
         assert!(shows_details(&open(&world, mail.link("/host/pay")).await));
         if is_removed {
+            let question = world.page(mail.link("/host/remind/stop")).await;
+            assert!(question.contains(&user.address), "{question}");
             let target = ("POST", mail.link("/host/remind/stop"));
             assert_eq!(world.request(target, &[], String::new()).await.0, 200);
         } else {

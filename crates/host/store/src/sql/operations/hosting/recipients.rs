@@ -131,6 +131,18 @@ impl Store {
         })
     }
 
+    /// Returns a recipient that has the unsubscribe key `key`. All such have the same address.
+    pub fn recipient_to_unsubscribe<'a>(
+        &'a self,
+        key: &'a ContentId,
+    ) -> StoreFuture<'a, Option<RecipientRow>> {
+        let op = operation("recipient_to_unsubscribe");
+        self.run(op, async move {
+            let sql = select_recipients!(where "unsubscribe_key = $1 LIMIT 1");
+            self.read_optional(sql, &[key]).await
+        })
+    }
+
     /// Returns the recipients of one subscription.
     pub fn recipients_of<'a>(
         &'a self,
