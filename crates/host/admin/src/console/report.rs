@@ -21,7 +21,7 @@ use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
-use super::subject::Subject;
+use super::subject::{Subject, VACANT};
 use super::{AdminError, Layout, Severity};
 use crate::access::Caller;
 
@@ -188,7 +188,11 @@ pub(super) async fn show(
         ),
         (Outcome::Outdated, _) => {
             status = StatusCode::CONFLICT;
-            let text = "The page was out of date, so your form changed nothing.";
+            let text = if report.fields.get("seen").is_some_and(|seen| seen == VACANT) {
+                "That name or id is already in use, so your form changed nothing."
+            } else {
+                "The page was out of date, so your form changed nothing."
+            };
             (Severity::Blocking, text.to_owned())
         }
         (Outcome::Failed(code, message), _) => {

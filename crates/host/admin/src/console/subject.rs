@@ -22,7 +22,7 @@ use crate::{AccountView, OperatorView, TransferView};
 
 /// The value of `seen` in a form into which the operator types the subject's name. Such a form
 /// only creates: it matches a state that [`State::is_vacant`].
-const VACANT: &str = "vacant";
+pub(super) const VACANT: &str = "vacant";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Subject {

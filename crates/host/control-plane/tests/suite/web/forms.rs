@@ -86,7 +86,12 @@ async fn every_form_applies_once_and_is_refused_on_a_colleagues_outdated_page() 
             fields[0].1 = &applicant;
         }
         let refused = bob.submit_from(&pages[1], path, &fields).await;
-        refused.assert_page(409, &["out of date", state]);
+        let cause = if matches!(action, "admit" | "issue") {
+            "already in use"
+        } else {
+            "out of date"
+        };
+        refused.assert_page(409, &[cause, state]);
 
         let added = port.operations().await.split_off(before);
         assert!(
