@@ -52,11 +52,16 @@ try {
   await openCheckout();
   await page.goBack({ waitUntil: 'commit' });
   await page.getByText('$12.50 once').waitFor();
+  assert.equal(await amount.count(), 0);
+  await click('link', 'Change the amount');
   assert.equal(await amount.inputValue(), '12.50');
+  await submit('12.50');
+  await page.getByText('$12.50 once').waitFor();
   await page.reload();
   await openCheckout();
   await click('link', 'Cancel');
   await check('pay-cancelled', 'nothing was paid');
+  await page.getByText('Balance', { exact: true }).waitFor();
   assert.equal(await amount.inputValue(), '12.50');
 
   await submit('$12.5');

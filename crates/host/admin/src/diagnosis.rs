@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use control_plane::explanation::ExplainError;
 use control_plane::web::FormatNumber;
 use minca_hosting::lifecycle::applicant_key;
-use minca_hosting::retention::{Cause, Ending};
+use minca_hosting::standing::Standing;
 use minca_hosting::subscription::Subscription;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
@@ -97,13 +97,16 @@ impl Admin {
         subscription: &Subscription,
         details: &SubscriptionDetails,
     ) -> Result<DiagnosisView, AdminError> {
-        let spaces = self.space_states(subscription, details).await?;
+        let service = self.service()?;
+        let now = service.time().subscription_time().await?;
+        let standing = service.standings().without_quote(subscription, now).await?;
+        let spaces = self.space_states(subscription, &standing, details).await?;
         let status = (self.check_status)().await;
         let cluster = ClusterView::from(&self.store.cluster_snapshot().await?);
 
         let mut findings = host_findings(&status, &cluster);
         findings.extend(self.suspension_findings(subscription).await?);
-        findings.extend(service_finding(subscription, details));
+        findings.extend(service_finding(&standing, details));
         findings.extend(payment_findings(details));
         let remarks = details.subscription.remarks.iter();
         findings.extend(remarks.map(|text| FindingView::new(Severity::Warning, text)));
@@ -147,10 +150,9 @@ impl Admin {
             SuspensionTarget::Address(_) => "address",
         };
         let pending = if self.is_suspension_pending(&[*target]).await? {
-            " The suspension is pending: the account's spaces are served until the restore has read \
-             its passes."
+            format!(" The suspension is {}.", SuspendedView::PENDING)
         } else {
-            ""
+            String::new()
         };
         let text = format!(
             "The {subject} was suspended by {} on {}.{pending} Reason: {}",
@@ -193,6 +195,7 @@ impl Admin {
     async fn space_states(
         &self,
         subscription: &Subscription,
+        standing: &Standing,
         details: &SubscriptionDetails,
     ) -> Result<Vec<SpaceStateView>, AdminError> {
         let Some(usage) = &details.usage else {
@@ -220,7 +223,7 @@ impl Admin {
 
         let mut states = Vec::new();
         for (space, id) in listed.into_iter().zip(&ids) {
-            let mut state = space_state(subscription, space, conditions.get(id));
+            let mut state = space_state(subscription, standing, space, conditions.get(id));
             if let Some(message) = too_large.get(id) {
                 "too large".clone_into(&mut state.state);
                 state.reason = Some(format!("Limit: {message}."));
@@ -304,6 +307,7 @@ pub(super) fn describe_outages(cluster: &ClusterView) -> Vec<String> {
 /// host stores nothing of the space.
 fn space_state(
     subscription: &Subscription,
+    standing: &Standing,
     usage: &SpaceUsageView,
     condition: Option<&SpaceCondition>,
 ) -> SpaceStateView {
@@ -317,7 +321,7 @@ fn space_state(
         ..SpaceReferences::default()
     };
     let (state, reason) = describe_state(&references, &facts);
-    let obstacle = obstacle(subscription, usage.state);
+    let obstacle = usage.state.obstacle(standing);
 
     let (mut severity, mut reason) = if references.is_suspended || facts.is_deleting {
         (Severity::Blocking, Some(reason.to_owned()))
@@ -329,8 +333,8 @@ fn space_state(
             QuotaState::Retained if !has_ended => Severity::Warning,
             _ => Severity::Blocking,
         };
-        let reason = obstacle.unwrap_or("The space's page lists its subscribers.");
-        (severity, Some(reason.to_owned()))
+        let reason = obstacle.unwrap_or("The space's page lists its subscribers.".to_owned());
+        (severity, Some(reason))
     } else if facts.is_restoring {
         (Severity::Warning, Some(reason.to_owned()))
     } else if facts.is_stalled {
@@ -361,67 +365,22 @@ fn space_state(
     }
 }
 
-/// Returns why `subscription` does not host a space that has the state `quota`, if it does not.
-fn obstacle(subscription: &Subscription, quota: QuotaState) -> Option<&'static str> {
-    if subscription.lifecycle.is_on_hold() {
-        return Some("The subscription or its account is suspended.");
-    }
-    if subscription.lifecycle.ending().is_some() {
-        return Some("The subscription's service has ended.");
-    }
-    match quota {
-        QuotaState::Hosted | QuotaState::Suspended => None,
-        QuotaState::Withheld => Some("Withheld, because the account is over its quota."),
-        QuotaState::OverSharedSpaceLimit => {
-            Some("Withheld, because the space is over the shared-space limit.")
-        }
-        QuotaState::Removed => Some("The account was removed from the space."),
-        QuotaState::Unpaid => Some("Withheld, because the space's time offline is not paid for."),
-        QuotaState::Retained => Some("The account deleted the space's pass."),
-        QuotaState::QuotaReached => Some("Waiting, because the storage quota is used up."),
-        QuotaState::SpaceLimitReached => Some("Waiting, because the limit on spaces is reached."),
-    }
-}
-
-/// Says why the subscription is not in service, or is about to lapse.
-fn service_finding(
-    subscription: &Subscription,
-    details: &SubscriptionDetails,
-) -> Option<FindingView> {
-    if let Some(ending) = subscription.lifecycle.ending() {
-        return Some(FindingView::new(
-            Severity::Blocking,
-            describe_ending(ending),
-        ));
-    }
-
-    if let Some(at) = subscription.data_deleted_at() {
-        let text = format!(
-            "The data was deleted on {}, and a payment does not bring it back. The user can add this host in the app again.",
-            at.date()
-        );
-        return Some(FindingView::new(Severity::Blocking, text));
-    }
-
-    let (severity, text) = match (details.subscription.payment_state.as_str(), &details.usage) {
-        ("lapsed", _) => (
-            Severity::Blocking,
-            "The subscription is not paid for. Hosting begins when the user pays.",
-        ),
-        (_, None) => (
-            Severity::Blocking,
-            "No app has added a space to this subscription. The user must add this host in the app.",
-        ),
-        ("grace", _) => (
-            Severity::Warning,
-            "The paid time is used up. Hosting ends after the grace period, unless the user pays.",
-        ),
-        (_, Some(usage)) if usage.spaces.is_empty() => (
-            Severity::Warning,
-            "No app has asked the host to keep a space yet. The user should open the app while online.",
-        ),
-        _ => return None,
+/// Says why the subscription is not in service, is about to lapse, or has nothing to host.
+fn service_finding(standing: &Standing, details: &SubscriptionDetails) -> Option<FindingView> {
+    let severity = if standing.is_in_service() {
+        Severity::Warning
+    } else {
+        Severity::Blocking
     };
+    let is_empty = details
+        .usage
+        .as_ref()
+        .is_some_and(|usage| usage.spaces.is_empty());
+    let empty =
+        "No app has asked the host to keep a space yet. The user should open the app while online.";
+
+    let text = standing.describe_for_staff(u64::date);
+    let text = text.or(is_empty.then(|| empty.to_owned()))?;
     Some(FindingView::new(severity, text))
 }
 
@@ -436,25 +395,6 @@ fn payment_findings(details: &SubscriptionDetails) -> impl Iterator<Item = Findi
             );
             FindingView::new(Severity::Warning, text)
         })
-}
-
-fn describe_ending(ending: Ending) -> String {
-    let date = ending.at.date();
-    match ending.cause {
-        Cause::Lapsed => {
-            format!("The subscription lapsed on {date}. Hosting resumes when the user pays.")
-        }
-        Cause::Left => {
-            format!(
-                "The account left this host on {date}. The user can add the host in the app again."
-            )
-        }
-        Cause::NotAllowed => format!(
-            "The subscriber has not been approved for this private host since {date}. Hosting resumes \
-             when an operator admits the account."
-        ),
-        cause => format!("Hosting ended on {date} (cause: {}).", cause.as_str()),
-    }
 }
 
 /// Returns one finding for each group of spaces that have the same problem.
@@ -487,7 +427,7 @@ fn limit_findings(details: &SubscriptionDetails) -> Vec<FindingView> {
     let mut findings = Vec::new();
     if let Some(usage) = &details.usage {
         if usage.files_paused {
-            let text = "The quota is used up, so new files are not stored.";
+            let text = "The quota is used up, so new files are stored only in spaces that another subscription has quota for.";
             findings.push(FindingView::new(Severity::Blocking, text));
         } else if usage.is_full && details.subscription.account.is_some() {
             let text = "The subscription is full, so new spaces are not accepted.";

@@ -11,6 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::error::AdminError;
 use super::identifiers::identifiers;
+use super::spaces::parse_space;
 use super::subscription_list::Selection;
 use super::subscriptions::parse_id;
 use super::suspensions::SUBSCRIPTION_PREFIX;
@@ -85,6 +86,11 @@ impl Admin {
         let mut texts = identifiers(search.text);
         texts.retain(|text| text != search.text);
         texts.insert(0, search.text.to_owned());
+
+        // A guest's message names a space that others host, and perhaps an account that is fine.
+        for space in texts.iter().filter_map(|text| parse_space(text).ok()) {
+            remarks.extend(Box::pin(self.describe_offline_space(space)).await?);
+        }
 
         for text in &texts {
             let selection = Selection { text, ..search };

@@ -1,5 +1,6 @@
 //! The routes that report what state a space is in and why, and that list the stalled spaces.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::Path;
@@ -20,7 +21,7 @@ use utoipa::ToSchema;
 use super::diagnosis::describe_outages;
 use super::error::AdminError;
 use super::spaces::parse_space;
-use super::{Admin, ClusterView, PAGE_SIZE, SuspendedView};
+use super::{Admin, ClusterView, PAGE_SIZE, QuotaState, SuspendedView};
 
 /// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because
 /// describing each subscriber takes several queries.
@@ -336,26 +337,37 @@ impl Admin {
             return Ok(None);
         };
 
-        if subscription.lifecycle.is_on_hold() {
-            return Ok(Some(
-                "the subscription or its account is suspended".to_owned(),
-            ));
-        }
-        if let Some(ending) = subscription.lifecycle.ending() {
-            let date = ending.at.date();
-            let cause = ending.cause.as_str();
-            return Ok(Some(format!(
-                "the subscription ended on {date} (cause: {cause})"
-            )));
+        let mut state = QuotaState::Hosted;
+        if is_waiting {
+            let usage = self.usage(&subscription, &service.policy()).await?;
+            let mut spaces = usage.into_iter().flat_map(|usage| usage.spaces);
+            let found = spaces.find(|usage| usage.space == space.to_string());
+            state = found.map_or(state, |usage| usage.state);
         }
 
-        if !is_waiting {
+        let standings = service.standings();
+        let standing = standings
+            .without_quote(&subscription, (self.clock)())
+            .await?;
+        Ok(state.obstacle(&standing))
+    }
+
+    /// Says why the host does not serve `space`, if it knows the space and does not.
+    pub(super) async fn describe_offline_space(
+        &self,
+        space: ContentId,
+    ) -> Result<Option<String>, AdminError> {
+        let found = self.store.references(&space).await?;
+        if found.is_none_or(|found| found.is_hosted && !found.is_suspended) {
             return Ok(None);
         }
-        let usage = self.usage(&subscription, &service.policy()).await?;
-        let mut spaces = usage.into_iter().flat_map(|usage| usage.spaces);
-        let found = spaces.find(|usage| usage.space == space.to_string());
-        Ok(found.map(|usage| usage.state.describe().to_owned()))
+
+        let view = self.space(space).await?;
+        let references = view.references.into_iter();
+        let obstacles: BTreeSet<_> = references.filter_map(|each| each.obstacle).collect();
+        let mut sentences = vec![format!("The space {space} is {}.", view.state), view.reason];
+        sentences.extend(obstacles);
+        Ok(Some(sentences.join(" ")))
     }
 }
 
@@ -402,10 +414,7 @@ pub(super) fn describe_state(
     } else if !references.is_hosted && references.by_subscriptions.is_empty() {
         ("not hosted", "No subscription references it.")
     } else if !references.is_hosted {
-        (
-            "not hosted",
-            "None of its subscribers hosts it, for the reasons below.",
-        )
+        ("not hosted", "None of its subscribers hosts it.")
     } else if facts.is_restoring {
         (
             "restoring",

@@ -177,8 +177,8 @@ impl Admin {
         filter: Filter,
         now: u64,
     ) -> Result<bool, AdminError> {
-        let service = self.service()?;
-        let standing = || Box::pin(service.standing_without_quote(subscription, now));
+        let standings = self.service()?.standings();
+        let standing = || Box::pin(standings.without_quote(subscription, now));
 
         Ok(match filter {
             Filter::All => true,

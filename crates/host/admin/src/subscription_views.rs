@@ -30,7 +30,8 @@ pub struct SubscriptionView {
     /// `free` or `paid`; null unless the free tier applies.
     pub plan: Option<String>,
     /// The later of the date that the operator set and the date when the balance runs out, in
-    /// seconds since 1970; 0 before any payment, and in the state `deleted`.
+    /// seconds since 1970, or 0. The balance does not count in the states `left`, `stopped` and
+    /// `suspended`, and neither counts in `deleted`.
     pub paid_until: u64,
     /// The balance in millionths of a dollar, negative if overdrawn; null on a host without prices.
     pub balance: Option<i64>,
@@ -133,7 +134,7 @@ impl SubscriptionView {
         now: u64,
     ) -> Result<SubscriptionView, StoreError> {
         let policy = &*service.policy();
-        let standing = service.standing(subscription, now).await?;
+        let standing = service.standings().of(subscription, now).await?;
         let carry = subscription.carry.as_ref();
         let balance = policy.pricing.map(|_| subscription.ledger.balance());
         let view = |StatedNotice { notice, spaces }: &StatedNotice| NoticeView {
@@ -141,7 +142,7 @@ impl SubscriptionView {
             ends_at: notice.ends_at,
             delete_at: notice.delete_at,
             kept_by_others: standing.kept_by_others.contains(notice),
-            text: standing.describe_notice(notice, now, u64::date),
+            text: standing.describe_notice_for_staff(notice, u64::date),
             spaces: spaces.iter().map(ToString::to_string).collect(),
         };
 
@@ -152,12 +153,9 @@ impl SubscriptionView {
             plan: subscription
                 .plan(policy, now)
                 .map(|plan| plan.as_str().to_owned()),
-            paid_until: match standing.state {
-                ServiceState::Deleted => 0,
-                _ => subscription.effective_paid_until(now),
-            },
+            paid_until: standing.paid_until,
             balance: balance.map(|balance| balance.amount(now).micros()),
-            daily_rate: balance.map(|balance| balance.daily_rate().micros()),
+            daily_rate: balance.map(|_| standing.daily_rate.micros()),
             created_at: subscription.created_at,
             bytes: None,
             quota: subscription.quota(policy, now),
@@ -322,10 +320,17 @@ impl QuotaState {
             }
             QuotaState::Removed => "withheld: the account was removed from the space",
             QuotaState::Unpaid => "withheld: its time offline is not paid for",
-            QuotaState::Retained => "not hosted",
+            QuotaState::Retained => "not hosted: its pass was deleted, or the service has ended",
             QuotaState::QuotaReached => "waiting: the storage quota is used up",
             QuotaState::SpaceLimitReached => "waiting: the limit on spaces is reached",
         }
+    }
+
+    /// Says why a subscription with `standing` does not host a space in this state, if it does not.
+    pub(super) fn obstacle(self, standing: &Standing) -> Option<String> {
+        let is_own = !matches!(self, QuotaState::Hosted | QuotaState::Suspended);
+        let own = is_own.then(|| format!("For this subscription it is {}.", self.describe()));
+        standing.describe_obstacle(u64::date).or(own)
     }
 }
 
@@ -352,7 +357,7 @@ pub struct UsageView {
     /// Whether that suspension is not in effect yet, because a restore has yet to read the passes.
     #[serde(default)]
     pub is_suspension_pending: bool,
-    /// Bytes that count against the quota.
+    /// Stored bytes that count against the quota.
     pub bytes: u64,
     /// The quota in bytes; null if unlimited. If several subscriptions share the carry space, the
     /// largest quota applies.

@@ -318,14 +318,18 @@ impl Admin {
         // A pass keeps its size after its space is deleted.
         let service = self.service()?;
         let standing = service
-            .standing_without_quote(subscription, (self.clock)())
+            .standings()
+            .without_quote(subscription, (self.clock)())
             .await?;
         for space in &mut view.spaces {
             if standing
                 .deleted_spaces
                 .contains(&parse_space(&space.space)?)
             {
-                space.bytes = 0;
+                let bytes = std::mem::take(&mut space.bytes);
+                if space.state == QuotaState::Withheld {
+                    view.bytes = view.bytes.saturating_sub(bytes);
+                }
             }
         }
 

@@ -76,6 +76,10 @@ pub enum SuspendedKind {
 }
 
 impl SuspendedView {
+    /// Describes a suspension that is not in effect yet.
+    pub const PENDING: &str =
+        "pending: the account's spaces are served until the restore has read its passes";
+
     /// Describes a suspension. Returns `None` if `decision` is of another kind.
     pub(super) fn of(decision: Decision) -> Option<SuspendedView> {
         let DecisionContent::Suspension(target, reason) = decision.content else {

@@ -54,5 +54,5 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    document, lifecycle, policy, references, retention, self_funded, standing, status,
+    document, lifecycle, policy, references, retention, self_funded, standing, status, wording,
 };

@@ -178,7 +178,7 @@ impl fmt::Display for HostNotice {
                 "The operator has taken down the space {space}. The host neither serves it nor accepts its changes."
             ),
             Warning::Suspended => f.write_str(
-                "The operator has suspended this account. Nothing is charged or deleted meanwhile.",
+                "The operator has suspended this account. Nothing is charged or deleted meanwhile, but any monthly payment continues.",
             ),
         }
     }

@@ -33,7 +33,7 @@ pub use metrics::BillingMetrics;
 pub use reminders::{Mailer, Reminders};
 pub use service::{
     BillingClock, CANNOT_CANCEL, Ledgers, Notices, Payments, Period, ReconcileReport,
-    RecordBackups, Reviewer, SubscriptionService,
+    RecordBackups, Reviewer, Standings, SubscriptionService,
 };
 pub use wallet::{ALERT_AMOUNT, ChainScan, ScanProgress, ScanStatus, Transfers, WalletError};
 

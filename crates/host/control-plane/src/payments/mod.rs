@@ -170,6 +170,8 @@ pub struct Checkout {
     pub subscription: SubscriptionId,
     /// The amount and its recurrence.
     pub request: PayRequest,
+    /// The current time, in seconds since 1970.
+    pub opened_at: u64,
     /// The product name that the payer sees.
     pub product: String,
     /// The text to show next to the pay button.

@@ -67,7 +67,7 @@ impl FormatMoney for i64 {
         let step = 10_u64.pow(6 - decimals);
         let per_dollar = 10_u64.pow(decimals);
         let steps = (self.unsigned_abs() + step / 2) / step;
-        let sign = if self < 0 { "−" } else { "" };
+        let sign = if self < 0 && steps > 0 { "−" } else { "" };
         let whole = (steps / per_dollar).grouped();
         let width = decimals as usize;
         format!("{sign}${whole}.{:0width$}", steps % per_dollar)
@@ -98,6 +98,7 @@ mod tests {
     #[test]
     fn rounding_carries_into_the_next_unit() {
         assert_eq!(999_995_000.dollars(2), "$1,000.00");
+        assert_eq!((-3_333).dollars(2), "$0.00");
         assert_eq!((-3_333).dollars(6), "−$0.003333");
         assert_eq!(i64::MIN.dollars(2), "−$9,223,372,036,854.78");
     }

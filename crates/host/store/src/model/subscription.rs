@@ -90,6 +90,10 @@ pub enum Milestone {
     Reconciliation,
     /// The number of the host's monthly payments that the provider did not know at that comparison.
     UnknownRenewals,
+    /// When the newest payment that the provider has ever listed was started.
+    NewestPayment,
+    /// That time if the provider lacked this payment at the last comparison, and otherwise 0.
+    UnknownPayment,
     /// The time of the last request to scrub everything. The operator makes such a request, and so
     /// does the host when it finds the bucket outdated.
     ScrubRequest,
@@ -111,6 +115,8 @@ impl Milestone {
             Milestone::Heartbeat => "billing_heartbeat",
             Milestone::Reconciliation => "reconciled_at",
             Milestone::UnknownRenewals => "unknown_renewals",
+            Milestone::NewestPayment => "newest_payment_at",
+            Milestone::UnknownPayment => "unknown_payment_at",
             Milestone::ScrubRequest => "scrub_requested_at",
             Milestone::RecordScrub => "records_scrubbed_at",
             Milestone::RecordScrubCount => "record_scrub_count",

@@ -156,6 +156,7 @@ pub fn attach(body: &[u8], context: AttachContext<'_>) -> Result<Attachment, Att
         subscription.lifecycle.left_at,
         subscription.lifecycle.resumed_at,
     ) = (None, 0);
+    subscription.lifecycle.withdrawn_at = None;
     // The checks above have passed, so nothing stops the service.
     subscription.lifecycle.stopped = None;
     subscription.lifecycle.is_return_requested = false;

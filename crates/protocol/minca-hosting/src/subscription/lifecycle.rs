@@ -53,6 +53,10 @@ const CLOSING_SECONDS: u64 = DAY;
 pub struct Lifecycle {
     /// When the account detached or closed its carry space, unless it has returned since.
     pub left_at: Option<u64>,
+    /// When the account last asked to leave, even with nothing attached, unless it has attached a
+    /// carry space since. Earlier monthly payments end, even if a payment resumes the service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub withdrawn_at: Option<u64>,
     /// Why and when the host stopped the service, unless it has resumed since.
     pub stopped: Option<Ending>,
     /// When a payment last resumed the service, or 0.
@@ -340,7 +344,19 @@ impl Subscription {
         // Apps leave by themselves after a lapse, and a payment must undo that.
         self.update_service(policy, Clocks::at(now));
         (self.lifecycle.left_at, self.lifecycle.is_return_requested) = (Some(now), false);
+        self.lifecycle.withdrawn_at = Some(now);
         self.lifecycle.remember_deleted_passes(now);
+        self.revision += 1;
+        true
+    }
+
+    /// Ends the monthly payments of an account that asks to leave, but has no service to end.
+    /// Returns whether that changed anything. The host may not have heard of a payment yet.
+    pub fn withdraw_renewals(&mut self, policy: &Policy, now: u64) -> bool {
+        if policy.is_free || self.lifecycle.withdrawn_at >= Some(now) {
+            return false;
+        }
+        self.lifecycle.withdrawn_at = Some(now);
         self.revision += 1;
         true
     }
@@ -402,12 +418,10 @@ impl Subscription {
     /// Whether `renewal` must be cancelled, because the account has left or the data was deleted
     /// since its payer started it.
     pub fn must_cancel(&self, renewal: &Renewal) -> bool {
-        self.lifecycle
-            .left_at
-            .is_some_and(|at| renewal.started_at <= at)
-            || self
-                .data_deleted_at()
-                .is_some_and(|at| renewal.started_at < at)
+        let started_at = Some(renewal.started_at);
+        started_at <= self.lifecycle.left_at
+            || started_at < self.lifecycle.withdrawn_at
+            || started_at < self.data_deleted_at()
     }
 
     /// The latest single payment that has failed, if that is recent at `now`.

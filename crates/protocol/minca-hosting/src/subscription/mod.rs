@@ -9,6 +9,7 @@ pub mod retention;
 pub mod self_funded;
 pub mod standing;
 pub mod status;
+pub mod wording;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -205,51 +205,6 @@ impl Notice {
             at: self.ends_at,
         }
     }
-
-    /// Two sentences for a subscriber, with the cause and both dates. `date` formats a time.
-    pub fn describe(&self, now: u64, date: impl Fn(u64) -> String) -> String {
-        let event = self.describe_end(now, &date);
-        format!("{event} {}", self.describe_retention(date))
-    }
-
-    /// The first sentence of [`Notice::describe`].
-    pub fn describe_end(&self, now: u64, date: impl Fn(u64) -> String) -> String {
-        let end = date(self.ends_at);
-        let ends = if self.ends_at > now { "ends" } else { "ended" };
-        let event = match self.cause {
-            Cause::Lapsed => format!("Hosting {ends} on {end}, because it is not paid for"),
-            Cause::Left => format!("Hosting ended on {end}, because the account left this host"),
-            Cause::NotAllowed => {
-                format!("Hosting ended on {end}, because the host no longer admits the subscriber")
-            }
-            Cause::Idle => "No device has used this free account for a long time".to_owned(),
-            Cause::Quota => format!(
-                "Hosting of the account's largest spaces {ends} on {end}, because they exceed the \
-                 free quota"
-            ),
-            Cause::SharedSpaceLimit => format!(
-                "Hosting of a shared space {ends} on {end}, because it is over the limit for shared \
-                 spaces and does not pay for itself"
-            ),
-            Cause::Removed => format!(
-                "Hosting of a space and its charges ended on {end}, because the subscribing account \
-                 was removed from it or its invite predates a key change"
-            ),
-            Cause::PassDeleted => {
-                format!("Hosting of a space ended on {end}, because the account's app withdrew it")
-            }
-        };
-        event + "."
-    }
-
-    /// The second sentence of [`Notice::describe`].
-    pub fn describe_retention(&self, date: impl Fn(u64) -> String) -> String {
-        format!(
-            "The host's copy is kept until {} and may be deleted after that day, unless another \
-             subscription hosts it.",
-            date(self.delete_at)
-        )
-    }
 }
 
 impl Retention {

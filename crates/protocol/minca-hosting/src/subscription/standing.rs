@@ -1,13 +1,14 @@
 //! A subscription's standing: its state, what goes offline or is deleted, and what it owes. Every
-//! page, list and export renders this value. Times are in Unix seconds.
+//! page, mail, list and export renders this value, in the sentences of [`wording`](super::wording).
+//! Times are in Unix seconds.
 
 use minca_record::content_id::ContentId;
 
 use super::policy::Policy;
-use super::retention::{Cause, Notice};
+use super::retention::{Cause, Ending, Notice};
 use super::status::StatedNotice;
-use super::{State, Subscription};
-use crate::billing::Money;
+use super::{State, Subscription, SubscriptionId};
+use crate::billing::{self, Money};
 
 /// Whether a subscription's data is hosted and, if not, why. The protocol's [`State`] concerns only
 /// payment, and stays active during a suspension or after the account has left.
@@ -48,6 +49,35 @@ pub struct Standing {
     pub debt: Money,
     /// The payment that brings offline data back on any day until its deletion, if one is needed.
     pub amount_due: Option<Money>,
+    /// When the paid time ends, or 0. A balance has no such date while it pays for nothing.
+    pub paid_until: u64,
+    /// What the balance is charged for one day.
+    pub daily_rate: Money,
+    /// See [`Subscription::is_payable`].
+    pub is_payable: bool,
+    /// Whether a dispute has withdrawn money since the last payment.
+    pub is_disputed: bool,
+    pub(super) id: SubscriptionId,
+    pub(super) now: u64,
+    pub(super) payment_state: State,
+    pub(super) ending: Option<Ending>,
+    /// See [`Subscription::data_deleted_at`].
+    pub(super) deleted_at: Option<u64>,
+    /// Whether it has a carry space, or a space's own pass.
+    pub(super) is_attached: bool,
+    pub(super) cancellation: Cancellation,
+    pub(super) has_prices: bool,
+    pub(super) retention_days: u64,
+}
+
+/// What has become of the monthly payments of an account that has left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cancellation {
+    /// The provider can still collect one that the host must cancel.
+    Pending,
+    /// The payer has started another one since.
+    Restarted,
+    Complete,
 }
 
 impl ServiceState {
@@ -64,8 +94,7 @@ impl ServiceState {
         ServiceState::Deleted,
     ];
 
-    /// The state of `subscription` at `now`. See [`Standing::kept_by_others`].
-    pub fn of(
+    fn of(
         subscription: &Subscription,
         kept_by_others: &[Notice],
         policy: &Policy,
@@ -118,6 +147,71 @@ impl ServiceState {
 }
 
 impl Standing {
+    /// The standing of `subscription` at `now`. The caller adds the `notices`, the `deleted_spaces`
+    /// and the `amount_due`, which depend on the stored spaces.
+    pub fn new(
+        subscription: &Subscription,
+        kept_by_others: Vec<Notice>,
+        policy: &Policy,
+        now: u64,
+    ) -> Standing {
+        let ledger = &subscription.ledger;
+        let renewals = &subscription.lifecycle.renewals;
+        let cancellation = if renewals.iter().any(|each| subscription.must_cancel(each)) {
+            Cancellation::Pending
+        } else if renewals.is_empty() {
+            Cancellation::Complete
+        } else {
+            Cancellation::Restarted
+        };
+
+        let state = ServiceState::of(subscription, &kept_by_others, policy, now);
+        // After a refund, the balance's date can precede the subscription.
+        let estimate = Some(ledger.balance().paid_until(now));
+        let estimate = estimate
+            .filter(|at| *at >= subscription.created_at)
+            .unwrap_or(0);
+        let paid_until = match state {
+            ServiceState::Deleted => 0,
+            ServiceState::Left | ServiceState::Stopped | ServiceState::Suspended => {
+                subscription.paid_until
+            }
+            _ => subscription.paid_until.max(estimate),
+        };
+        let daily_rate = match ledger.balance().state(now) {
+            billing::State::Lapsed => Money::ZERO,
+            _ => ledger.balance().daily_rate(),
+        };
+
+        Standing {
+            state,
+            paid_until,
+            daily_rate,
+            notices: Vec::new(),
+            kept_by_others,
+            deleted_spaces: Vec::new(),
+            debt: (Money::ZERO - ledger.balance().amount(now)).max(Money::ZERO),
+            amount_due: None,
+            is_payable: subscription.is_payable(policy),
+            is_disputed: ledger.disputed_at() >= Some(ledger.deposited_at()),
+            id: subscription.id,
+            now,
+            payment_state: subscription.state(policy, now),
+            ending: subscription.lifecycle.ending(),
+            deleted_at: subscription.data_deleted_at(),
+            is_attached: subscription.referrer_id().is_some(),
+            cancellation,
+            has_prices: policy.pricing.is_some(),
+            retention_days: policy.retention_days,
+        }
+    }
+
+    /// Whether the subscription has its spaces hosted, or at least some of them.
+    pub fn is_in_service(&self) -> bool {
+        use ServiceState::{Active, Grace, PartlyOffline};
+        self.is_attached && matches!(self.state, Active | PartlyOffline | Grace)
+    }
+
     /// When the first data goes or went offline. An idle account stays online until its deletion.
     pub fn offline_at(&self) -> Option<u64> {
         let times = self.deletions().map(|notice| match notice.cause {
@@ -133,9 +227,10 @@ impl Standing {
     }
 
     /// The payment that brings offline data back or, while the service continues, the debt. Zero if
-    /// no payment would restore anything.
+    /// no payment would restore anything, or if the account has left with paid time.
     pub fn owed(&self) -> Money {
         match (self.amount_due, self.state) {
+            (_, ServiceState::Left) if self.payment_state == State::Active => Money::ZERO,
             (Some(amount), _) => amount,
             (
                 None,
@@ -149,51 +244,9 @@ impl Standing {
         }
     }
 
-    /// A sentence that asks for the amount that is due, if one is.
-    pub fn describe_amount_due(&self) -> Option<String> {
-        self.amount_due.map(describe_amount_due)
-    }
-
-    /// Sentences about [`Standing::deleted_spaces`], if there are any.
-    pub fn describe_deleted_spaces(&self) -> Option<String> {
-        let spaces = match self.deleted_spaces.len() {
-            0 => return None,
-            1 => "one space".to_owned(),
-            count => format!("{count} spaces"),
-        };
-
-        Some(format!(
-            "The host has deleted its copy of {spaces}, and a payment does not bring that data back. \
-             A device that still has it can upload it again once the host accepts the space."
-        ))
-    }
-
-    /// Describes one of the notices for the operator. `date` formats a time.
-    pub fn describe_notice(
-        &self,
-        notice: &Notice,
-        now: u64,
-        date: impl Fn(u64) -> String,
-    ) -> String {
-        if !self.kept_by_others.contains(notice) {
-            return notice.describe(now, date);
-        }
-
-        let event = notice.describe_end(now, date);
-        format!("{event} Nothing is deleted while another subscriber hosts that data.")
-    }
-
     /// The notices that lead to a deletion.
     fn deletions(&self) -> impl Iterator<Item = Notice> {
         let notices = self.notices.iter().map(|stated| stated.notice);
         notices.filter(|notice| !self.kept_by_others.contains(notice))
     }
-}
-
-/// The sentence with which pages and mails ask for `amount`.
-pub fn describe_amount_due(amount: Money) -> String {
-    format!(
-        "A payment of at least ${amount} brings the data back online on any day until its deletion. \
-         That amount includes the storage while the data is offline."
-    )
 }

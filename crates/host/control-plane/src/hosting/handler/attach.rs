@@ -304,10 +304,12 @@ impl Handler {
             }
 
             let expected_revision = current.as_ref().map(|current| current.revision);
-            let attached = current.and_then(|mut subscription| {
-                subscription.leave(policy, now).then_some(subscription)
+            let changed = current.and_then(|mut subscription| {
+                let is_changed =
+                    subscription.leave(policy, now) || subscription.withdraw_renewals(policy, now);
+                is_changed.then_some(subscription)
             });
-            let Some(subscription) = attached else {
+            let Some(subscription) = changed else {
                 // There is nothing to detach, but record the request so that replaying it cannot
                 // undo a later attach.
                 return Ok(store.accept_request(&request).await?);

@@ -135,10 +135,15 @@ impl Handler {
         if let Some(payee) = &payee {
             amount_due = Box::pin(self.remaining_amount(payee, link)).await?;
         }
+        let is_monthly = matches!(
+            (&transfer.renewal, &payee),
+            (Some(RenewalChange::Set(renewal)), Some(payee))
+                if !renewal.is_paused && !payee.must_cancel(renewal)
+        );
         Ok(Outcome::Credited {
             amount,
             reversed: (reversed > Money::ZERO).then_some(reversed),
-            is_monthly: matches!(&transfer.renewal, Some(RenewalChange::Set(renewal)) if !renewal.is_paused),
+            is_monthly,
             awaits_admission: payee.is_some_and(|payee| self.awaits_admission(&payee)),
             amount_due,
         })
@@ -165,7 +170,8 @@ impl Handler {
 
         Ok(self
             .service
-            .standing(payee, now)
+            .standings()
+            .of(payee, now)
             .await?
             .describe_amount_due())
     }

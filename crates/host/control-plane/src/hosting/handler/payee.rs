@@ -6,6 +6,7 @@
 
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::wording::{SUSPENSION, describe_deletion};
 use minca_record::content_id::ContentId;
 use store::{StoreError, SuspensionTarget};
 
@@ -42,18 +43,12 @@ impl NoPayee {
                 "It is incomplete. Open the whole link, or pay in the hosting settings of your app.",
             ),
             NoPayee::Deleted(at) => {
-                let text = format!(
-                    "The host's copy of the data was deleted on {}. A device that has the data can \
-                     upload it again: add this host in your app.",
-                    at.long_date()
+                return (
+                    "The data is deleted",
+                    describe_deletion(*at, u64::long_date),
                 );
-                return ("The data is deleted", text);
             }
-            NoPayee::Suspended => (
-                "This account is suspended",
-                "The host's operator has suspended it, and a payment would not change that. Nothing \
-                 is charged or deleted meanwhile. Please contact the operator.",
-            ),
+            NoPayee::Suspended => ("This account is suspended", SUSPENSION),
             NoPayee::Space => (
                 "This link takes no payment now",
                 "If you have just paid, there is nothing more to do. If the space needs a payment, use \

@@ -5,6 +5,7 @@
 //! which does. Only the subscriber can add an address to an account, and `v` works only while that
 //! address is enrolled.
 
+use axum::http::{HeaderMap, HeaderValue, header};
 use backup::encrypt_document;
 use jobs::Error;
 use minca_hosting::billing::Money;
@@ -15,9 +16,14 @@ use minca_record::content_id::ContentId;
 use minca_record::file_name::encode_uri_component;
 use serde::Deserialize;
 
+use super::PAY_PATH;
+
 const PAYEE_LABEL: &str = "payment link";
 const VIEWER_LABEL: &str = "payment link viewer";
 const CHECKOUT_LABEL: &str = "payment link checkout";
+
+/// The cookie that keeps the token `v` in the subscriber's browser during a checkout.
+const VIEWER_COOKIE: &str = "holdfast_viewer=";
 
 /// For how long the page offers a checkout page that it has opened. Stripe's expire after a day.
 const CHECKOUT_SECONDS: u64 = 23 * 3_600;
@@ -54,6 +60,33 @@ impl Link {
             .iter()
             .map(|token| format!("&v={}", encode_uri_component(token)));
         self.payee_query().into_iter().chain(viewer).collect()
+    }
+
+    /// The `Set-Cookie` header that keeps the mail's token, for a host at `origin`.
+    pub(super) fn viewer_cookie(&self, origin: &str) -> Option<HeaderValue> {
+        let token = encode_uri_component(self.v.as_ref()?);
+        let secure = if origin.starts_with("https:") {
+            "; Secure"
+        } else {
+            ""
+        };
+        let cookie = format!(
+            "{VIEWER_COOKIE}{token}; Path={PAY_PATH}; Max-Age={CHECKOUT_SECONDS}; HttpOnly; \
+             SameSite=Lax{secure}"
+        );
+        cookie.try_into().ok()
+    }
+
+    /// Takes the mail's token from its cookie, if this is the link back from a checkout page.
+    pub(super) fn restore_viewer(&mut self, headers: &HeaderMap) {
+        if self.cancelled.is_none() || self.v.is_some() {
+            return;
+        }
+
+        let lines = headers.get_all(header::COOKIE).into_iter();
+        let mut cookies = lines.flat_map(|line| line.to_str().unwrap_or_default().split(';'));
+        let token = cookies.find_map(|cookie| cookie.trim().strip_prefix(VIEWER_COOKIE));
+        self.v = token.map(str::to_owned);
     }
 }
 

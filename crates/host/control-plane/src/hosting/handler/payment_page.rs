@@ -6,8 +6,8 @@
 use askama::Template;
 use axum::Form;
 use axum::extract::{FromRequest, Query, Request};
-use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::http::{Method, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use limits::AddressKey;
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
@@ -48,14 +48,14 @@ struct PaymentPage<'a> {
     beneficiary: Beneficiary,
     /// The subscription's standing, with only the notices that the visitor may see.
     standing: Standing,
-    /// Those notices in words. Empty if the visitor may see only their dates.
+    /// Those notices in words, or only their dates if the visitor may see no more.
     notices: Vec<String>,
-    /// Whether the first of them has taken effect.
-    has_ended: bool,
     /// The chosen amount, if it is less than the amount that is due.
     low_amount: Option<Money>,
     /// The payment that also brings back spaces that are new to the account.
     offer: Option<Money>,
+    /// The query that leads to this page's form.
+    query: String,
     /// The text in the form's field.
     amount: String,
     error: Option<String>,
@@ -116,7 +116,8 @@ impl Handler {
         let now = service.time().subscription_time().await?;
         let is_post = request.method() == Method::POST;
 
-        let Query(link) = Query::<Link>::try_from_uri(request.uri()).unwrap_or_default();
+        let Query(mut link) = Query::<Link>::try_from_uri(request.uri()).unwrap_or_default();
+        link.restore_viewer(request.headers());
         let payee = match Box::pin(self.find_payee(&link, now)).await? {
             Ok(payee) => payee,
             Err(reason) => {
@@ -153,7 +154,9 @@ impl Handler {
                 "{PAY_PATH}?{}&amount={amount}&checkout={token}",
                 link.own_query()
             );
-            return Ok(Redirect::to(&target).into_response());
+            let cookie = link.viewer_cookie(&self.settings.url);
+            let headers = AppendHeaders(cookie.map(|cookie| (header::SET_COOKIE, cookie)));
+            return Ok((headers, Redirect::to(&target)).into_response());
         }
 
         let (status, next_step, error) = match outcome {
@@ -182,7 +185,7 @@ impl Handler {
         let prices = PriceList::for_subscription(&service.policy(), &subscription.id);
         let prices = prices.ok_or(PayError::NotOffered)?;
 
-        let mut standing = service.standing(subscription, now).await?;
+        let mut standing = service.standings().of(subscription, now).await?;
         let is_stated = service
             .backups()
             .commit_to_dates(subscription)
@@ -198,13 +201,20 @@ impl Handler {
         let mut offer = None;
         let mut details = None;
         if payee.may_see_details {
-            notices.extend(standing.notices.iter().map(|stated| describe(stated, now)));
+            notices.extend(
+                standing
+                    .notices
+                    .iter()
+                    .map(|stated| describe(stated, &standing)),
+            );
             notices.extend(standing.describe_deleted_spaces());
             let quote = Box::pin(service.offline().quote(subscription, None, now)).await?;
             let amounts = chosen.map_or_else(|| suggested_amounts(smallest), |amount| vec![amount]);
             details =
                 Some(Box::pin(self.details(subscription, &standing, &quote, &amounts, now)).await?);
             offer = quote.offer.map(|(amount, _)| amount);
+        } else {
+            notices.extend(standing.describe_dates(u64::long_date));
         }
 
         let mut examples = Vec::new();
@@ -231,11 +241,11 @@ impl Handler {
                 _ if payee.may_see_details => Beneficiary::OwnAccount,
                 _ => Beneficiary::LinkedAccount,
             },
-            has_ended: standing.offline_at().is_some_and(|at| at <= now),
             low_amount: chosen.filter(|chosen| Some(*chosen) < standing.amount_due),
             standing,
             notices,
             offer,
+            query: link.own_query(),
             amount: earlier.unwrap_or(suggested).to_string(),
             error: None,
             is_cancelled: link.cancelled.is_some(),
@@ -310,15 +320,12 @@ fn is_visible(cause: Cause, link: &Link, payee: &Payee) -> bool {
     }
 }
 
-fn describe(stated: &StatedNotice, now: u64) -> String {
-    let notice = stated.notice;
-    let text = notice.describe(now, u64::long_date) + &name_spaces(&stated.spaces);
-    match notice.cause {
-        Cause::SharedSpaceLimit => {
-            text + " Pay for that space in its own hosting settings, not here."
-        }
-        Cause::Removed | Cause::PassDeleted => text + " A payment does not change that.",
-        _ => text,
+fn describe(stated: &StatedNotice, standing: &Standing) -> String {
+    let notice = &stated.notice;
+    let text = standing.describe_notice(notice, u64::long_date) + &name_spaces(&stated.spaces);
+    match standing.describe_futile_payment(notice) {
+        Some(warning) => format!("{text} {warning}"),
+        None => text,
     }
 }
 

@@ -462,6 +462,7 @@ impl Handler {
             host: self.key.did(),
             subscription: id,
             request,
+            opened_at: (self.service.clock)(),
             product: format!("{product} at {}", settings.name),
             note: (!sentences.is_empty()).then(|| sentences.join(" ")),
             offer: quote.offer.as_ref().map(|(amount, _)| *amount),

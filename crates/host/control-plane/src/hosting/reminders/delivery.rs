@@ -26,7 +26,7 @@ use super::mailer::{Mailer, ReminderContent, kind};
 use crate::hosting::BillingMetrics;
 use crate::hosting::handler::mail_query;
 use crate::hosting::service::{
-    BillingClock, Notices, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, SubscriptionService,
+    BillingClock, PAGE_SIZE, RecordBackups, Reviewer, Standings, SubscriptionService,
 };
 use crate::payments::PaymentProvider;
 use crate::smtp::{Email, SmtpError};
@@ -106,8 +106,7 @@ pub struct Reminders<'a> {
     takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
-    offline: OfflineCharges<'a>,
-    notices: Notices<'a>,
+    standings: Standings<'a>,
     reviewer: Reviewer<'a>,
 }
 
@@ -124,8 +123,7 @@ impl Reminders<'_> {
             takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
-            offline: service.offline(),
-            notices: service.notices(),
+            standings: service.standings(),
             reviewer: service.reviewer(),
         }
     }
@@ -298,7 +296,8 @@ impl Reminders<'_> {
         now: u64,
     ) -> Result<ReminderContent<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
-        let notices = self.notices.of(subscription).await?;
+        let standing = Box::pin(self.standings.of(subscription, now)).await?;
+        let notices = &standing.notices;
         let policy = self.policy.get();
         let with_cause = |cause| {
             notices
@@ -306,19 +305,19 @@ impl Reminders<'_> {
                 .filter(move |stated| stated.notice.cause == cause)
         };
 
-        let quote = self.offline.quote(subscription, None, now).await?;
-        let amount_due = quote.amount_due.filter(|_| !notices.is_empty());
         let mut space_amounts = HashMap::new();
         let mut space_queries = Vec::new();
         for stated in with_cause(Cause::SharedSpaceLimit) {
             for space in &stated.spaces {
-                let amount = self
-                    .offline
-                    .quote_own_payment(space, stated.notice, now)
-                    .await?;
+                let id = SubscriptionId::Space(*space);
+                let own = self.store.subscription(&id).await?;
+                let own = Subscription {
+                    ledger: self.store.ledger_state(&id).await?,
+                    ..own.unwrap_or_else(|| Subscription::new(id, now))
+                };
+                let amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
                 if self.takes_payments && policy.allows_self_funded() {
-                    let id = SubscriptionId::Space(*space);
                     space_queries.push((*space, mail_query(&id, recipient, now, self.secret)?));
                 }
             }
@@ -329,25 +328,23 @@ impl Reminders<'_> {
             && with_cause(Cause::Quota).next().is_some()
         {
             let mut usage = self.store.usage(&carry.space).await?;
-            let deleted = self.notices.deleted_spaces(&usage, now).await?;
             usage
                 .passed
-                .retain(|passed| !deleted.contains(&passed.space));
+                .retain(|passed| !standing.deleted_spaces.contains(&passed.space));
             over_quota = Some((usage, subscription.quota.unwrap_or(tier.account_bytes)));
         }
 
         let limits = self.reached_limits(&reminder, subscription, now).await?;
-        let is_payable = subscription.is_payable(&policy);
         let wants_payment = reminder.balance.is_some()
             || reminder.failed_payment.is_some()
             || !limits.is_empty()
             || reminder.is_renewal_failing
-            || amount_due.is_some()
+            || standing.amount_due.is_some()
             || notices
                 .iter()
                 .any(|stated| stated.notice.cause.is_undone_by_payment());
 
-        let needs_payment = wants_payment && is_payable;
+        let needs_payment = wants_payment && standing.is_payable;
         let has_limited_space = with_cause(Cause::SharedSpaceLimit).next().is_some();
 
         let mut price_lists = Vec::new();
@@ -368,24 +365,15 @@ impl Reminders<'_> {
         Ok(ReminderContent {
             reminder,
             limits,
-            notices,
+            standing,
             now,
-            retention_days: policy.retention_days,
             renews: lifecycle.renews(),
             has_renewal,
             has_prices: policy.pricing.is_some(),
-            is_disputed: subscription.ledger.disputed_at()
-                >= Some(subscription.ledger.deposited_at()),
-            amount_due,
             space_amounts,
             over_quota,
             prices,
             space_queries,
-            is_payable,
-            has_uncancelled_renewal: lifecycle
-                .renewals
-                .iter()
-                .any(|renewal| subscription.must_cancel(renewal)),
             is_paid_to_operator: (needs_payment || has_limited_space)
                 && !policy.is_free
                 && !self.takes_payments,

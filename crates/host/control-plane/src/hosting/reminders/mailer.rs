@@ -7,9 +7,8 @@ use askama::Template;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, LowBalance, Outcome, Reminder, Urgency};
-use minca_hosting::retention::Cause;
-use minca_hosting::standing::describe_amount_due;
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, Reminder};
+use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
@@ -79,21 +78,14 @@ struct ReminderBody<'a> {
 pub(super) struct ReminderContent<'a> {
     pub(super) reminder: Reminder,
     pub(super) limits: Vec<LimitWarning>,
-    pub(super) notices: Vec<StatedNotice>,
+    pub(super) standing: Standing,
     /// The current time, in seconds since 1970.
     pub(super) now: u64,
-    pub(super) retention_days: u64,
     /// Whether the subscription has a working monthly payment.
     pub(super) renews: bool,
     /// Whether it has any monthly payment.
     pub(super) has_renewal: bool,
-    /// Whether it has one that the host should have cancelled.
-    pub(super) has_uncancelled_renewal: bool,
     pub(super) has_prices: bool,
-    /// Whether a dispute has withdrawn money since the last payment.
-    pub(super) is_disputed: bool,
-    /// The payment that brings the offline data back, if one is needed.
-    pub(super) amount_due: Option<Money>,
     /// For each space that is over the shared-space limit, the payment to the space's own
     /// subscription that brings it back online.
     pub(super) space_amounts: HashMap<ContentId, Money>,
@@ -109,8 +101,6 @@ pub(super) struct ReminderContent<'a> {
     pub(super) payment_query: Option<String>,
     /// The same for each space that must pay for itself.
     pub(super) space_queries: Vec<(ContentId, String)>,
-    /// Whether a payment would keep or restore the service.
-    pub(super) is_payable: bool,
     /// The URL of the payment provider's page for changing a monthly payment. `None` if the
     /// subscription has no monthly payment or no such page is configured.
     pub(super) manage_url: Option<&'a str>,
@@ -164,55 +154,7 @@ impl Mailer {
         secret: &BucketSecret,
     ) -> askama::Result<Email> {
         let common = self.common(recipient, secret);
-        let host = &self.host_name;
-        let reminder = &content.reminder;
-        let is_urgent = matches!(reminder.notice, Some((_, Urgency::Ended | Urgency::Final)));
-        let outcome = reminder.outcome.filter(|_| !is_urgent);
-
-        let subject = match (reminder.notice, reminder.balance) {
-            _ if outcome == Some(Outcome::Resumed) => format!("Your hosting at {host} has resumed"),
-            _ if outcome == Some(Outcome::Deleted) => {
-                format!("{host} has deleted data that it kept for you")
-            }
-            (Some((notice, urgency)), _) => {
-                let end = notice.ends_at.long_date();
-                let deletion = notice.delete_at.long_date();
-                let service = if notice.cause.affects_all_spaces() {
-                    "Your hosting"
-                } else {
-                    "Hosting of some of your data"
-                };
-                match (urgency, notice.cause) {
-                    (Urgency::Final, _) => {
-                        format!("Last reminder: {host} deletes data after {deletion}")
-                    }
-                    (_, Cause::Idle) => {
-                        format!("Your unused account at {host} is deleted after {deletion}")
-                    }
-                    (Urgency::Ended, _) => {
-                        format!("{service} at {host} has ended; the data is kept until {deletion}")
-                    }
-                    _ => format!("{service} at {host} ends on {end}"),
-                }
-            }
-            _ if reminder.failed_payment.is_some() => format!("Your payment to {host} has failed"),
-            _ if reminder.is_payment_short => {
-                format!("Your payment to {host} has not brought your data back online")
-            }
-            _ if reminder.is_renewal_paused => format!("Your monthly payment to {host} is paused"),
-            _ if reminder.is_renewal_failing => {
-                format!("Your monthly payment to {host} has failed")
-            }
-            _ if reminder.is_full => format!("Some of your changes are not stored at {host}"),
-            _ if reminder.is_slowed => format!("Your sync at {host} has been slowed"),
-            (None, Some(LowBalance::RunsOut(at))) => {
-                format!("Your paid time at {host} runs out on {}", at.long_date())
-            }
-            (None, Some(LowBalance::FreePlan(_))) => {
-                format!("You are back on the free plan at {host}")
-            }
-            (None, _) => format!("Your paid time at {host} has run out"),
-        };
+        let subject = content.reminder.headline(&self.host_name, u64::long_date);
 
         let name = format!("{id} {} {subject}", recipient.revision);
         let pay_url = |query| format!("{}{PAY_PATH}?{query}", self.host_url);
@@ -256,86 +198,26 @@ impl Mailer {
 impl ReminderContent<'_> {
     /// The paragraph about one notice: its dates, its spaces and the remedy.
     fn paragraph(&self, stated: &StatedNotice) -> String {
-        let notice = stated.notice;
-        let spaces = name_spaces(&stated.spaces);
-        let has_ended = notice.ends_at <= self.now;
-        let end = notice.ends_at.long_date();
-        let deletion = notice.delete_at.long_date();
+        let amounts = stated.spaces.iter();
+        let amounts = amounts.filter_map(|space| self.space_amounts.get(space).copied());
+        let standing = &self.standing;
 
-        let amount = match notice.cause {
-            Cause::SharedSpaceLimit => (stated
-                .spaces
-                .iter()
-                .filter_map(|space| self.space_amounts.get(space).copied()))
-            .max(),
-            _ => self.amount_due,
-        };
-        let payment = match amount {
-            Some(amount) => describe_amount_due(amount),
-            None => format!("A payment by {deletion} brings the data back online."),
-        };
-        let cancellation = if self.has_uncancelled_renewal {
-            "The host has not cancelled your monthly payment yet, so it may still be collected."
-        } else if self.has_renewal {
-            "Only a monthly payment that you started after leaving continues."
-        } else {
-            "Any monthly payment is cancelled."
-        };
+        format!(
+            "{}{} {}",
+            standing.describe_notice(&stated.notice, u64::long_date),
+            name_spaces(&stated.spaces),
+            standing.describe_remedy(&stated.notice, amounts.max(), u64::long_date)
+        )
+    }
 
-        let charge = match (self.has_prices, has_ended) {
-            (false, _) => "",
-            (true, false) => " After that day, a payment must also cover the time offline.",
-            (true, true) => {
-                " Unless the data fits into a free quota, its time offline is then charged."
-            }
-        };
+    /// The paragraph about the balance, if that needs a payment.
+    fn balance(&self) -> Option<String> {
+        Some(self.reminder.balance?.describe(u64::long_date))
+    }
 
-        let remedy = match notice.cause {
-            cause if cause.is_undone_by_payment() && !self.is_payable => {
-                "A payment would not change that. Please contact the host's operator.".to_owned()
-            }
-            Cause::Lapsed | Cause::Quota if has_ended => payment,
-            Cause::Lapsed => format!("To keep everything online, pay before {end}.{charge}"),
-            Cause::Quota => {
-                format!("To keep everything online, pay or remove some data before {end}.{charge}")
-            }
-            Cause::Left if amount.is_some() => {
-                format!("{cancellation} {payment}")
-            }
-            Cause::Left => format!(
-                "{cancellation} To keep the data here, add this host in your app \
-                 again. Without a device, any payment has the same effect.{charge}"
-            ),
-            Cause::NotAllowed => "To keep the data here, contact the host's operator.".to_owned(),
-            Cause::Idle => "To keep the account, open your app and let it sync once.".to_owned(),
-            Cause::SharedSpaceLimit if has_ended => {
-                format!("Any member can pay for the space in its hosting settings. {payment}")
-            }
-            Cause::SharedSpaceLimit => format!(
-                "To keep it online, any member can pay for the space in its hosting settings before \
-                 {end}.{charge}"
-            ),
-            Cause::Removed => {
-                "If this is a mistake, ask a member to host the space and invite you again."
-                    .to_owned()
-            }
-            Cause::PassDeleted if amount.is_some() => {
-                format!("You may have joined it again. {payment}")
-            }
-            Cause::PassDeleted => {
-                format!("If you did not mean to leave the space, join it again.{charge}")
-            }
-        };
-
-        let description = if notice.cause == Cause::Lapsed && has_ended && self.is_disputed {
-            let retention = notice.describe_retention(u64::long_date);
-            format!(
-                "Hosting ended on {end}, because a payment was disputed with the bank. {retention}"
-            )
-        } else {
-            notice.describe(self.now, u64::long_date)
-        };
-        format!("{description}{spaces} {remedy}")
+    /// The paragraph about the data, for a mail without a notice.
+    fn outlook(&self) -> String {
+        self.standing.describe_outlook(u64::long_date)
     }
 
     /// Describes the account's size, its free quota and its largest spaces, if the account has a

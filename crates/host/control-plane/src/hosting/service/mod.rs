@@ -47,6 +47,7 @@ pub use payments::{Payments, Period, ReconcileReport};
 pub use renewals::CANNOT_CANCEL;
 pub(super) use review::ReviewOutcome;
 pub use review::Reviewer;
+pub use standing::Standings;
 
 /// Bounds the retries of a write that conflicts with concurrent changes.
 pub(super) const MAX_ATTEMPTS: u32 = 8;
@@ -275,6 +276,14 @@ impl SubscriptionService {
             store: &self.store,
             secret: &self.secret,
             policy: &self.policy,
+        }
+    }
+
+    /// What subscribers and staff are told about the subscriptions.
+    pub fn standings(&self) -> Standings<'_> {
+        Standings {
+            notices: self.notices(),
+            offline: self.offline(),
         }
     }
 

@@ -73,12 +73,16 @@ impl Notices<'_> {
             let covered = usage
                 .retained()
                 .filter(|(_, ending)| notice.covers(*ending));
-            let spaces: Vec<_> = covered.map(|(space, _)| space).collect();
-            if spaces.is_empty()
-                || lifecycle
-                    .ending()
-                    .is_some_and(|ending| notice.covers(ending))
-            {
+            let is_whole = lifecycle
+                .ending()
+                .is_some_and(|ending| notice.covers(ending));
+            let spaces: Vec<_> = match subscription.id {
+                SubscriptionId::Space(space) if is_whole => vec![space],
+                // An account's carry space is deleted in any case.
+                _ if is_whole => continue,
+                _ => covered.map(|(space, _)| space).collect(),
+            };
+            if spaces.is_empty() {
                 continue;
             }
 
@@ -96,7 +100,7 @@ impl Notices<'_> {
 
     /// Returns the spaces of `usage` that nothing retains any more. Their passes still give their
     /// former sizes.
-    pub(crate) async fn deleted_spaces(
+    pub(super) async fn deleted_spaces(
         &self,
         usage: &Usage,
         now: u64,

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 use super::notices::MAX_RETAINING_PASSES;
 use super::{BillingClock, BillingMetrics, Ledgers, Notices, OfflineCharges};
-use crate::payments::{PaymentAttempts, PaymentProvider};
+use crate::payments::{PaymentAttempts, PaymentProvider, Records};
 
 /// How many seconds before the previous reconciliation the listing of the payment provider's
 /// records starts. The provider lists objects by their creation time, and an invoice may be paid
@@ -48,6 +48,17 @@ pub struct ReconcileReport {
     /// from another account. The host keeps these payments.
     #[serde(default)]
     pub unknown_monthly_payments: Vec<String>,
+    /// Whether the provider lacks a payment of the last 90 days that it listed before, as when the
+    /// key is from another account.
+    #[serde(default)]
+    pub lacks_payments: bool,
+}
+
+impl ReconcileReport {
+    /// What follows from [`ReconcileReport::lacks_payments`].
+    pub const LACKS_PAYMENTS: &str = "this Stripe account lacks recent payments to this host, whose \
+        refunds, disputes and pending debits the host now misses: use a key from the former account, \
+        or enter those with `holdfast admin credit`";
 }
 
 /// Keeps the subscriptions consistent with the payment provider's records.
@@ -89,15 +100,17 @@ impl Payments<'_> {
         let previous = store.milestone(Milestone::Reconciliation).await?;
         let previous = previous.filter(|_| period == Period::Recent).unwrap_or(0);
 
-        // Read the known monthly payments before listing the provider's, so that one which starts
-        // in between is not taken for missing.
+        // Read the known payments before listing the provider's, so that one which starts in
+        // between is not taken for missing.
         let known = self.known_renewals().await?;
+        let newest = store.milestone(Milestone::NewestPayment).await?;
 
         let since = previous.min(now).saturating_sub(LOOK_BACK_SECONDS);
         let records = provider.records(*host, since, now, store).await?;
         let mut report = ReconcileReport {
             compared: records.transfers.len() as u64 + records.known,
             invalid: records.invalid,
+            lacks_payments: self.lacks_payment(newest, &records, now).await?,
             ..ReconcileReport::default()
         };
 
@@ -130,6 +143,30 @@ impl Payments<'_> {
 
         store.set_milestone(Milestone::Reconciliation, now).await?;
         Ok((report, records.attempts))
+    }
+
+    /// Returns whether `records` lack the newest payment that the provider has listed before, which
+    /// started at `newest`. Otherwise remembers their newest one.
+    async fn lacks_payment(
+        &self,
+        newest: Option<u64>,
+        records: &Records,
+        now: u64,
+    ) -> Result<bool, StoreError> {
+        let store = self.store;
+        let purposes = records.transfers.iter().filter_map(|each| each.purpose);
+        let listed: BTreeSet<u64> = purposes.map(|purpose| purpose.started_at).collect();
+        let is_recent = |at: &u64| now.saturating_sub(*at) < LOOK_BACK_SECONDS;
+        let missing = newest.filter(|at| is_recent(at) && !listed.contains(at));
+
+        let at = missing.unwrap_or(0);
+        store.set_milestone(Milestone::UnknownPayment, at).await?;
+        if missing.is_some() {
+            tracing::warn!("{}", ReconcileReport::LACKS_PAYMENTS);
+        } else if let Some(at) = listed.range(..=now).next_back() {
+            store.set_milestone(Milestone::NewestPayment, *at).await?;
+        }
+        Ok(missing.is_some())
     }
 
     /// Records that the host could not take a valid payment for the subscription `id`, which need

@@ -242,7 +242,13 @@ impl Reviewer<'_> {
         let expires_at = subscription.expires_at(idle_at, policy);
         let sweep_at = subscription.lifecycle.retention.due_at().or(expires_at);
         let Measurement { usage, limits } = measured;
-        let bytes = usage.evaluate(&limits, clocks.trusted).bytes;
+        // A pass keeps its size after its space is deleted, but staff read this size as stored.
+        let deleted = self.notices.deleted_spaces(&usage, clocks.now).await?;
+        let mut stored = usage.clone();
+        stored
+            .passed
+            .retain(|passed| !deleted.contains(&passed.space));
+        let bytes = stored.evaluate(&limits, clocks.trusted).bytes;
         store
             .record_usage(&id, bytes, idle_at, sweep_at, clocks.now)
             .await?;

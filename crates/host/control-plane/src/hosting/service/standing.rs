@@ -1,22 +1,23 @@
 //! Builds a subscription's [`Standing`].
 
-use minca_hosting::billing::Money;
-use minca_hosting::standing::{ServiceState, Standing};
+use minca_hosting::standing::Standing;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::StoreError;
 
-use super::SubscriptionService;
+use super::{Notices, OfflineCharges};
 
-impl SubscriptionService {
+/// Finds the standing of subscriptions. It writes nothing.
+pub struct Standings<'a> {
+    pub(super) notices: Notices<'a>,
+    pub(super) offline: OfflineCharges<'a>,
+}
+
+impl Standings<'_> {
     /// Returns the standing of `subscription` at `now`, in seconds since 1970. A subscription that
     /// is in service, and has never had a notice come due, needs no query unless it has a notice.
-    pub async fn standing(
-        &self,
-        subscription: &Subscription,
-        now: u64,
-    ) -> Result<Standing, StoreError> {
-        let mut standing = self.standing_without_quote(subscription, now).await?;
-        let offline = self.offline();
+    pub async fn of(&self, subscription: &Subscription, now: u64) -> Result<Standing, StoreError> {
+        let mut standing = self.without_quote(subscription, now).await?;
+        let offline = &self.offline;
 
         // A suspension withdraws the notices, but not the need to pay.
         let mut needs_quote =
@@ -35,32 +36,30 @@ impl SubscriptionService {
         Ok(standing)
     }
 
-    /// Like [`SubscriptionService::standing`], without `amount_due`, which costs the most queries.
-    pub async fn standing_without_quote(
+    /// Like [`Standings::of`], without `amount_due`, which costs the most queries.
+    pub async fn without_quote(
         &self,
         subscription: &Subscription,
         now: u64,
     ) -> Result<Standing, StoreError> {
-        let finder = self.notices();
+        let finder = &self.notices;
         let notices = Box::pin(finder.of(subscription)).await?;
+        let is_space = matches!(subscription.id, SubscriptionId::Space(_));
         let mut kept_by_others = Vec::new();
         let mut deleted_spaces = Vec::new();
         if subscription.lifecycle.deleted_at > 0
-            || notices.iter().any(|stated| !stated.spaces.is_empty())
+            || notices
+                .iter()
+                .any(|stated| is_space || !stated.spaces.is_empty())
         {
             let usage = finder.usage_of(subscription).await?;
             kept_by_others = Box::pin(finder.kept_by_others(subscription, &usage)).await?;
             deleted_spaces = Box::pin(finder.deleted_spaces(&usage, now)).await?;
         }
 
-        let balance = subscription.ledger.balance().amount(now);
-        Ok(Standing {
-            state: ServiceState::of(subscription, &kept_by_others, &self.policy(), now),
-            notices,
-            kept_by_others,
-            deleted_spaces,
-            debt: (Money::ZERO - balance).max(Money::ZERO),
-            amount_due: None,
-        })
+        let mut standing = Standing::new(subscription, kept_by_others, &finder.policy.get(), now);
+        standing.notices = notices;
+        standing.deleted_spaces = deleted_spaces;
+        Ok(standing)
     }
 }

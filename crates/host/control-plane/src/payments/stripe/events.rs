@@ -6,7 +6,7 @@ use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;
 
-use super::{FUND_KEY, HOST_KEY, OFFER_KEY};
+use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY};
 use crate::payments::{PaymentPurpose, RenewalChange, Transfer, WebhookError};
 
 /// The largest charge that Stripe accepts.
@@ -180,7 +180,7 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
     let is_started_by_payer =
         object["mode"] == "payment" || object["billing_reason"] == "subscription_create";
     let purpose = is_started_by_payer.then(|| PaymentPurpose {
-        started_at: object["created"].as_u64().unwrap_or(u64::MAX),
+        started_at: started_at(object, metadata).unwrap_or(u64::MAX),
         offer: (metadata[OFFER_KEY].as_str()).and_then(|text| Money::parse_payment(text).ok()),
     });
     Ok(Some(Transfer {
@@ -269,7 +269,7 @@ pub(super) fn renewal(
             .is_some_and(|status| status != "paid" && !is_skipped(invoice)),
         is_failing: matches!(status, Some("past_due" | "unpaid")) || has_failed(invoice),
         is_paused: status == Some("paused") || !object["pause_collection"].is_null(),
-        started_at: object["created"].as_u64().unwrap_or(0),
+        started_at: started_at(object, &object["metadata"]).unwrap_or(0),
     };
     Ok(Some((subscription, RenewalChange::Set(renewal))))
 }
@@ -285,6 +285,14 @@ pub(super) fn has_ended(object: &Value) -> bool {
             object["status"].as_str(),
             Some("active" | "trialing" | "past_due" | "unpaid" | "paused")
         )
+}
+
+/// When the checkout page was opened that led to a session, a monthly payment or its first invoice.
+fn started_at(object: &Value, metadata: &Value) -> Option<u64> {
+    let opened_at = metadata[OPENED_KEY]
+        .as_str()
+        .and_then(|text| text.parse().ok());
+    opened_at.or(object["created"].as_u64())
 }
 
 fn period_end(renewal: &Value) -> Option<u64> {

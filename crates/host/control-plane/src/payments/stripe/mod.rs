@@ -42,6 +42,10 @@ const HOST_KEY: &str = "minca_host";
 /// of spaces that the subscription did not host before.
 const OFFER_KEY: &str = "minca_offer";
 
+/// The Stripe metadata key for when a monthly payment's checkout page was opened. The payment counts
+/// as started then, so that leaving or an erasure also ends one whose page is still open.
+const OPENED_KEY: &str = "minca_opened";
+
 /// The timeout of a request to Stripe. It must be well below 15 s, because a client's `pay` request
 /// waits for Stripe, and clients abandon that request after 15 s.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -242,8 +246,9 @@ impl PaymentProvider for Stripe {
         } else {
             ("payment", "metadata")
         };
-        let [fund_key, host_key, offer_key] =
-            [FUND_KEY, HOST_KEY, OFFER_KEY].map(|key| format!("{metadata}[{key}]"));
+        let opened_at = checkout.opened_at.to_string();
+        let [fund_key, host_key, offer_key, opened_key] =
+            [FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY].map(|key| format!("{metadata}[{key}]"));
 
         let mut form: Vec<(&str, &str)> = vec![
             ("mode", mode),
@@ -267,6 +272,7 @@ impl PaymentProvider for Stripe {
 
         if checkout.request.is_monthly {
             form.push(("line_items[0][price_data][recurring][interval]", "month"));
+            form.push((&opened_key, &opened_at));
         } else {
             // Ask Stripe to issue an invoice for this single payment. That invoice has no metadata,
             // so the host ignores it and credits the payment only once, through the Checkout

@@ -52,6 +52,21 @@ impl Mail {
         self.text[start..].split_whitespace().next().unwrap()
     }
 
+    /// The link to the account's payment page, without its origin.
+    pub(super) fn own_link(&self) -> Option<&str> {
+        self.payment_links().find(|link| link.contains("&v="))
+    }
+
+    /// Likewise for a space that must pay for itself.
+    pub(super) fn space_link(&self) -> Option<&str> {
+        self.payment_links().find(|link| !link.contains("&v="))
+    }
+
+    fn payment_links(&self) -> impl Iterator<Item = &str> {
+        let lines = self.text.lines();
+        lines.filter_map(|line| Some(&line[line.find("/host/pay?")?..]))
+    }
+
     /// The dollars that the mail asks for.
     pub(super) fn amount(&self) -> Option<u64> {
         quoted_dollars(&self.text)

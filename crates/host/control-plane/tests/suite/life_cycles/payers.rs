@@ -23,9 +23,7 @@ async fn submit(world: &World, link: &str, amount: &str) -> (u16, String) {
 }
 
 fn checkout_on(page: &str) -> &str {
-    page.split('"')
-        .find(|part| part.starts_with("https://checkout"))
-        .expect(page)
+    super::world::checkout_on(page).expect(page)
 }
 
 async fn return_from(world: &World, checkout: &str) -> String {
@@ -52,6 +50,10 @@ async fn the_page_states_the_typed_amount_and_keeps_it_after_an_error_or_a_cance
             "{page}"
         );
         assert_eq!(world.stripe.cents(checkout_on(&page)), cents);
+        assert!(
+            !page.contains("<input"),
+            "a typed amount would not be the one paid"
+        );
     }
 
     let (_, page) = submit(&world, &link, "25").await;
@@ -61,6 +63,15 @@ async fn the_page_states_the_typed_amount_and_keeps_it_after_an_error_or_a_cance
         page.contains(r#"value="25""#) && !page.contains("<dt>Balance"),
         "{page}"
     );
+
+    // Only the subscriber's own browser gets the balance back, and only on that link.
+    let cookie = world.cookie.take();
+    let cookie = [("cookie", cookie.split(';').next().unwrap())];
+    let back = &cancel_url[cancel_url.find("/host/pay").unwrap()..];
+    for (link, has_balance) in [(back, true), (back.split('&').next().unwrap(), false)] {
+        let (_, page) = world.request(("GET", link), &cookie, String::new()).await;
+        assert_eq!(page.contains("<dt>Balance"), has_balance, "{page}");
+    }
 
     world.stripe.fail_with(Some(500));
     for (typed, status, cause) in [("1,000", 400, "thousands"), ("25", 503, "unavailable")] {

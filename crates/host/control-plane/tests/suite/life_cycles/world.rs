@@ -121,6 +121,8 @@ pub(super) struct World {
     pub(super) reader_key: Option<minca_record::did::Did>,
     /// The receiver and the node's URL for wallet payments, from the next restart.
     pub(super) wallet: Option<(Receiver, String)>,
+    /// The last `Set-Cookie` header of a response.
+    pub(super) cookie: Cell<String>,
     /// The spaces that have a real constitution.
     constitutions: BTreeMap<ContentId, NewSpace>,
     /// The size of each space in the bucket.
@@ -154,17 +156,19 @@ impl Database {
             .await
             .unwrap()
             .with_clock(host_time);
-        let url = format!(
-            "sqlite://{}",
-            folder.path().join(store::DATABASE_FILE).display()
-        );
         Database {
             lease: acquire_shard(&store).await,
             store: Arc::new(store),
-            sql: SqliteConnection::connect(&url).await.unwrap(),
+            sql: connect(&folder).await,
             folder,
         }
     }
+}
+
+async fn connect(folder: &TempDir) -> SqliteConnection {
+    let path = folder.path().join(store::DATABASE_FILE);
+    let url = format!("sqlite://{}", path.display());
+    SqliteConnection::connect(&url).await.unwrap()
 }
 
 async fn acquire_shard(store: &Store) -> Lease {
@@ -219,6 +223,7 @@ impl World {
             client: None,
             reader_key: None,
             wallet: None,
+            cookie: Cell::default(),
             constitutions: BTreeMap::new(),
             stored: BTreeMap::new(),
             passes: BTreeMap::new(),
@@ -243,13 +248,21 @@ impl World {
 
     /// Applies the current policy.
     pub(super) async fn restart(&mut self) {
+        self.restart_with(None).await;
+    }
+
+    /// Like [`World::restart`], in a process whose database operations pass through `middleware`.
+    pub(super) async fn restart_with(&mut self, middleware: Option<Arc<dyn Middleware>>) {
         let settings = Settings {
             name: "Example".to_owned(),
             url: self.origin.clone(),
             requests_per_minute: u32::MAX,
             ..settings()
         };
-        let store = Arc::clone(&self.database.store);
+        let store = match middleware {
+            Some(middleware) => self.store().with_middleware(middleware),
+            None => Arc::clone(&self.database.store),
+        };
         let bucket = self.bucket.clone();
         let policy = self.policy.clone();
         let service =
@@ -298,6 +311,11 @@ impl World {
         self.restart().await;
     }
 
+    /// Opens a further connection to the database.
+    pub(super) async fn connect(&self) -> SqliteConnection {
+        connect(&self.database.folder).await
+    }
+
     pub(super) async fn execute(&mut self, sql: &str) {
         let statement = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
         statement.execute(&mut self.database.sql).await.unwrap();
@@ -342,6 +360,9 @@ impl World {
             .clone()
             .oneshot(request.body(Body::from(body)).unwrap());
         let response = response.await.unwrap();
+        if let Some(cookie) = response.headers().get("set-cookie") {
+            self.cookie.set(cookie.to_str().unwrap().to_owned());
+        }
         if let Some(target) = response.headers().get("location") {
             let target = ("GET", target.to_str().unwrap().to_owned());
             return Box::pin(self.request((target.0, &target.1), &[], String::new())).await;
@@ -395,15 +416,18 @@ impl World {
 
     /// Submits the payment page at `link`, and returns the next page with its checkout's URL.
     pub(super) async fn submit_payment(&self, link: &str, dollars: u64) -> (String, String) {
-        let form = [("content-type", "application/x-www-form-urlencoded")];
-        let (status, page) = self
-            .request(("POST", link), &form, format!("amount={dollars}"))
-            .await;
+        let (status, page) = self.try_submit_payment(link, dollars).await;
         assert_eq!(status, 200, "{page}");
 
-        let start = page.find("https://checkout.stripe.test").unwrap();
-        let checkout = page[start..].split('"').next().unwrap().to_owned();
+        let checkout = checkout_on(&page).unwrap().to_owned();
         (page, checkout)
+    }
+
+    /// Submits the payment page at `link`, and returns the status and the next page.
+    pub(super) async fn try_submit_payment(&self, link: &str, dollars: u64) -> (u16, String) {
+        let form = [("content-type", "application/x-www-form-urlencoded")];
+        self.request(("POST", link), &form, format!("amount={dollars}"))
+            .await
     }
 
     /// Erases a subscription, and returns the status and the body.
@@ -448,14 +472,18 @@ impl World {
 
     pub(super) async fn deliver(&self, events: &[Value]) {
         for event in events {
-            let body = event.to_string();
-            let header = (
-                "stripe-signature",
-                &*signature(&body, WEBHOOK_SECRET, now()),
-            );
-            let (status, body) = self.request(("POST", WEBHOOK_PATH), &[header], body).await;
+            let (status, body) = self.try_deliver(event).await;
             assert_eq!(status, 200, "{body}");
         }
+    }
+
+    pub(super) async fn try_deliver(&self, event: &Value) -> (u16, String) {
+        let body = event.to_string();
+        let header = (
+            "stripe-signature",
+            &*signature(&body, WEBHOOK_SECRET, now()),
+        );
+        self.request(("POST", WEBHOOK_PATH), &[header], body).await
     }
 
     /// Lets passes name a space with this constitution, and returns its id.
@@ -782,6 +810,13 @@ impl World {
     pub(super) fn deleted_on(&self, space: ContentId) -> Option<u64> {
         self.deleted.get(&space).map(|at| day(*at))
     }
+}
+
+/// The URL of the checkout to which a payment page links.
+pub(super) fn checkout_on(page: &str) -> Option<&str> {
+    page[page.find("https://checkout.stripe.test")?..]
+        .split('"')
+        .next()
 }
 
 /// The UTC day of a time, counted from the start.

@@ -205,6 +205,7 @@ async fn a_silent_provider_times_out_before_the_client_does() {
             amount: Money::from_cents(500),
             is_monthly: false,
         },
+        opened_at: 0,
         product: String::new(),
         note: None,
         offer: None,

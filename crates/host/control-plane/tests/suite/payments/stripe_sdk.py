@@ -52,6 +52,7 @@ TERMS = (
     "With 1 GB stored, a balance of $10 lasts about 33 months. For help, write to help@host.example."
 )
 metadata = {"minca_fund": given["subscription"], "minca_host": given["host"]}
+monthly_metadata = metadata | {"minca_opened": given["opened"]}
 price = {
     "currency": "usd",
     "unit_amount": 1000,
@@ -59,7 +60,11 @@ price = {
 }
 for mode, recurrence, placement in [
     ("payment", {}, {"metadata": metadata, "invoice_creation": {"enabled": True}}),
-    ("subscription", {"recurring": {"interval": "month"}}, {"subscription_data": {"metadata": metadata}}),
+    (
+        "subscription",
+        {"recurring": {"interval": "month"}},
+        {"subscription_data": {"metadata": monthly_metadata}},
+    ),
 ]:
     params = {
         "mode": mode,
@@ -88,7 +93,8 @@ params = {
     "expand": ["data.invoice"],
 }
 [payment] = stripe.InvoicePayment.list(**check_params(params, InvoicePaymentListParams)).data
-assert check_object(payment).invoice.parent.subscription_details.metadata.to_dict() == metadata
+details = check_object(payment).invoice.parent.subscription_details
+assert details.metadata.to_dict() == monthly_metadata
 
 for signature, body in given["webhooks"]:
     check_object(stripe.Webhook.construct_event(body, signature, given["secret"]))

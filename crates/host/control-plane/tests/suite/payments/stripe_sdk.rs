@@ -28,7 +28,9 @@ async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks(
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     let bodies = events.iter().map(|event| format!("{event:#}"));
     let webhooks = bodies.map(|body| [signature(&body, WEBHOOK_SECRET, now), body]);
+    let opened = &host_requests[1].params["subscription_data[metadata][minca_opened]"];
     let input = json!({
+        "opened": opened,
         "url": stripe.url(), "key": SECRET_KEY, "secret": WEBHOOK_SECRET,
         "host": key("host").did().to_string(), "subscription": account().to_string(),
         "once": once.intent, "monthly": monthly.intent, "webhooks": webhooks.collect::<Vec<_>>(),

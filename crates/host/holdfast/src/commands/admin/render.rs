@@ -34,12 +34,8 @@ impl Render for SubscriptionView {
 fn summary(view: &SubscriptionView) -> String {
     let quota = format_quota(view.quota);
     let mut out = format!("{}  {}", view.id, view.state);
-    match view.paid_until {
-        0 if view.state == "deleted" => {}
-        0 => out += ", never paid",
-        until => {
-            let _ = write!(out, ", paid until {}", format_date(until));
-        }
+    if view.paid_until > 0 {
+        let _ = write!(out, ", paid until {}", format_date(view.paid_until));
     }
     if let Some(plan) = &view.plan {
         let _ = write!(out, "  {plan} plan");
@@ -123,17 +119,11 @@ impl Render for SubscriptionDetails {
             let _ = write!(out, "\nNotice:       {}", notice.text);
         }
 
-        match &self.usage {
-            Some(usage) => {
-                out += &usage_lines(usage, is_space_subscription(&subscription.id));
-                for space in &usage.spaces {
-                    let _ = write!(out, "\n  {}", space_line(space, &diagnosis.spaces));
-                }
+        if let Some(usage) = &self.usage {
+            out += &usage_line(usage, is_space_subscription(&subscription.id));
+            for space in &usage.spaces {
+                let _ = write!(out, "\n  {}", space_line(space, &diagnosis.spaces));
             }
-            None if is_space_subscription(&subscription.id) => {
-                out += "\nThe space's pass has not been submitted."
-            }
-            None => out += "\nNo carry space is attached.",
         }
 
         if let Some(limits) = &self.limits {
@@ -165,7 +155,7 @@ fn is_space_subscription(id: &str) -> bool {
     matches!(SubscriptionId::parse(id), Ok(SubscriptionId::Space(_)))
 }
 
-fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
+fn usage_line(usage: &UsageView, is_for_space: bool) -> String {
     let bytes = describe_size(usage.bytes);
     let quota = format_quota(usage.quota);
     let mut out = format!("\nUsage:        {bytes}, {quota}");
@@ -175,35 +165,6 @@ fn usage_lines(usage: &UsageView, is_for_space: bool) -> String {
             " ({} in the carry space)",
             describe_size(usage.carry_space_bytes)
         );
-    }
-
-    if usage.is_suspension_pending {
-        let _ = write!(out, "\nThe suspension is {PENDING}.");
-    } else if usage.is_suspended {
-        let subject = if is_for_space {
-            "space"
-        } else {
-            "subscription or its account"
-        };
-        let _ = write!(
-            out,
-            "\nThe {subject} is suspended, so nothing is hosted for it."
-        );
-    }
-    if usage.is_full && !is_for_space {
-        out += "\nThe subscription is full: new spaces are not accepted.";
-    }
-    if let Some(notice) = usage.notice {
-        let since = format_time(notice.since);
-        let until = format_time(notice.until);
-        let _ = write!(
-            out,
-            "\nQuota notice: since {since}; spaces beyond the free quota are withheld from {until}."
-        );
-    }
-    if usage.files_paused {
-        out +=
-            "\nFile uploads are paused, except in spaces that another subscription has quota for.";
     }
     out
 }
@@ -265,9 +226,9 @@ impl Render for SpaceView {
             let obstacle: String = reference
                 .obstacle
                 .iter()
-                .map(|text| format!(" ({text})"))
+                .map(|text| format!(" {text}"))
                 .collect();
-            let _ = write!(out, "\n  {relation} {}{obstacle}.", reference.subscription);
+            let _ = write!(out, "\n  {relation} {}.{obstacle}", reference.subscription);
         }
         if let more @ 1.. = self
             .subscribers
@@ -309,10 +270,6 @@ impl Render for SpaceView {
     }
 }
 
-/// Describes a suspension that is not in effect yet.
-const PENDING: &str =
-    "pending: the account's spaces are served until the restore has read its passes";
-
 impl Render for SuspendedView {
     fn render(&self) -> String {
         let target = match self.kind {
@@ -323,7 +280,7 @@ impl Render for SuspendedView {
         };
         let mut out = format!("{target} {}", suspension_details(self));
         if self.is_pending {
-            let _ = write!(out, " ({PENDING})");
+            let _ = write!(out, " ({})", SuspendedView::PENDING);
         }
         out
     }
@@ -350,6 +307,9 @@ impl Render for ReconcileReport {
                 "\nRecords that cannot be applied: {invalid}. Look in Stripe for payments with the \
                  metadata `minca_fund` in another currency or with a malformed id."
             );
+        }
+        if self.lacks_payments {
+            let _ = write!(out, "\nWarning: {}.", ReconcileReport::LACKS_PAYMENTS);
         }
         for id in &self.charged_without_hosting {
             let _ = write!(out, "\nCharged monthly, but hosts nothing: {id}");

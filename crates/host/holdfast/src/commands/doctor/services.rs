@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use control_plane::chain::Chain;
-use control_plane::hosting::{ALERT_AMOUNT, ScanStatus};
+use control_plane::hosting::{ALERT_AMOUNT, ReconcileReport, ScanStatus};
 use control_plane::payments::{PaymentProvider, ProviderError};
 use control_plane::smtp::SmtpClient;
 use store::{ChainRead, Milestone};
@@ -86,10 +86,12 @@ impl Storage {
 
         let mut reconciled_at = None;
         if let Some(database) = &self.database {
-            reconciled_at = database
-                .store()
-                .milestone(Milestone::Reconciliation)
-                .await?;
+            let store = database.store();
+            if store.milestone(Milestone::UnknownPayment).await? > Some(0) {
+                let cause = ReconcileReport::LACKS_PAYMENTS;
+                return Ok(Finding::Warn(format!("the {mode} key works, but {cause}")));
+            }
+            reconciled_at = store.milestone(Milestone::Reconciliation).await?;
         }
 
         let hours = reconciled_at.map(|at| clock::unix_seconds().saturating_sub(at) / 3_600);

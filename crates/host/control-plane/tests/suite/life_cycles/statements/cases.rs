@@ -9,7 +9,7 @@ use super::super::deletion::lapsed_customer;
 use super::super::inbox::quoted_dollars;
 use super::super::money::monthly_customer;
 use super::super::user::User;
-use super::super::world::{HOUR, MB, World, free_tier, now, priced};
+use super::super::world::{DAY, HOUR, MB, World, free_tier, now, priced};
 
 #[tokio::test]
 async fn an_erasure_ends_a_monthly_debit_that_the_host_has_not_heard_of() {
@@ -42,6 +42,34 @@ async fn an_erasure_ends_a_monthly_debit_that_the_host_has_not_heard_of() {
         world.reconcile().await;
         world.run_jobs().await;
         assert!(world.stripe.is_renewing(&again));
+    }
+}
+
+#[tokio::test]
+async fn a_checkout_that_was_open_at_an_erasure_or_a_leave_does_not_repeat() {
+    for is_erased in [true, false] {
+        let mut world = World::start(priced()).await;
+        let user = User::customer(&mut world, 5).await;
+        let checkout = user.checkout(&world, 8, true).await.unwrap();
+        world.advance(HOUR).await;
+        let (status, _) = if is_erased {
+            world.erase(&user.id()).await
+        } else {
+            user.leave(&world).await
+        };
+        assert_eq!(status, 200);
+
+        world.advance(HOUR).await;
+        world.stripe.complete(&checkout);
+        let page = world.return_page(&checkout).await;
+        assert!(
+            page.contains("Payment received") && !page.contains("repeats"),
+            "{page}"
+        );
+        world.run_jobs().await;
+        assert!(!world.stripe.is_renewing(&checkout));
+        assert_eq!(user.paid_cents(&world).await, 1_300);
+        assert!(!world.is_hosted(user.space).await);
     }
 }
 
@@ -135,6 +163,51 @@ async fn the_key_of_another_account_loses_no_monthly_payment() {
 }
 
 #[tokio::test]
+async fn the_key_of_another_account_is_noticed_while_a_single_payment_is_recent() {
+    let mut world = World::start(priced()).await;
+    User::new(1).pay(&world, 5).await;
+    for (key, days, is_noticed) in [
+        (SECRET_KEY, 0, false),
+        (OTHER_SECRET_KEY, 1, true),
+        (SECRET_KEY, 0, false),
+        (OTHER_SECRET_KEY, 88, true),
+        (OTHER_SECRET_KEY, 1, false),
+    ] {
+        world.use_stripe_key(key).await;
+        world.advance(days * DAY).await;
+        let report = world.admin("POST", "reconcile", Value::Null).await;
+        assert_eq!(
+            report["lacks_payments"], is_noticed,
+            "{key} after {days} days"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_guests_sync_error_leads_support_to_the_cause() {
+    let mut world = World::start(priced()).await;
+    let owner = User::customer(&mut world, 5).await;
+    let subscriber = User::sign_up(&mut world, 2, 5, MB).await;
+    let suspension = format!("suspensions/{}", owner.account.did());
+    let takedown = format!("spaces/{}/takedown", owner.space);
+
+    for (method, path, cause) in [
+        ("PUT", suspension, "its account is suspended"),
+        ("POST", takedown, "is taken down"),
+    ] {
+        world
+            .admin(method, &path, json!({ "reason": "spam" }))
+            .await;
+        for guest in [&subscriber, &User::new(3)] {
+            let text = format!("failed (space {}) as {}", owner.space, guest.account.did());
+            let path = format!("search?q={}", text.replace(' ', "+"));
+            let found = world.admin("GET", &path, Value::Null).await;
+            assert!(found["remarks"].to_string().contains(cause), "{found}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_return_page_follows_a_partial_refund_and_a_dispute() {
     for is_monthly in [false, true] {
         let world = World::start(priced()).await;
@@ -196,11 +269,7 @@ async fn a_member_without_a_device_pays_for_a_space_over_the_limit() {
         );
 
         let mail = user.last_mail(&world);
-        let (_, rest) = mail.text.split_once("To pay for the shared space").unwrap();
-        let link = rest[rest.find("/host/pay").unwrap()..]
-            .lines()
-            .next()
-            .unwrap();
+        let link = mail.space_link().unwrap();
         let (_, checkout) = world.submit_payment(link, 5).await;
         world.stripe.complete(&checkout);
         let page = world.return_page(&checkout).await;
@@ -230,6 +299,47 @@ async fn the_page_explains_an_amount_below_the_one_that_it_asks_for() {
         quoted_dollars(&page) > Some(7) && page.contains("$7 is less than"),
         "{page}"
     );
+}
+
+#[tokio::test]
+async fn a_spaces_lapsed_subscription_has_no_deletion_date_while_an_account_hosts_it() {
+    let mut world = World::start(free_tier()).await;
+    let user = User::sign_up(&mut world, 1, 100, MB).await;
+    world.share(user.space).await;
+    world.run_jobs().await;
+    let mail = user.last_mail(&world);
+    let (_, checkout) = world.submit_payment(mail.space_link().unwrap(), 5).await;
+    world
+        .deliver(&world.stripe.complete(&checkout).events)
+        .await;
+
+    world.advance(DAY).await;
+    world.run_jobs().await;
+    let lapsed = world.list("lapsed").await;
+    assert!(world.is_hosted(user.space).await);
+    assert!(
+        lapsed[0]["delete_at"].is_null() && lapsed[0]["notices"][0]["kept_by_others"] == true,
+        "{lapsed:?}"
+    );
+}
+
+#[tokio::test]
+async fn earlier_downtime_does_not_change_the_price_of_time_offline() {
+    let mut owed = Vec::new();
+    for downtime in [0, HOUR / 2, 2 * HOUR] {
+        let mut world = World::start(priced()).await;
+        let user = User::new(1);
+        let payment = user.pay(&world, 20).await;
+        user.start(&mut world, 3 * MB).await;
+        world.stop_for(downtime).await;
+        world.run_jobs().await;
+
+        world.deliver(&[world.stripe.refund(&payment, 2_000)]).await;
+        world.run_jobs().await;
+        assert!(!world.is_hosted(user.space).await, "{downtime}");
+        owed.push(user.view(&world).await["owed"].as_u64().unwrap());
+    }
+    assert!(owed.iter().all(|each| *each == owed[0]), "{owed:?}");
 }
 
 #[tokio::test]

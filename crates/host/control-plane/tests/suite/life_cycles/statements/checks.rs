@@ -8,8 +8,7 @@ use minca_hosting::standing::ServiceState;
 use minca_hosting::subscription::SubscriptionId;
 use serde_json::Value;
 
-use super::super::inbox::quoted_dollars;
-use super::super::world::World;
+use super::super::world::{World, now};
 use super::{Life, Outcome, Simulation};
 
 type Row = HashMap<String, String>;
@@ -33,7 +32,7 @@ async fn console(world: &World, cookie: &str, path: &str) -> String {
 }
 
 /// The value that follows the term `name` in a list of a page.
-fn fact<'a>(page: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn fact<'a>(page: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = page.split_once(&format!(">{name}<"))?;
     rest.split_once("<dd>")?.1.split('<').next()
 }
@@ -43,7 +42,14 @@ impl Simulation {
         let cookie = self.world.log_in().await;
         for life in lives.iter_mut() {
             self.check_return_pages(life).await;
-            self.check_mails(life).await;
+            self.check_space_page(life).await;
+            self.read_mails(life);
+            // Only an address that an erasure has removed is not told.
+            assert!(
+                !life.awaits_failure_mail || self.stored(life) == 0,
+                "no mail about a failed debit: {}",
+                self.context(life)
+            );
         }
 
         let (_, csv) = self.world.try_admin("GET", "usage.csv", Value::Null).await;
@@ -51,6 +57,12 @@ impl Simulation {
         let rows: Vec<Row> = reader.deserialize().map(Result::unwrap).collect();
         for row in &rows {
             self.count(&row["state"]);
+            if let Ok(SubscriptionId::Space(space)) = SubscriptionId::parse(&row["subscription"])
+                && row["state"] == "lapsed"
+                && self.world.is_hosted(space).await
+            {
+                assert_eq!(row["delete_at"], "", "seed {}", self.seed);
+            }
         }
 
         for life in lives {
@@ -58,6 +70,7 @@ impl Simulation {
             self.check_collections(life, view.as_ref()).await;
             if let Some(view) = view {
                 let row = rows.iter().find(|row| view["id"] == *row["subscription"]);
+                self.check_payment_page(life, &view).await;
                 self.check_agreement(life, &view, row.unwrap(), &cookie)
                     .await;
             }
@@ -93,74 +106,27 @@ impl Simulation {
         }
     }
 
-    async fn check_mails(&self, life: &mut Life) {
-        let context = self.context(life);
-        let mails = life.user.mails(&self.world);
-        for mail in &mails {
-            life.awaits_failure_mail &= !mail.text.contains("has failed, so it was not added");
+    /// The bytes that the host has of the user's space.
+    pub(super) fn stored(&self, life: &Life) -> u64 {
+        let is_gone = life.is_erased || self.world.deleted.contains_key(&life.user.space);
+        if is_gone { 0 } else { life.bytes }
+    }
 
-            let links = mail
-                .text
-                .lines()
-                .filter_map(|line| Some(&line[line.find("/host/pay?")?..]));
-            let (own, spaces): (Vec<_>, Vec<_>) = links.partition(|link| link.contains("&v="));
-            let asks = [
-                "A payment of at least",
-                "pay before",
-                "can pay for the space",
-                "make a single payment",
-            ];
-            let is_asking = asks.iter().any(|words| mail.text.contains(words));
-            assert!(
-                !is_asking || own.len() + spaces.len() > 0,
-                "no way to pay in {mail:?}: {context}"
-            );
-
-            life.link = own
-                .first()
-                .map(|link| (*link).to_owned())
-                .or(life.link.take());
-            life.space_link = spaces
-                .first()
-                .map(|link| (*link).to_owned())
-                .or(life.space_link.take());
-        }
-
-        // Only an address that an erasure has removed is not told.
+    /// A space that must pay for itself does not count for its members.
+    pub(super) fn assert_size(&self, life: &Life, size: &str, context: &str) {
+        let is_excluded = life.is_shared && size == 0_u64.size();
         assert!(
-            !life.awaits_failure_mail
-                || life.is_erased
-                || self.world.deleted.contains_key(&life.user.space),
-            "no mail about a failed debit: {context}"
+            size == self.stored(life).size() || is_excluded,
+            "{size}: {context}"
         );
-
-        if let Some(link) = &life.link {
-            let page = self.world.page(link).await;
-            if self.world.deleted.contains_key(&life.user.space) {
-                let stored = fact(&page, "Stored");
-                assert!(
-                    stored.is_none_or(|size| size == 0_u64.size()),
-                    "{page}: {context}"
-                );
-            }
-
-            let status = life.user.status(&self.world).await;
-            if page.contains("<form") && page.contains("<dt>Balance") {
-                let balance = status["balance"].as_i64().unwrap().dollars(2);
-                assert_eq!(fact(&page, "Balance"), Some(&*balance), "{context}");
-            }
-            let due = status["amountDue"]
-                .as_u64()
-                .map(|micros| micros / 1_000_000);
-            if page.contains("brings the data back online on any day") {
-                assert_eq!(quoted_dollars(&page), due, "{page}: {context}");
-            }
-        }
     }
 
     /// The host knows each monthly payment that Stripe can collect, and has cancelled the others.
     async fn check_collections(&self, life: &Life, view: Option<&Value>) {
         let context = self.context(life);
+        let paid = life.user.paid_cents(&self.world).await;
+        assert_eq!(paid, life.paid_cents, "{context}");
+
         let stripe = &self.world.stripe;
         let running: Vec<_> = life
             .checkouts
@@ -185,8 +151,7 @@ impl Simulation {
         }
 
         // A payer who starts again is a new customer.
-        let has_returned = life.checkouts.iter().any(|checkout| !checkout.is_withdrawn);
-        if let Some(view) = view.filter(|_| life.is_erased && !has_returned) {
+        if let Some(view) = view.filter(|_| life.is_erased && !life.has_returned) {
             assert!(
                 matches!(view["state"].as_str(), Some("deleted" | "unused")),
                 "{view}: {context}"
@@ -239,10 +204,20 @@ impl Simulation {
                 view["owed"].is_null() && view["paid_until"] == 0,
                 "{context}"
             );
-        } else {
+        } else if matches!(state, "left" | "stopped" | "suspended") {
+            assert_eq!(view["paid_until"], 0, "{context}");
+        } else if status["paidUntil"].as_u64() >= view["created_at"].as_u64() {
             assert_eq!(status["paidUntil"], view["paid_until"], "{context}");
+        } else {
+            assert_eq!(view["paid_until"], 0, "{context}");
         }
-        if view["account"].is_string()
+        assert!(
+            matches!(state, "active" | "partly-offline" | "grace") || view["daily_rate"] == 0,
+            "{context}"
+        );
+        if state == "left" && view["payment_state"] == "active" {
+            assert!(view["owed"].is_null(), "{context}");
+        } else if view["account"].is_string()
             && !matches!(state, "active" | "grace")
             && status["amountDue"].is_u64()
         {
@@ -261,9 +236,32 @@ impl Simulation {
             "{context}"
         );
 
-        let date = view["delete_at"].as_u64().map(u64::date);
-        assert_eq!(fact(&page, "Data kept until"), date.as_deref(), "{context}");
-        assert_eq!(row["delete_at"], date.unwrap_or_default(), "{context}");
+        for (field, name) in [
+            ("paid_until", "Paid until"),
+            ("offline_at", "Offline from"),
+            ("delete_at", "Data kept until"),
+        ] {
+            let date = view[field].as_u64().filter(|at| *at > 0).map(u64::date);
+            assert_eq!(fact(&page, name), date.as_deref(), "{context}");
+            assert_eq!(row[field], date.unwrap_or_default(), "{context}");
+        }
+
+        // The CSV has the size at the last review, which may precede a deletion.
+        let stats = page.split_once(r#"<dl class="stats"#).unwrap().1;
+        let size = fact(stats, "Stored").map_or(0_u64.size(), str::to_owned);
+        self.assert_size(life, &size, &context);
+        if self.world.deleted.get(&life.user.space) != Some(&now()) {
+            assert_eq!(
+                row["bytes"].parse::<u64>().unwrap().size(),
+                size,
+                "{context}"
+            );
+        }
+        // An app is told what counts against the quota, which includes a deleted space.
+        if let Some(bytes) = status["bytes"].as_u64().filter(|_| self.stored(life) > 0) {
+            assert_eq!(bytes.size(), size, "{context}");
+        }
+
         let notices = view["notices"].as_array().unwrap();
         if notices
             .iter()

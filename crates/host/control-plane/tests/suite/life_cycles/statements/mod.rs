@@ -4,6 +4,7 @@
 
 mod cases;
 mod checks;
+mod mails;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ use super::user::User;
 use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, priced};
 
 const USERS_PER_HOST: u64 = 8;
-const DAYS: u64 = 150;
+const DAYS: u64 = 120;
+const QUIET_DAYS: u64 = 45;
 
 /// What has become of a checkout at Stripe.
 #[derive(Clone, Debug)]
@@ -45,6 +47,10 @@ struct Checkout {
 /// One subscriber, as the subscriber, the staff and Stripe know it.
 struct Life {
     user: User,
+    /// The size of the user's space.
+    bytes: u64,
+    /// What Stripe has collected for the account, less the refunds.
+    paid_cents: i64,
     checkouts: Vec<Checkout>,
     /// The latest mail's link to the payment page.
     link: Option<String>,
@@ -54,6 +60,8 @@ struct Life {
     is_shared: bool,
     is_suspended: bool,
     is_erased: bool,
+    /// Whether the payer has started a checkout since the erasure.
+    has_returned: bool,
     /// Whether a single debit has failed, and no mail has said so yet.
     awaits_failure_mail: bool,
     history: Vec<(u64, &'static str)>,
@@ -95,12 +103,15 @@ impl Simulation {
 
         Life {
             user,
+            bytes,
+            paid_cents: if is_free { 0 } else { 500 },
             checkouts: Vec::new(),
             link: None,
             space_link: None,
             is_shared: self.world.policy.free_tier.is_some() && self.rng.random_bool(0.4),
             is_suspended: false,
             is_erased: false,
+            has_returned: false,
             awaits_failure_mail: false,
             history: Vec::new(),
         }
@@ -121,6 +132,11 @@ impl Simulation {
             self.notify(&payment.events).await;
         }
 
+        if let Outcome::Paid(payment) = &outcome {
+            life.paid_cents += payment.cents;
+        }
+
+        life.has_returned = life.is_erased;
         life.checkouts.push(Checkout {
             url,
             is_monthly,
@@ -131,7 +147,7 @@ impl Simulation {
         Some(step)
     }
 
-    /// Settles or fails the debits, refunds a payment or pauses a monthly one.
+    /// Settles or fails the debits, refunds a payment, or starts, pauses or renews a monthly one.
     async fn run_stripe(&mut self, life: &mut Life) {
         for checkout in &mut life.checkouts {
             let stripe = &self.world.stripe;
@@ -139,8 +155,15 @@ impl Simulation {
                 && stripe.is_renewing(&checkout.url)
                 && !stripe.is_paused(&checkout.url);
             let (events, step) = match (checkout.outcome.clone(), self.rng.random_range(0..20)) {
+                (Outcome::Abandoned, 0..6) if checkout.is_monthly => {
+                    let payment = stripe.complete(&checkout.url);
+                    life.paid_cents += payment.cents;
+                    checkout.outcome = Outcome::Paid(payment.clone());
+                    (payment.events, "late checkout")
+                }
                 (Outcome::Pending(debit), 0..10) => {
                     let payment = stripe.settle(&debit);
+                    life.paid_cents += payment.cents;
                     checkout.outcome = Outcome::Paid(payment.clone());
                     (payment.events, "settled debit")
                 }
@@ -155,6 +178,7 @@ impl Simulation {
                     (vec![event], "failed debit")
                 }
                 (Outcome::Paid(payment), 0..4) => {
+                    life.paid_cents -= payment.cents;
                     checkout.outcome = Outcome::Refunded;
                     (vec![stripe.refund(&payment, payment.cents)], "refund")
                 }
@@ -163,6 +187,11 @@ impl Simulation {
                 }
                 (Outcome::Paid(_), 7..10) if is_running => {
                     (vec![stripe.pause_invoicing(&checkout.url)], "pause")
+                }
+                (Outcome::Paid(_), 10..13) if is_running => {
+                    let payment = stripe.renew(&checkout.url);
+                    life.paid_cents += payment.cents;
+                    (payment.events, "renewal")
                 }
                 _ => continue,
             };
@@ -186,11 +215,11 @@ impl Simulation {
         !life.is_shared && !self.world.deleted.contains_key(&life.user.space)
     }
 
-    /// Pays on the page at `link` what it asks for, which must bring `space` back.
-    async fn pay_as_asked(&mut self, link: &str, space: ContentId, context: &str) -> Option<()> {
+    /// Pays on the page at `link` what it asks for, which must bring `space` back. Returns the cents.
+    async fn pay_as_asked(&mut self, link: &str, space: ContentId, context: &str) -> Option<i64> {
         let dollars = quoted_dollars(&self.world.page(link).await)?;
         let (_, checkout) = self.world.submit_payment(link, dollars).await;
-        self.world.stripe.complete(&checkout);
+        let payment = self.world.stripe.complete(&checkout);
 
         let page = self.world.return_page(&checkout).await;
         assert!(!page.contains("still offline"), "{page}: {context}");
@@ -199,7 +228,7 @@ impl Simulation {
             self.world.is_hosted(space).await,
             "${dollars} did not suffice: {context}"
         );
-        Some(())
+        Some(payment.cents)
     }
 
     /// Credits what staff are told is owed, which must bring the data back once no suspension lasts.
@@ -227,13 +256,13 @@ impl Simulation {
         let user = life.user.clone();
         Some(match self.rng.random_range(0..24) {
             0..6 => self.start_checkout(life).await?,
-            _ if life.is_erased => return None,
-            6 if user.status(&self.world).await["carrying"] == true => {
-                user.leave(&self.world).await;
+            6 => {
+                assert_eq!(user.leave(&self.world).await.0, 200, "{context}");
                 life.withdraw_checkouts();
                 "leave"
             }
-            7 if self.world.erase(&user.id()).await.0 == 200 => {
+            _ if life.is_erased => return None,
+            7 if self.rng.random_bool(0.5) && self.world.erase(&user.id()).await.0 == 200 => {
                 (life.is_erased, life.link) = (true, None);
                 life.withdraw_checkouts();
                 "erasure"
@@ -242,12 +271,17 @@ impl Simulation {
                 self.set_suspended(life, !life.is_suspended).await;
                 "suspension or its end"
             }
+            20.. if life.is_suspended => {
+                self.set_suspended(life, false).await;
+                "suspension or its end"
+            }
             9..12 if self.can_return(life) => {
                 self.credit_as_asked(life).await?;
                 "credit"
             }
-            12..15 if self.can_return(life) => {
-                self.pay_as_asked(life.link.as_ref()?, user.space, &context)
+            12..15 => {
+                life.paid_cents += self
+                    .pay_as_asked(life.link.as_ref()?, user.space, &context)
                     .await?;
                 "payment on the page"
             }
@@ -260,10 +294,22 @@ impl Simulation {
         })
     }
 
+    /// Runs the jobs, and checks the mails before the sweep changes what they describe.
+    async fn run_jobs(&mut self, lives: &mut [Life]) {
+        self.world.review().await;
+        self.world.send_mail().await;
+        for life in lives {
+            Box::pin(self.check_mails(life)).await;
+        }
+        self.world.run_jobs().await;
+    }
+
     async fn run(&mut self) {
         let mut lives = Vec::new();
         for number in 0..USERS_PER_HOST {
-            lives.push(self.sign_up(number).await);
+            let mut life = self.sign_up(number).await;
+            self.check_mails(&mut life).await;
+            lives.push(life);
         }
         User::new(USERS_PER_HOST)
             .checkout(&self.world, 5, false)
@@ -281,13 +327,18 @@ impl Simulation {
                     self.world.share(life.user.space).await;
                 }
             }
-            self.world.run_jobs().await;
+            self.run_jobs(&mut lives).await;
 
             for life in &mut lives {
+                self.read_mails(life);
                 self.run_stripe(life).await;
             }
             self.world.reconcile().await;
             for life in &mut lives {
+                // Every other user does nothing for long enough to go offline.
+                if life.user.number % 2 == 1 && now() < START + QUIET_DAYS * DAY {
+                    continue;
+                }
                 for _ in 0..self.rng.random_range(0..3) {
                     self.world.advance(1).await;
                     if let Some(step) = self.act(life).await {
@@ -298,7 +349,16 @@ impl Simulation {
             }
 
             self.world.reconcile().await;
-            self.world.run_jobs().await;
+            if self.rng.random_bool(0.2) {
+                self.world.stripe.fail_with(Some(403));
+                self.run_jobs(&mut lives).await;
+                self.world.stripe.fail_with(None);
+                self.world.advance(HOUR).await;
+                for life in &mut lives {
+                    self.read_mails(life);
+                }
+            }
+            self.run_jobs(&mut lives).await;
             Box::pin(self.check(&mut lives)).await;
         }
     }
@@ -342,6 +402,9 @@ async fn every_status_page_mail_and_list_is_true_in_random_life_cycles() {
         "credit",
         "deleted",
         "unused",
+        "date in a mail",
+        "amount in a mail",
+        "size in a mail",
     ];
     let missing: BTreeSet<_> = expected
         .into_iter()
