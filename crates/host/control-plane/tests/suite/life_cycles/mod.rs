@@ -4,6 +4,7 @@
 //! production code. The tests stand in for the worker, which applies passes and deletes orphans.
 
 mod browser;
+mod crashes;
 mod decisions;
 mod deletion;
 mod failed_checkouts;
