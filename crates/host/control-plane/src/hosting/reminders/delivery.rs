@@ -26,7 +26,8 @@ use super::mailer::{Mailer, ReminderContent, kind};
 use crate::hosting::BillingMetrics;
 use crate::hosting::handler::mail_query;
 use crate::hosting::service::{
-    BillingClock, PAGE_SIZE, RecordBackups, Reviewer, Standings, SubscriptionService,
+    BillingClock, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
+    SubscriptionService,
 };
 use crate::payments::PaymentProvider;
 use crate::smtp::{Email, SmtpError};
@@ -106,6 +107,7 @@ pub struct Reminders<'a> {
     takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
+    offline: OfflineCharges<'a>,
     standings: Standings<'a>,
     reviewer: Reviewer<'a>,
 }
@@ -123,6 +125,7 @@ impl Reminders<'_> {
             takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
+            offline: service.offline(),
             standings: service.standings(),
             reviewer: service.reviewer(),
         }
@@ -315,7 +318,12 @@ impl Reminders<'_> {
                     ledger: self.store.ledger_state(&id).await?,
                     ..own.unwrap_or_else(|| Subscription::new(id, now))
                 };
-                let amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
+                let mut amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
+                if amount.is_none() {
+                    // The notice can take effect shortly before the space goes offline.
+                    let quote = self.offline.quote_own_payment(space, stated.notice, now);
+                    amount = quote.await?;
+                }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
                 if self.takes_payments && policy.allows_self_funded() {
                     space_queries.push((*space, mail_query(&id, recipient, now, self.secret)?));

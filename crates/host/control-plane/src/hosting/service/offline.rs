@@ -7,6 +7,7 @@ use minca_hosting::lifecycle::former_space_key;
 use minca_hosting::offline::{OfflineSpace, OfflineTariff, Quote};
 use minca_hosting::policy::SharedPolicy;
 use minca_hosting::quota::Limits;
+use minca_hosting::retention::Notice;
 use minca_hosting::review::PassChange;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -235,6 +236,32 @@ impl OfflineCharges<'_> {
         let tariff = OfflineTariff::new(subscription, &policy, &usage, &limits);
         spaces.retain(|offline| !tariff.is_optional(offline));
         Ok(tariff.is_covered(&spaces, payment))
+    }
+
+    /// Returns the amount that someone must pay into the self-funded subscription of `space` to
+    /// bring the space back online. The amount is enough on any day until `notice` comes due. The
+    /// space need not be offline yet. Returns `None` if no payment is needed.
+    pub(crate) async fn quote_own_payment(
+        &self,
+        space: &ContentId,
+        notice: Notice,
+        now: u64,
+    ) -> Result<Option<Money>, StoreError> {
+        let id = SubscriptionId::Space(*space);
+        let own = self.store.subscription(&id).await?;
+        let own = own.unwrap_or_else(|| Subscription::new(id, now));
+        let offline = OfflineSpace {
+            space: *space,
+            bytes: self.store.stored_size(space).await?,
+            offline_at: notice.ends_at,
+            since: notice.ends_at,
+            until: notice.due_at(),
+            is_paused: true,
+            is_new: false,
+        };
+        let Measurement { usage, limits } = self.ledgers.measure(&own, now).await?;
+        let quote = OfflineTariff::new(&own, &self.policy.get(), &usage, &limits).quote(&[offline]);
+        Ok(quote.amount_due)
     }
 
     /// Quotes the payments that bring the offline spaces of `subscription` back online, including

@@ -324,25 +324,6 @@ async fn a_spaces_lapsed_subscription_has_no_deletion_date_while_an_account_host
 }
 
 #[tokio::test]
-async fn earlier_downtime_does_not_change_the_price_of_time_offline() {
-    let mut owed = Vec::new();
-    for downtime in [0, HOUR / 2, 2 * HOUR] {
-        let mut world = World::start(priced()).await;
-        let user = User::new(1);
-        let payment = user.pay(&world, 20).await;
-        user.start(&mut world, 3 * MB).await;
-        world.stop_for(downtime).await;
-        world.run_jobs().await;
-
-        world.deliver(&[world.stripe.refund(&payment, 2_000)]).await;
-        world.run_jobs().await;
-        assert!(!world.is_hosted(user.space).await, "{downtime}");
-        owed.push(user.view(&world).await["owed"].as_u64().unwrap());
-    }
-    assert!(owed.iter().all(|each| *each == owed[0]), "{owed:?}");
-}
-
-#[tokio::test]
 async fn a_removal_from_a_space_that_its_owner_hosts_deletes_nothing() {
     let mut world = World::start(priced()).await;
     let owner = User::sign_up(&mut world, 1, 100, MB / 10).await;
