@@ -72,6 +72,7 @@ impl Middleware for Crash {
 
 /// Runs `act` without a crash, and then with one on either side of each of its writes, or of a
 /// sample. Each run has a new host from `prepare`, and ends with `check` in a new process.
+#[expect(clippy::print_stdout, reason = "a failure must name its crash")]
 async fn crash_at_each_write<T>(
     prepare: impl AsyncFn() -> (World, T),
     act: impl AsyncFn(&World, &T),
