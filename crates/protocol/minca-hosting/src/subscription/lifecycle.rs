@@ -379,8 +379,11 @@ impl Subscription {
     pub fn update_service(&mut self, policy: &Policy, clocks: Clocks) {
         let is_allowed = self.is_allowed(policy);
         let at = clocks.latest;
-        let is_lapsed = |at| self.state(policy, at) == State::Lapsed;
-        let cause = if is_lapsed(clocks.now) && is_lapsed(clocks.passed()) {
+        // Only granted time waits for the retention clock, because a jump of the system clock could
+        // end it. A balance skips such a jump as an outage.
+        let is_lapsed = self.state(policy, clocks.now) == State::Lapsed
+            && self.granted_grace_ends_at(policy) < clocks.passed();
+        let cause = if is_lapsed {
             Some(Cause::Lapsed)
         } else {
             (!is_allowed).then_some(Cause::NotAllowed)

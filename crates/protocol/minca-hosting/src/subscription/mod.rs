@@ -213,11 +213,16 @@ impl Subscription {
 
     /// When the grace period ends or ended, in Unix seconds. 0 if there never was one.
     pub fn lapses_at(&self, policy: &Policy) -> u64 {
-        let grace_ends_at = match self.granted_until(policy) {
+        let granted = self.granted_grace_ends_at(policy);
+        granted.max(self.ledger.balance().lapses_at())
+    }
+
+    /// The end of the grace period after the granted time, or 0 if none was granted.
+    fn granted_grace_ends_at(&self, policy: &Policy) -> u64 {
+        match self.granted_until(policy) {
             0 => 0,
             until => until.saturating_add(policy.grace_seconds),
-        };
-        grace_ends_at.max(self.ledger.balance().lapses_at())
+        }
     }
 
     /// A status's `paidUntil`: the later of the operator's date and the balance's estimate.

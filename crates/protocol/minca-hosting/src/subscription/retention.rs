@@ -119,7 +119,7 @@ struct OpenNotice {
 pub struct Clocks {
     /// The time at which balances are read. It stands still until an outage has been recorded.
     pub now: u64,
-    /// The retention clock, which must reach a deadline before anything stops or is deleted.
+    /// The retention clock, which must reach a fixed date before anything stops or is deleted.
     pub trusted: u64,
     /// The time that new periods start from.
     pub latest: u64,

@@ -320,8 +320,11 @@ impl Simulation {
             self.world
                 .advance(self.rng.random_range(HOUR..12 * DAY))
                 .await;
-            // This resets the rate limits, which follow the real time.
-            self.world.restart().await;
+            // The restart resets the rate limits, which follow the real time. Downtime makes the
+            // retention clock lag.
+            let is_down = self.seed.is_multiple_of(3);
+            let downtime = if is_down { HOUR / 2 } else { 0 };
+            self.world.stop_for(downtime).await;
             for life in &lives {
                 if life.is_shared {
                     self.world.share(life.user.space).await;
