@@ -387,6 +387,14 @@ impl Admin {
         if service.provider().is_none() && !only_forget {
             return Err(AdminError::conflict(CANNOT_CANCEL));
         }
+        if only_forget
+            && let Some(provider) = service.provider()
+            && matches!(provider.has_renewal_ended(&payment).await, Ok(false))
+        {
+            return Err(AdminError::conflict(
+                "Stripe still has this monthly payment; cancel it without `--forget`",
+            ));
+        }
 
         let event = AuditEvent::new(if only_forget {
             "forget-payment"

@@ -160,6 +160,10 @@ async fn the_key_of_another_account_loses_no_monthly_payment() {
     let report = world.admin("POST", "reconcile", Value::Null).await;
     assert_eq!(report["unknown_monthly_payments"], json!([]));
     assert_eq!(user.status(&world).await["renews"], true);
+
+    let forget = format!("{path}?forget=true");
+    assert_eq!(world.try_admin("DELETE", &forget, Value::Null).await.0, 409);
+    assert_eq!(user.status(&world).await["renews"], true);
 }
 
 #[tokio::test]
@@ -321,6 +325,40 @@ async fn a_spaces_lapsed_subscription_has_no_deletion_date_while_an_account_host
         lapsed[0]["delete_at"].is_null() && lapsed[0]["notices"][0]["kept_by_others"] == true,
         "{lapsed:?}"
     );
+}
+
+#[tokio::test]
+async fn earlier_downtime_does_not_change_the_price_of_time_offline() {
+    let mut results = Vec::new();
+    for downtime in [0, HOUR / 2, 2 * HOUR, 6 * DAY] {
+        let mut world = World::start(priced()).await;
+        let user = User::new(1);
+        let payment = user.pay(&world, 20).await;
+        user.start(&mut world, 3 * MB).await;
+        world.run_jobs().await;
+        world.stop_for(downtime).await;
+        world.run_jobs().await;
+        // The refund comes at the same time of day, on which the deletion date depends.
+        world.advance(DAY + HOUR * 3 - downtime % DAY).await;
+
+        world.deliver(&[world.stripe.refund(&payment, 2_000)]).await;
+        world.run_jobs().await;
+        assert!(!world.is_hosted(user.space).await, "{downtime}");
+        let debt = -user.balance_cents(&world).await;
+        let owed = user.view(&world).await["owed"].as_i64().unwrap() / 10_000;
+
+        world.advance(2 * DAY).await;
+        user.pay(&world, 100).await;
+        world.run_jobs().await;
+        assert!(world.is_hosted(user.space).await, "{downtime}");
+        let charge = 10_000 - debt - user.balance_cents(&world).await;
+        results.push((owed - debt, charge));
+    }
+
+    // The quote is in whole dollars, and the charge is read in whole cents.
+    let (quote, charge) = results[0];
+    let is_alike = |each: &(i64, i64)| (each.0 - quote).abs() < 100 && (each.1 - charge).abs() <= 1;
+    assert!(charge > 10 && results.iter().all(is_alike), "{results:?}");
 }
 
 #[tokio::test]
