@@ -350,7 +350,7 @@ impl Outcome {
     pub fn describe(self) -> String {
         match self {
             Outcome::Resumed => "Hosting has resumed. The data is online again, and the deletion \
-                that we announced is cancelled."
+                date that we announced no longer applies."
                 .to_owned(),
             Outcome::Deleted => format!(
                 "The deletion date that we announced has passed, and the host has deleted its copy \

@@ -159,6 +159,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
 
     if let Some(fund) = status.fund {
         let balance = Money::from_cents(Money::from_micros(fund.balance).cents());
+        let is_in_debt = balance < Money::ZERO;
         let daily = Money::from_micros(fund.daily.cast_signed());
         let balance = format!("${balance}").replace("$-", "-$");
         let is_charged =
@@ -172,7 +173,7 @@ pub(super) fn format_status(status: &Status, shown: ShownLimits, now: u64) -> Ve
                 )
             }
         });
-        if fund.balance < 0 {
+        if is_in_debt {
             lines.push("         the next payment first settles this debt".to_owned());
         }
     }
@@ -272,7 +273,9 @@ fn format_limits(report: &LimitsReport) -> Vec<String> {
     lines.extend(report.storage.map(|storage| {
         let [used, limit, retained] =
             [storage.used, storage.limit, storage.retained].map(describe_size);
-        format!("         storage ceiling: {used} of {limit}, and {retained} of deleted data")
+        format!(
+            "         storage ceiling: {used} of {limit}, and {retained} of offline or deleted data"
+        )
     }));
 
     for allowance in &report.traffic {
