@@ -133,6 +133,13 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
+    /// Says whether only the owner has access to a file or directory.
+    pub fn set_private(&mut self, node: NodeId, private: bool) -> Result<(), DraftError> {
+        self.target(node)?;
+        self.push(Payload::SetPrivate { node, private });
+        Ok(())
+    }
+
     /// Settles a conflict as it stands. A name collision needs a move instead.
     pub fn resolve(&mut self, conflict: &Conflict) {
         if let Some(&loser) = conflict.kind.ops().last() {
@@ -150,7 +157,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Creates the [sibling](ConflictKind::Sibling) that keeps `blob`, the content of the edit
-    /// `loser` of `file`. The sibling gets the kind, the directory and the executable bit that `file` has in
+    /// `loser` of `file`. The sibling gets the kind, the directory and the permissions that `file` has in
     /// the base.
     pub fn create_sibling(
         &mut self,
@@ -167,6 +174,9 @@ impl<'a> Draft<'a> {
         self.set_content(node, blob)?;
         if original.executable {
             self.set_executable(node, true)?;
+        }
+        if original.private {
+            self.set_private(node, true)?;
         }
         Ok(node)
     }

@@ -24,6 +24,7 @@ pub(crate) struct Slot {
     pub(crate) name: Arc<str>,
     pub(crate) blob: BlobId,
     pub(crate) executable: bool,
+    pub(crate) private: bool,
     /// The step that last set the parent.
     pub(crate) placed: usize,
     /// The step that last set the content.
@@ -96,6 +97,10 @@ pub(crate) enum Effect {
     SetExecutable {
         slot: usize,
         old_executable: bool,
+    },
+    SetPrivate {
+        slot: usize,
+        old_private: bool,
     },
     Resolve {
         node: NodeId,
@@ -213,6 +218,13 @@ impl Fold {
                     old_executable: mem::replace(&mut self.slots[slot].executable, executable),
                 })
             }
+            &Payload::SetPrivate { node, private } => {
+                let slot = self.target(node)?;
+                Ok(Effect::SetPrivate {
+                    slot,
+                    old_private: mem::replace(&mut self.slots[slot].private, private),
+                })
+            }
             Payload::SetContent { node, blob, .. } => {
                 let slot = self.file(*node)?;
                 let file = &mut self.slots[slot];
@@ -232,6 +244,7 @@ impl Fold {
                 slot,
                 old_executable,
             } => self.slots[slot].executable = old_executable,
+            Effect::SetPrivate { slot, old_private } => self.slots[slot].private = old_private,
             Effect::Create => {
                 if let Some(slot) = self.slots.pop() {
                     self.slots[slot.parent].children -= 1;
@@ -304,6 +317,7 @@ impl Fold {
             name: name.into(),
             blob: BlobId::EMPTY,
             executable: false,
+            private: false,
             placed: self.steps.len(),
             edited: None,
             children: 0,

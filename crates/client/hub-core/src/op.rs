@@ -61,6 +61,9 @@ pub enum Payload {
     /// Settles the conflicts of `node` in which `loser` did not prevail. It does not change the
     /// tree.
     Resolve { node: NodeId, loser: OpId },
+    /// Says whether only the owner of a file or directory has access to it. The op with the greatest
+    /// id wins, without a conflict.
+    SetPrivate { node: NodeId, private: bool },
 }
 
 /// One change to the tree (hub §2.1).
@@ -84,6 +87,7 @@ impl Op {
             | Payload::Untrack { node }
             | Payload::SetContent { node, .. }
             | Payload::SetExecutable { node, .. }
+            | Payload::SetPrivate { node, .. }
             | Payload::Resolve { node, .. } => node,
         }
     }

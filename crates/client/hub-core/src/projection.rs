@@ -16,6 +16,8 @@ pub struct Entry {
     /// [`BlobId::EMPTY`] for a directory.
     pub blob: BlobId,
     pub executable: bool,
+    /// Whether only the owner has access.
+    pub private: bool,
 }
 
 /// The live nodes by path. Paths are relative, like `a/b`, and the root has no entry. The nodes
@@ -41,7 +43,7 @@ pub struct Change<'a> {
 pub enum ChangeKind<'a> {
     Added,
     Removed,
-    /// The content or the executable bit differs.
+    /// The content or the permissions differ.
     Modified,
     /// The node has another parent or name. Descendants that merely follow it are not listed.
     Moved {
@@ -118,7 +120,7 @@ impl Projection {
             if self.location(from) != new.location(path) {
                 push(ChangeKind::Moved { from }, path, entry);
             }
-            if (before.blob, before.executable) != (entry.blob, entry.executable) {
+            if before != entry {
                 push(ChangeKind::Modified, path, entry);
             }
         }

@@ -24,6 +24,8 @@ pub struct Node<'a> {
     /// [`BlobId::EMPTY`] for a directory.
     pub blob: BlobId,
     pub executable: bool,
+    /// Whether only the owner has access.
+    pub private: bool,
     /// Whether the node descends from the root rather than the trash.
     pub live: bool,
 }
@@ -258,6 +260,7 @@ impl Tree {
                     kind: node.kind,
                     blob: node.blob,
                     executable: node.executable,
+                    private: node.private,
                 };
                 entries.push((path, entry));
             }
@@ -281,6 +284,7 @@ impl Tree {
             name: &slot.name,
             blob: slot.blob,
             executable: slot.executable,
+            private: slot.private,
             live: self.live[at],
         }
     }

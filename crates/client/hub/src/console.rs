@@ -5,7 +5,6 @@ use std::io::{self, BufWriter, Write};
 use std::sync::{Arc, OnceLock};
 
 use client_cli::member::{add_hint, format_error};
-use hub_core::Frontier;
 use minca_client::ClientError;
 use minca_client::error::WriteError;
 use rustix::io::Errno;
@@ -15,14 +14,10 @@ use units::plural;
 
 use crate::disks::Disks;
 use crate::progress;
+use crate::repository::{Listener, NOT_ADMITTED, Notices};
 use crate::space::SpaceError;
 
 pub(crate) const MAX_LISTED_CONFLICTS: usize = 5;
-
-pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
-    has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
-    rejoins. Otherwise the host does not store the space (see `hub member host status`), or \
-    this device's clock is wrong";
 
 const READ_ONLY: &str = "To share changes, get an invite that is not view-only and run `hub clone \
     INVITE .`. Edits stay on this device, and an edited file receives no updates; \
@@ -54,12 +49,9 @@ impl Console {
         self.json
     }
 
-    pub(crate) fn set_member_flags(&self, flags: String) {
-        self.member_flags.get_or_init(|| flags);
-    }
-
-    pub(crate) fn set_disks(&self, disks: Disks) {
-        self.disks.get_or_init(|| disks);
+    /// Returns this console as the receiver of a repository's notices.
+    pub(crate) fn notices(&self) -> Notices {
+        Notices::new(self.clone())
     }
 
     /// Prints a result to standard output. A slow reader can block this call, so release the
@@ -160,6 +152,25 @@ impl Console {
     }
 }
 
+impl Listener for Console {
+    fn notify(&self, message: &str) {
+        Console::notify(self, message);
+    }
+
+    fn explain(&self, error: anyhow::Error) -> String {
+        Console::explain(self, error)
+    }
+
+    fn add_disk_advice(&self, message: String) -> String {
+        Console::add_disk_advice(self, message)
+    }
+
+    fn locate(&self, disks: Disks, member_flags: String) {
+        self.disks.get_or_init(|| disks);
+        self.member_flags.get_or_init(|| member_flags);
+    }
+}
+
 fn write_remedy(error: &WriteError) -> Option<&'static str> {
     Some(match error {
         WriteError::Withdrawn => "Run `hub reid --rescue`",
@@ -170,16 +181,6 @@ fn write_remedy(error: &WriteError) -> Option<&'static str> {
     })
 }
 
-/// Abbreviates the id of a folder version to twelve digits. That is almost always unique, even in a
-/// history with millions of operations.
-pub(crate) fn short(id: impl Display) -> String {
-    format!("{id:.12}")
-}
-
-pub(crate) fn short_id(version: &Frontier) -> String {
-    short(version.id())
-}
-
 /// Describes a recording of `changes` that delete `deleted_files`.
 pub(crate) fn describe_changes(changes: usize, deleted_files: usize) -> String {
     let changes = plural(changes, "change");
@@ -187,10 +188,4 @@ pub(crate) fn describe_changes(changes: usize, deleted_files: usize) -> String {
         0 => changes,
         _ => format!("{changes} (deleting {})", plural(deleted_files, "file")),
     }
-}
-
-/// Returns a node URL without the part after `#`, which pins the host's key. Messages show this
-/// shorter form.
-pub(crate) fn address(node: &str) -> &str {
-    node.split_once('#').map_or(node, |(address, _)| address)
 }

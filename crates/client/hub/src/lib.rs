@@ -2,15 +2,15 @@
 
 // Each module depends only on those above it, and `tests/lint/imports` checks this list:
 //
-//   text        Lists and quoted paths for messages
+//   text        Lists, quoted paths and short ids for messages
 //   fs          The state files in `.hub`
 //   file_time   The modification times of files
 //   disks       Free space, and the advice for a full disk
 //   progress    The progress line on a terminal
-//   worktree    The files: scan, ignore rules, index and checkout
+//   worktree    The files: index, privacy, scan and checkout
 //   space       The log: batches, packs and published labels in a Minca space
-//   console     Terminal output: results, notices and errors
 //   repository  The files and the log under one lock: trees, record, checkout, labels and caches
+//   console     Terminal output: results, notices and errors
 //   merge       Merges concurrent edits in a repository
 //   sync        Exchanges records and contents with hosts and mirrors
 //   restore     Brings back deleted files and earlier contents

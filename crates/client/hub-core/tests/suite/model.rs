@@ -23,6 +23,7 @@ struct Record {
     name: String,
     blob: BlobId,
     executable: bool,
+    private: bool,
 }
 
 type State = BTreeMap<NodeId, Record>;
@@ -84,6 +85,7 @@ impl Model {
             name: String::new(),
             blob: blob(""),
             executable: false,
+            private: false,
         };
         let state = [(ROOT, top.clone()), (TRASH, top)].into();
         let mut model = Self {
@@ -133,6 +135,7 @@ impl Model {
                         name,
                         blob: blob(""),
                         executable: false,
+                        private: false,
                     },
                 );
                 return;
@@ -143,6 +146,9 @@ impl Model {
             }
             Payload::SetExecutable { executable, .. } => {
                 return self.state.get_mut(&node).unwrap().executable = executable;
+            }
+            Payload::SetPrivate { private, .. } => {
+                return self.state.get_mut(&node).unwrap().private = private;
             }
             Payload::Untrack { .. } | Payload::Resolve { .. } => unreachable!("not generated"),
             Payload::Move { parent, name, .. } => (parent, name),
@@ -343,6 +349,7 @@ impl Model {
                 mut name,
                 blob,
                 executable,
+                private,
                 ..
             } = self.state[&node].clone();
 
@@ -365,6 +372,7 @@ impl Model {
                     kind,
                     blob,
                     executable,
+                    private,
                 },
             );
             self.project(group, &format!("{prefix}{name}/"));
@@ -387,6 +395,7 @@ fn assert_matches_model(history: &History, tree: &Tree) {
         name: node.name.into(),
         blob: node.blob,
         executable: node.executable,
+        private: node.private,
     };
     assert_eq!(
         tree.nodes()

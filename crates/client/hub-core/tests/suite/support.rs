@@ -156,6 +156,10 @@ impl Random {
                 self.pick(&[ROOT, TRASH]),
                 name,
             ),
+            11 if self.below(2) == 0 => Payload::SetPrivate {
+                node: self.pick(&[file, directory]),
+                private: self.below(2) == 0,
+            },
             11 => Payload::SetExecutable {
                 node: file,
                 executable: self.below(2) == 0,

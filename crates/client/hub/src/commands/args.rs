@@ -154,8 +154,9 @@ pub(super) enum Command {
     },
     /// Sync ignored paths from this device, or end ignore rules that no file has any more.
     ///
-    /// A path is included by itself, even below an ignored directory. A rule that has applied on
-    /// this device stays in force until you end it here. `hub status` lists such rules.
+    /// A path is included by itself, even below an ignored directory. A rule that another account
+    /// has removed stays in force until you end it here. A rule or a wildcard also releases the held
+    /// paths that it matches. `hub status` lists what waits.
     Unignore {
         /// Paths, or rules as `hub status` prints them.
         #[arg(value_name = "PATH|RULE", required_unless_present = "all")]
@@ -163,7 +164,7 @@ pub(super) enum Command {
         /// Take the arguments for rules, even if files have those names.
         #[arg(long, conflicts_with = "all")]
         rule: bool,
-        /// End all rules that no file has any more, and release all held-back paths.
+        /// End all rules that no file has any more, and release all held paths.
         #[arg(long, conflicts_with = "names")]
         all: bool,
     },

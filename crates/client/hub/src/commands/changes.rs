@@ -8,13 +8,13 @@ use serde::Serialize;
 use units::plural;
 
 use super::args::RestoreArgs;
-use crate::console::short;
 use crate::repository::{
     Change, Edit, Location, ProblemReport, RecordOptions, Repository, add_checkpoint, apply_edit,
     resolve_version,
 };
 use crate::restore::{self, RestoreSource};
 use crate::sync::download_and_write;
+use crate::text::short;
 use crate::worktree::LocalChanges;
 
 /// The maximum number of changes in the text output. The JSON output lists all changes.
@@ -72,7 +72,7 @@ pub(super) fn record(
     );
     let recording = repository.record(options)?;
     if let Some(warning) = recording.describe_excluded_files() {
-        repository.console().warn(warning);
+        repository.notices().warn(warning);
     }
     if let Some(message) = message {
         add_checkpoint(repository, message)?;

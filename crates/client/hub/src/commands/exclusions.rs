@@ -134,8 +134,8 @@ async fn receive_directories(repository: Repository) -> Result<Repository> {
     let (repository, failure) = exchange_records(repository, None).await?;
     if let Some(failure) = failure {
         let failure = failure.context("this device may not know the newest directories");
-        let console = repository.console();
-        console.warn(console.explain(failure));
+        let notices = repository.notices();
+        notices.warn(notices.explain(failure));
     }
     Ok(repository)
 }
@@ -165,7 +165,7 @@ pub(super) async fn exclude(
     exclusions.save(repository.location())?;
     repository.remove_excluded_files()?;
     if !deleted.is_empty() {
-        repository.console().warn(format!(
+        repository.notices().warn(format!(
             "the folder keeps the files that you had deleted there: {}. `hub rm PATH` deletes one on every device",
             list_files(&deleted)
         ));
@@ -278,8 +278,8 @@ async fn ensure_other_copies(
     }
 
     if let Some(failure) = failure {
-        let console = repository.console();
-        console.warn(console.explain(failure));
+        let notices = repository.notices();
+        notices.warn(notices.explain(failure));
     }
     bail!(
         "nothing was removed, because these files may be the last copies: {}. This device has no other intact \
@@ -523,7 +523,7 @@ pub(super) async fn check_clone(repository: Repository, paths: &[String]) -> Res
 
     let (mut repository, failure) = exchange_records(repository, None).await?;
     if !repository.replica.mirror_statuses().is_empty() {
-        repository.console().warn(
+        repository.notices().warn(
             "a device with a mirror still stores the encrypted contents of excluded directories",
         );
     }

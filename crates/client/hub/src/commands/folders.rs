@@ -89,7 +89,7 @@ async fn working_folder(
         return Ok(None);
     };
     let account = client.account().clone();
-    let Some(login) = Login::with_account(location, account, &session.console)? else {
+    let Some(login) = Login::with_account(location, account, &session.console.notices())? else {
         return Ok(None);
     };
 

@@ -16,9 +16,10 @@ use serde::Serialize;
 use terminal::escape_control;
 
 use super::args::CatArgs;
-use crate::console::{Console, short};
+use crate::console::Console;
 use crate::repository::{Change, Repository, label_names, resolve_version};
 use crate::sync::require_contents;
+use crate::text::short;
 
 /// The size up to which `cat` buffers a content in memory. A larger one goes to the output file, or
 /// through a temporary file, so that a slow reader does not keep the working directory locked.
@@ -124,7 +125,11 @@ impl Content {
     }
 }
 
-pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<Content> {
+pub(super) async fn cat(
+    repository: &mut Repository,
+    args: &CatArgs,
+    is_json: bool,
+) -> Result<Content> {
     let blob = match (&args.blob, args.path.as_deref()) {
         (Some(blob), _) => blob.parse().context("invalid content id")?,
         (None, path) => {
@@ -142,7 +147,6 @@ pub(super) async fn cat(repository: &mut Repository, args: &CatArgs) -> Result<C
     };
 
     require_contents(repository, vec![blob]).await?;
-    let is_json = repository.console().is_json();
     let limit = if is_json {
         MAX_JSON_TEXT_BYTES
     } else {

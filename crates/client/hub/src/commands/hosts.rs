@@ -88,9 +88,11 @@ async fn hand_over(
     }
 
     let login = match location {
-        Some(location) => {
-            Login::with_account(location, client.folder().account().clone(), console)?
-        }
+        Some(location) => Login::with_account(
+            location,
+            client.folder().account().clone(),
+            &console.notices(),
+        )?,
         None => None,
     };
 
@@ -101,7 +103,16 @@ async fn hand_over(
                 let mut repository = Repository::open(login).await?;
                 hand_over_directory(&mut repository, &node, departure).await
             }
-            _ => Box::pin(hand_over_space(&client, entry, &node, departure, console)).await,
+            _ => {
+                Box::pin(hand_over_space(
+                    &client,
+                    entry,
+                    &node,
+                    departure,
+                    &console.notices(),
+                ))
+                .await
+            }
         };
         if let Some(problem) = result.unwrap_or_else(|error| Some(console.explain(error))) {
             console.warn(problem);

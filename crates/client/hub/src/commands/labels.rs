@@ -7,8 +7,8 @@ use serde::Serialize;
 use terminal::escape_control;
 
 use super::args::RefArgs;
-use crate::console::short;
 use crate::repository::{Repository, list_refs, publish_label, resolve_version, set_ref};
+use crate::text::short;
 
 #[derive(Serialize)]
 pub(super) struct Refs {

@@ -90,14 +90,14 @@ struct Session<'a> {
 
 impl Session<'_> {
     fn login(&self) -> Result<Login> {
-        Login::new(Location::discover()?, self.account, &self.console)
+        Login::new(Location::discover()?, self.account, &self.console.notices())
     }
 
     /// Unlocks the account that `flags` select. Returns `None` if the working directory belongs to
     /// another account.
     fn login_with(&self, flags: &FolderArgs, location: &Location) -> Result<Option<Login>> {
         let account = flags.unlock_account(&mut io::stderr())?;
-        Login::with_account(location.clone(), account, &self.console)
+        Login::with_account(location.clone(), account, &self.console.notices())
     }
 
     /// Runs `command` on the locked repository.
@@ -223,7 +223,7 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
         Command::Manpages { to } => {
             std::fs::create_dir_all(to).and_then(|()| clap_mangen::generate_to(Cli::command(), to))
         }
-        Command::Watch => return watch(&session.login()?).await,
+        Command::Watch => return watch(&session.login()?, console).await,
         Command::Prune { yes } => {
             let consent = if *yes { Consent::Given } else { Consent::Ask };
             console.print(&Box::pin(prune::prune(session, consent)).await?)
@@ -311,7 +311,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             print_locked!(|repository| history::list(repository, version.as_deref()))
         }
         Command::Cat(args) => {
-            let read = async |repository: &mut _| history::cat(repository, args).await;
+            let read =
+                async |repository: &mut _| history::cat(repository, args, console.is_json()).await;
             session.with_hosts(read).await?.print(console)
         }
         Command::Log { path } => {

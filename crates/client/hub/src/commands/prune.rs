@@ -60,7 +60,7 @@ pub(super) fn describe_sizes(sizes: Sizes) -> String {
 
 pub(super) async fn prune(session: &Session<'_>, consent: Consent) -> Result<PruneReport> {
     let login = session.login()?;
-    MirrorReport::wait_for_all(login.location(), &session.console);
+    MirrorReport::wait_for_all(login.location(), &session.console.notices());
     let (mut repository, mut step) = Box::pin(plan_prune(Repository::open(&login).await?)).await?;
 
     if let PruneStep::Confirm(plan) = &step {

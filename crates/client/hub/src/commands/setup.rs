@@ -20,7 +20,7 @@ use super::exclusions::{check_clone, folder_paths};
 use super::folders::SPACE_NAME;
 use super::merge_guard::{check_nothing_is_shared, refusal};
 use super::sync::list_conflicts;
-use crate::console::{Console, short};
+use crate::console::Console;
 use crate::repository::{
     Adoption, ConflictReport, EVERYTHING_IGNORED, Exclusions, IfNoAccount, Location, Login,
     MirrorReport, ProblemReport, Repository, announce_new_rules, describe_unread_rules, list_files,
@@ -28,6 +28,7 @@ use crate::repository::{
 };
 use crate::space::{folder_name, set_folder_name};
 use crate::sync::{SyncOptions, exchange_records, sync, use_mirror};
+use crate::text::short;
 use crate::worktree::STATE_DIRECTORY;
 
 pub(super) const UNKNOWN_SPACE: &str = "cannot clone by id (use an invite, or first get the account's \
@@ -116,7 +117,7 @@ pub(super) async fn init(session: &Session<'_>, args: &InitArgs) -> Result<Setup
         location,
         session.account,
         IfNoAccount::Create,
-        &session.console,
+        &session.console.notices(),
     )?;
     Repository::create(&mut login, |client| {
         Ok(client.found(SPACE_NAME, Visibility::Private)?.id())
@@ -241,7 +242,7 @@ pub(super) async fn clone(session: &Session<'_>, args: &CloneArgs) -> Result<Set
         location.clone(),
         session.account,
         if_no_account,
-        &session.console,
+        &session.console.notices(),
     )?;
 
     if may_need_merge {
@@ -328,7 +329,7 @@ fn warn_of_existing_files(repository: &mut Repository) -> Result<()> {
     let base = repository.base_tree()?;
     let worktree = repository.worktree().clone();
     let index = repository.index().clone();
-    let console = repository.console().clone();
+    let notices = repository.notices().clone();
     let scan = worktree.scan(&index)?;
     scan.start_following()?;
 
@@ -337,20 +338,20 @@ fn warn_of_existing_files(repository: &mut Repository) -> Result<()> {
         &base,
         &repository.store,
         &mut repository.replica,
-        &console,
+        &notices,
     );
     if scan.ignores_everything() {
-        console.warn(EVERYTHING_IGNORED);
+        notices.warn(EVERYTHING_IGNORED);
     }
     if let Some(warning) = describe_unread_rules(&unread_ignore_files(&scan.changes())) {
-        console.warn(format!("{warning}. Do that before the first `hub sync`"));
+        notices.warn(format!("{warning}. Do that before the first `hub sync`"));
     }
     let skipped = scan.skipped().iter();
     let skipped: Vec<String> = skipped
         .map(|skipped| format!("{} ({})", skipped.path, skipped.reason))
         .collect();
     if !skipped.is_empty() {
-        console.warn(format!("hub will skip {}", list_files(&skipped)));
+        notices.warn(format!("hub will skip {}", list_files(&skipped)));
     }
     Ok(())
 }

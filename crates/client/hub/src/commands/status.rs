@@ -1,5 +1,6 @@
 //! `status` and `warnings`.
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
 use anyhow::Result;
@@ -11,16 +12,15 @@ use super::Session;
 use super::listing::{Detail, Row, Sections};
 use super::mirrors::list_mirrors;
 use super::prune::describe_sizes;
-use crate::console::{short, short_id};
 use crate::repository::{
     Adoption, Change, ConflictReport, DiskSpace, EVERYTHING_IGNORED, Location, Lock, MirrorReport,
     Repository, Summary, UnsentFile, describe_ignored_deletions, describe_set_aside,
 };
 use crate::space::Sizes;
 use crate::sync::describe_withdrawn;
-use crate::text::list_some;
+use crate::text::{list_some, short, short_id};
 use crate::watch::watch_problems;
-use crate::worktree::{IgnoredPath, Reason, Rule, SkipReason, split};
+use crate::worktree::{Index, Reason, Rule, Scan, SkipReason, is_local_ignore_file, split};
 
 const MAX_WITHDRAWN_LISTED: usize = 10;
 const MAX_LEFT_OUT_LISTED: usize = 3;
@@ -51,7 +51,9 @@ pub(super) struct Status {
     skipped: Vec<PathProblem>,
     /// The paths that the ignore rules match. The list is empty unless `--ignored` is given.
     ignored: Vec<String>,
-    /// The paths that are ignored only until the user accepts a change of the rules.
+    /// The line and the file of each rule that leaves paths out. Like `ignored`, it needs the flag.
+    ignore_rules: Vec<String>,
+    /// The paths that wait for `hub unignore`, although no ignore file says so.
     still_ignored: Vec<String>,
     left_out: LeftOut,
     /// The paths that `hub unignore` has included on this device.
@@ -68,7 +70,7 @@ pub(super) struct Status {
     #[serde(serialize_with = "flatten")]
     warnings: Vec<Vec<String>>,
     sizes: Sizes,
-    /// Whether an ignore rule or an exclusion holds back a change.
+    /// Whether a change stays on this device without a visible rule, or a path is outdated.
     #[serde(skip)]
     is_held_back: bool,
     #[serde(skip)]
@@ -89,12 +91,24 @@ struct LeftOut {
     directories: usize,
     #[serde(skip)]
     paths: Vec<String>,
+    /// The ignore files that leave paths out, and that the other devices do not get.
+    #[serde(skip)]
+    local_files: BTreeSet<String>,
 }
 
 impl LeftOut {
-    fn new(ignored: &[IgnoredPath]) -> LeftOut {
-        let mut left_out = LeftOut::default();
-        for ignored in ignored.iter().filter(|path| path.rule != Rule::Default) {
+    fn new(scan: &Scan<'_>) -> LeftOut {
+        let rules = scan.effective_rules().into_keys();
+        let local = rules.filter(|rule| is_local_ignore_file(&rule.file));
+        let mut left_out = LeftOut {
+            local_files: local.map(|rule| rule.source()).collect(),
+            ..LeftOut::default()
+        };
+        for ignored in scan
+            .ignored()
+            .iter()
+            .filter(|path| path.rule != Rule::Default)
+        {
             if ignored.is_directory {
                 left_out.directories += 1;
             } else {
@@ -127,7 +141,13 @@ impl Display for LeftOut {
              includes one.",
             parts.join(" and "),
             list_some(&self.paths, MAX_LEFT_OUT_LISTED)
-        )
+        )?;
+        let files: Vec<&String> = self.local_files.iter().collect();
+        if !files.is_empty() {
+            let files = list_some(&files, MAX_LEFT_OUT_LISTED);
+            write!(f, " Only this device has the rules in {files}.")?;
+        }
+        Ok(())
     }
 }
 
@@ -173,11 +193,7 @@ impl Display for Status {
                 "Pinned at {version}: `hub checkout` returns to head ({head})."
             )?,
             (_, true) => writeln!(f, "At {version}, but head is {head}: run `hub sync`.")?,
-            _ if self.waiting > 0
-                || self.is_held_back
-                || !self.unsent.is_empty()
-                || !self.unmaterialized.is_empty() =>
-            {
+            _ if self.waiting > 0 || self.is_held_back || !self.unsent.is_empty() => {
                 writeln!(f, "Partly synced at {version}.")?;
             }
             _ => writeln!(f, "At head ({version}).")?,
@@ -252,6 +268,7 @@ impl Display for Status {
             .filter(|path| !self.git_repositories.contains(path))
             .collect();
         sections.lines("Ignored", &ignored)?;
+        sections.lines("Rules that leave them out", &self.ignore_rules)?;
         if !self.left_out.paths.is_empty() {
             sections.sentence(&self.left_out.to_string())?;
         }
@@ -276,77 +293,19 @@ pub(super) async fn status(
     detail: Detail,
 ) -> Result<Status> {
     let location = Location::discover()?;
-    let disks = location.disks(&location.config()?);
-
+    location.config()?;
     let worktree = location.worktree();
-    let mut index = worktree.load_index()?;
-    let cached = Summary::load(&location.state_directory());
-    let is_upgraded = worktree.held_before_upgrade().is_none() || Lock::is_held(&location);
-    let summary = match cached.filter(|summary| !summary.is_outdated() && is_upgraded) {
-        Some(summary) if summary.target.version == *index.base() => summary,
-        // The cached summary is behind, but another command holds the lock and will update it.
-        // Use the summary instead of waiting for that command.
-        Some(mut summary) if Lock::is_held(&location) => {
-            if summary.head == summary.target.version && !index.is_pinned() {
-                summary.head = index.base().clone();
-            }
-            summary
-        }
-        _ => {
-            let rebuild = |repository: &mut Repository| {
-                repository.upgrade_held_files()?;
-                Ok((repository.save_caches()?, repository.index().clone()))
-            };
-            let summary;
-            (summary, index) = session.with_repository(rebuild).await?;
-            summary
-        }
-    };
-
+    let (summary, index) = current_summary(session, &location).await?;
     let scan = worktree.scan(&index)?;
-    let mut warnings: Vec<String> = summary.sibling_warning.iter().cloned().collect();
-    warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
-    if index.lacks_disk_space() {
-        warnings.push(disks.advice());
-    } else if scan.changed_bytes() > DiskSpace::measure(&disks, &index).for_packs() {
-        let advice = disks.advice();
-        warnings.push(format!(
-            "the unrecorded changes may not fit, because {advice}"
-        ));
-    }
-    warnings.extend(describe_set_aside(&location));
-    let ignores_everything = scan.ignores_everything();
-    warnings.extend(ignores_everything.then(|| EVERYTHING_IGNORED.to_owned()));
-
     let mut ignored_deletions = worktree.ignored_deletions(&index)?;
     ignored_deletions.extend(scan.spared(Reason::IgnoredAndDeleted));
-    warnings.extend(describe_ignored_deletions(&ignored_deletions));
-
-    warnings.extend(watch_problems(&location));
     let mirrors = MirrorReport::load(&location);
+
+    let mut kinds = grouped_warnings(&summary, &scan);
+    let mut warnings: Vec<String> = summary.sibling_warning.iter().cloned().collect();
+    warnings.extend(other_warnings(&location, &index, &scan)?);
+    warnings.extend(describe_ignored_deletions(&ignored_deletions));
     warnings.extend(mirrors.iter().filter_map(|mirror| mirror.failure.clone()));
-
-    if Adoption::is_pending(&location) {
-        let warning = "a clone or repair has not finished, so old files may appear as changes: run `hub sync`";
-        warnings.push(warning.to_owned());
-    } else if !matches!(worktree.interrupted_checkout(), Ok(None)) {
-        let warning =
-            "a checkout has not finished, and some changes may be its own: run `hub checkout`";
-        warnings.push(warning.to_owned());
-    }
-
-    let collisions = scan.blocked().into_iter().map(|blocked| {
-        let path = blocked.path;
-        let others = blocked.unmaterialized;
-        format!("{path:?} collides with {others:?}: rename or remove it before recording")
-    });
-    let mut kinds = vec![
-        summary.waiting.clone(),
-        summary.warnings.clone(),
-        scan.relaxations().iter().map(ToString::to_string).collect(),
-        collisions.collect(),
-    ];
-    // Each of the other warnings is of its own kind.
     kinds.extend(warnings.into_iter().map(|warning| vec![warning]));
 
     let unmaterialized = index.unmaterialized();
@@ -366,9 +325,10 @@ pub(super) async fn status(
 
     Ok(Status {
         is_held_back: has_held_back_edit
-            || ignores_everything
+            || scan.ignores_everything()
             || !ignored_deletions.is_empty()
-            || scan.formerly_ignored().next().is_some(),
+            || index.outdated().next().is_some()
+            || scan.waiting().next().is_some(),
         version: index.base().id().to_string(),
         head: summary.head.id().to_string(),
         behind: summary.head != *index.base(),
@@ -386,8 +346,8 @@ pub(super) async fn status(
         skipped: skipped
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
-        still_ignored: scan.formerly_ignored().map(str::to_owned).collect(),
-        left_out: LeftOut::new(scan.ignored()),
+        still_ignored: scan.waiting().map(|(path, _)| path.to_owned()).collect(),
+        left_out: LeftOut::new(&scan),
         included: scan
             .included()
             .map(|path| if path.is_empty() { "." } else { path }.to_owned())
@@ -395,6 +355,11 @@ pub(super) async fn status(
         held_files: scan.held_files(),
         hidden_by_defaults: hidden_by_defaults.len(),
         git_repositories,
+        ignore_rules: if list_ignored {
+            describe_rules(&scan)
+        } else {
+            Vec::new()
+        },
         ignored: ignored
             .filter(|_| list_ignored)
             .map(|ignored| ignored.path.clone())
@@ -409,6 +374,88 @@ pub(super) async fn status(
         unsent: summary.unsent_files,
         space: summary.space,
     })
+}
+
+/// Returns the summary and the index, after rebuilding the summary if it is outdated.
+async fn current_summary(session: &Session<'_>, location: &Location) -> Result<(Summary, Index)> {
+    let worktree = location.worktree();
+    let index = worktree.load_index()?;
+    let cached = Summary::load(&location.state_directory());
+    let is_upgraded = worktree.held_before_upgrade().is_none() || Lock::is_held(location);
+    match cached.filter(|summary| !summary.is_outdated() && is_upgraded) {
+        Some(summary) if summary.target.version == *index.base() => Ok((summary, index)),
+        // The cached summary is behind, but another command holds the lock and will update it.
+        // Use the summary instead of waiting for that command.
+        Some(mut summary) if Lock::is_held(location) => {
+            if summary.head == summary.target.version && !index.is_pinned() {
+                summary.head = index.base().clone();
+            }
+            Ok((summary, index))
+        }
+        _ => {
+            let rebuild = |repository: &mut Repository| {
+                repository.upgrade_held_files()?;
+                Ok((repository.save_caches()?, repository.index().clone()))
+            };
+            session.with_repository(rebuild).await
+        }
+    }
+}
+
+fn describe_rules(scan: &Scan<'_>) -> Vec<String> {
+    let rules = scan.effective_rules().into_iter();
+    rules
+        .map(|(rule, paths)| {
+            let paths = list_some(&paths, MAX_LEFT_OUT_LISTED);
+            format!("{:?} in {}: {paths}", rule.line, rule.source())
+        })
+        .collect()
+}
+
+/// Returns the warnings of which there can be many, by kind.
+fn grouped_warnings(summary: &Summary, scan: &Scan<'_>) -> Vec<Vec<String>> {
+    let collisions = scan.blocked().into_iter().map(|blocked| {
+        let path = blocked.path;
+        let others = blocked.unmaterialized;
+        format!("{path:?} collides with {others:?}: rename or remove it before recording")
+    });
+    vec![
+        summary.waiting.clone(),
+        summary.warnings.clone(),
+        scan.relaxations().iter().map(ToString::to_string).collect(),
+        collisions.collect(),
+    ]
+}
+
+/// Returns the warnings about the disk, the rules and unfinished commands.
+fn other_warnings(location: &Location, index: &Index, scan: &Scan<'_>) -> Result<Vec<String>> {
+    let disks = location.disks(&location.config()?);
+    let mut warnings = Vec::new();
+    warnings.extend(scan.mass_deletion(0).map(|deletion| deletion.to_string()));
+    if index.lacks_disk_space() {
+        warnings.push(disks.advice());
+    } else if scan.changed_bytes() > DiskSpace::measure(&disks, index).for_packs() {
+        let advice = disks.advice();
+        warnings.push(format!(
+            "the unrecorded changes may not fit, because {advice}"
+        ));
+    }
+    warnings.extend(describe_set_aside(location));
+    warnings.extend(
+        scan.ignores_everything()
+            .then(|| EVERYTHING_IGNORED.to_owned()),
+    );
+    warnings.extend(watch_problems(location));
+
+    if Adoption::is_pending(location) {
+        let warning = "a clone or repair has not finished, so old files may appear as changes: run `hub sync`";
+        warnings.push(warning.to_owned());
+    } else if !matches!(location.worktree().interrupted_checkout(), Ok(None)) {
+        let warning =
+            "a checkout has not finished, and some changes may be its own: run `hub checkout`";
+        warnings.push(warning.to_owned());
+    }
+    Ok(warnings)
 }
 
 #[derive(Serialize)]

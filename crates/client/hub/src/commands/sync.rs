@@ -11,9 +11,10 @@ use serde::Serialize;
 use units::plural;
 
 use super::Session;
-use crate::console::{MAX_LISTED_CONFLICTS, describe_changes, short};
+use crate::console::{MAX_LISTED_CONFLICTS, describe_changes};
 use crate::repository::{ConflictReport, MirrorReport, ProblemReport, Repository};
 use crate::sync::{SyncOptions, exchange_records, use_mirror};
+use crate::text::short;
 
 /// The name of the role with write access, which [`Client::found`] defines in every new space.
 const EDITOR: &str = "editor";
@@ -134,7 +135,7 @@ pub(super) async fn sync(
         ..options
     };
 
-    MirrorReport::wait_for_all(login.location(), &session.console);
+    MirrorReport::wait_for_all(login.location(), &session.console.notices());
     let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
     repository.client.set_timeout(timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;

@@ -8,9 +8,9 @@ use serde::Serialize;
 use terminal::escape_control;
 
 use crate::repository::Repository;
-use crate::worktree::{Error, Relaxation, Scan, ancestors};
+use crate::worktree::{Error, Scan, ancestors};
 
-/// The changes of the ignore rules that the user accepts.
+/// What the user releases.
 #[derive(Clone, Copy)]
 pub(super) enum Selection<'a> {
     All,
@@ -47,7 +47,7 @@ pub(super) fn unignore(
     let index = repository.index();
     let (scan, before) = match (worktree.scan(index), selection) {
         (Err(Error::DamagedIgnoreRules), Selection::All) => {
-            worktree.discard_former_rules()?;
+            worktree.discard_kept_rules()?;
             (worktree.scan(index)?, Vec::new())
         }
         (scan, _) => {
@@ -57,33 +57,31 @@ pub(super) fn unignore(
         }
     };
 
-    let known = scan.all_relaxations();
-    let mut relaxations = Vec::new();
-    let mut paths = Vec::new();
     match selection {
-        Selection::All => relaxations = known,
+        Selection::All => scan.unignore_all()?,
         Selection::Named(names) | Selection::Rules(names) => {
+            let are_rules = matches!(selection, Selection::Rules(_));
+            let mut lines = Vec::new();
+            let mut paths = Vec::new();
             for name in names {
-                let path = match selection {
-                    Selection::Rules(_) => None,
-                    _ => ignored_path(repository, &scan, name),
-                };
+                let path = ignored_path(repository, &scan, name).filter(|_| !are_rules);
                 let exists = |path: &str| worktree.root().join(path).symlink_metadata().is_ok();
-                let named = known.iter().find(|relaxation| is_named(relaxation, name));
-                match (path, named) {
-                    (Some(path), _) if exists(&path) => paths.push(path),
-                    (_, Some(relaxation)) => relaxations.push(relaxation.clone()),
-                    (Some(path), None) if !name.contains(['*', '?', '[', '!']) => paths.push(path),
+                let is_pattern = are_rules || name.contains(['*', '?', '[', '!']);
+                match path {
+                    Some(path) if exists(&path) => paths.push(path),
+                    _ if scan.is_kept_rule(name) => lines.push(name.clone()),
+                    Some(path) if !is_pattern => paths.push(path),
+                    _ if is_pattern && !scan.shows_rule(name) => lines.push(name.clone()),
                     _ => bail!(
                         "{name:?} is not an ignored path, and not a rule that `hub status` lists. To end a \
                          rule, first remove it from its file, or negate it in .hubignore"
                     ),
                 }
             }
+            scan.unignore(&lines, &paths)?;
         }
     }
 
-    scan.unignore(&relaxations, &paths)?;
     let after = worktree.scan(index)?.changes();
     let released = after
         .into_iter()
@@ -103,12 +101,4 @@ fn ignored_path(repository: &Repository, scan: &Scan<'_>, name: &str) -> Option<
     })?;
     let is_usable = ancestors(&path).all(|at| repository.worktree().unusable(at).is_none());
     (is_usable && scan.can_unignore(&path)).then_some(path)
-}
-
-/// A path may be given without its leading slash.
-fn is_named(relaxation: &Relaxation, name: &str) -> bool {
-    match relaxation {
-        Relaxation::Path(path) if path.strip_prefix('/') == Some(name) => true,
-        relaxation => relaxation.name() == name,
-    }
 }

@@ -15,7 +15,8 @@ use super::transfer::{Transfer, Trees, losing_edits};
 use crate::merge::MAX_TEXT_BYTES;
 use crate::repository::{DiskSpace, Exclusions, Repository};
 use crate::space::{
-    Batch, Ledger, LedgerEntry, ShortId, Store, check_writable, folder_name, set_folder_name,
+    Batch, BatchWriter, Ledger, LedgerEntry, ShortId, Store, check_writable, folder_name,
+    set_folder_name,
 };
 use crate::sync::Hosts;
 use crate::worktree::{Index, Target};
@@ -66,15 +67,8 @@ pub(super) async fn transfer_changes(
     let ledger = new.ledger();
     let versions = versions_to_transfer(&repository.store, &new.replica, &ledger, role)?;
     if let Err(error) = check_writable(&mut new.replica) {
-        let account = repository.login().account();
-        let has_own_changes = repository.store.batches().any(|batch| {
-            batch.author() == account
-                && versions
-                    .batches
-                    .contains(&ShortId::of_batch(batch.replica()))
-        });
         ensure!(
-            !has_own_changes,
+            !has_own_changes(repository, &versions),
             "this device has changes that it may not write to the new space ({error}). Get a new \
              invite, run `hub clone INVITE DIR` with another directory, and repeat `hub prune` here"
         );
@@ -89,43 +83,13 @@ pub(super) async fn transfer_changes(
     let old_ledger = repository.ledger();
     let correspondence = Correspondence::new(&old_ledger, &ledger);
     let ours = repository.tree(&versions.ours)?;
-    let deleted = correspondence.deleted_files(&ours, &theirs);
     if !versions.blobs.is_empty() {
-        let excluded = exclusions_for(repository, new)?
-            .locate(&theirs)
-            .contents(&theirs.projection());
-        let live = theirs
-            .nodes()
-            .filter(|node| node.live && !excluded.contains(&node.blob));
-        let mut blobs: Vec<BlobId> = live.map(|node| node.blob).collect();
-        for file in ours.nodes() {
-            if versions.blobs.contains(&file.blob) {
-                // The file may be deleted or excluded there.
-                let origins = correspondence.origins(&ours, file.id);
-                blobs.extend(
-                    correspondence
-                        .target(&theirs, &file, &origins)
-                        .map(|target| target.blob),
-                );
-            }
-        }
-        blobs.retain(|blob| !working_files.contains_key(blob));
-        // Only a small content can be merged with this device's edits.
-        blobs.retain(|blob| new.store.blob_size(blob) <= Some(MAX_TEXT_BYTES));
-        let mut hosts = Hosts::new(&repository.client, &mut new.replica, &mut new.store);
-        hosts.download(blobs).await?;
+        let blobs = merge_bases(&versions, &ours, &theirs, &correspondence);
+        download_for_merges(repository, new, &theirs, blobs, &working_files).await?;
     }
 
-    let old_ops = repository.store.history().closure(&versions.ours)?;
-    let had_last_content = |op: &&Op| {
-        op.content()
-            .is_some_and(|blob| deleted.get(&op.node()) == Some(&blob))
-    };
-    let deleted_unedited = old_ops
-        .into_iter()
-        .filter(had_last_content)
-        .map(Op::node)
-        .collect();
+    let deleted = correspondence.deleted_files(&ours, &theirs);
+    let deleted_unedited = files_that_had(repository, &versions, &deleted)?;
     let base = repository.store.history().tree(&versions.base)?;
     let paths = ours.projection();
     let fallbacks = repository.index().files();
@@ -144,8 +108,7 @@ pub(super) async fn transfer_changes(
     batch.set_space_limit(
         DiskSpace::measure(&repository.login().disks(), repository.index()).for_packs(),
     );
-    let provisional = batch.provisional_id();
-    let mut draft = Draft::new(&theirs, provisional, batch.counter_floor());
+    let mut draft = Draft::new(&theirs, batch.provisional_id(), batch.counter_floor());
     let old_contents = OldContents {
         repository,
         working_files: &working_files,
@@ -172,12 +135,96 @@ pub(super) async fn transfer_changes(
              repeat the command"
         );
     }
+    entries.extend(history_entries(repository, &trees, &versions, &old_ledger)?);
+    entries.retain(|entry| !ledger.contains(entry));
+
+    let ops = draft.finish();
+    if ops.is_empty() && entries.is_empty() && ledger.is_founded() {
+        return Ok(());
+    }
+    commit_transfer(new, batch, ops, entries)
+}
+
+fn has_own_changes(repository: &Repository, versions: &Versions) -> bool {
+    repository.store.batches().any(|batch| {
+        batch.author() == repository.login().account()
+            && versions
+                .batches
+                .contains(&ShortId::of_batch(batch.replica()))
+    })
+}
+
+/// Returns what the new space has in place of the files whose contents are transferred. Such a file
+/// may be deleted or excluded there.
+fn merge_bases(
+    versions: &Versions,
+    ours: &Tree,
+    theirs: &Tree,
+    correspondence: &Correspondence,
+) -> Vec<BlobId> {
+    let edited = ours
+        .nodes()
+        .filter(|file| versions.blobs.contains(&file.blob));
+    let targets = edited.filter_map(|file| {
+        let origins = correspondence.origins(ours, file.id);
+        correspondence.target(theirs, &file, &origins)
+    });
+    targets.map(|target| target.blob).collect()
+}
+
+/// Downloads `blobs` and the current files of the new space, as far as a merge can use them and
+/// they are not among the `working_files`.
+async fn download_for_merges(
+    repository: &mut Repository,
+    new: &mut Destination,
+    theirs: &Tree,
+    mut blobs: Vec<BlobId>,
+    working_files: &HashMap<BlobId, PathBuf>,
+) -> Result<()> {
+    let excluded = exclusions_for(repository, new)?
+        .locate(theirs)
+        .contents(&theirs.projection());
+    let live = theirs
+        .nodes()
+        .filter(|node| node.live && !excluded.contains(&node.blob));
+    blobs.extend(live.map(|node| node.blob));
+    blobs.retain(|blob| !working_files.contains_key(blob));
+    // Only a small content can be merged with this device's edits.
+    blobs.retain(|blob| new.store.blob_size(blob) <= Some(MAX_TEXT_BYTES));
+    let mut hosts = Hosts::new(&repository.client, &mut new.replica, &mut new.store);
+    hosts.download(blobs).await?;
+    Ok(())
+}
+
+/// Returns the files of the old space that have ever had their given `contents`.
+fn files_that_had(
+    repository: &Repository,
+    versions: &Versions,
+    contents: &HashMap<NodeId, BlobId>,
+) -> Result<HashSet<NodeId>> {
+    let ops = repository.store.history().closure(&versions.ours)?;
+    let matches = |op: &&Op| {
+        op.content()
+            .is_some_and(|blob| contents.get(&op.node()) == Some(&blob))
+    };
+    Ok(ops.into_iter().filter(matches).map(Op::node).collect())
+}
+
+/// Returns the ledger's entries that describe the old space, as opposed to the transferred files.
+fn history_entries(
+    repository: &mut Repository,
+    trees: &Trees<'_>,
+    versions: &Versions,
+    old_ledger: &Ledger,
+) -> Result<Vec<LedgerEntry>> {
+    let ours = trees.ours;
+    let mut entries = Vec::new();
     // An edit that lost a conflict could not be merged without its content. Its author's move
     // repeats the conflict.
-    for (node, blob) in losing_edits(&ours) {
+    for (node, blob) in losing_edits(ours) {
         if !repository.absent_blobs([blob])?.is_empty() {
             let base = Some(BlobId::EMPTY);
-            let origins = correspondence.origins(&ours, node).into_iter();
+            let origins = trees.correspondence.origins(ours, node).into_iter();
             entries.extend(origins.map(|origin| LedgerEntry::Omitted { origin, blob, base }));
         }
     }
@@ -188,14 +235,22 @@ pub(super) async fn transfer_changes(
     let inherited = old_ledger.entries().into_iter();
     entries.extend(inherited.filter(|entry| !matches!(entry, LedgerEntry::Node { .. })));
     entries.extend(versions.batches.iter().copied().map(LedgerEntry::Batch));
-    let untracked = ours.nodes().filter(|node| paths.is_untracked(node.id));
-    let untracked = untracked.flat_map(|node| correspondence.origins(&ours, node.id));
+    let untracked = ours
+        .nodes()
+        .filter(|node| trees.paths.is_untracked(node.id));
+    let untracked = untracked.flat_map(|node| trees.correspondence.origins(ours, node.id));
     entries.extend(untracked.map(|origin| LedgerEntry::Untracked { origin }));
-    entries.retain(|entry| !ledger.contains(entry));
-    let ops = draft.finish();
-    if ops.is_empty() && entries.is_empty() && ledger.is_founded() {
-        return Ok(());
-    }
+    Ok(entries)
+}
+
+/// Commits `ops` to the new space, together with the ledger's `entries`.
+fn commit_transfer(
+    new: &mut Destination,
+    batch: BatchWriter,
+    ops: Vec<Op>,
+    mut entries: Vec<LedgerEntry>,
+) -> Result<()> {
+    let provisional = batch.provisional_id();
     let mut sealed = None;
     if !ops.is_empty() {
         let batch = new.store.seal(&mut new.replica, batch, ops)?;

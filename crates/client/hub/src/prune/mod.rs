@@ -107,9 +107,9 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     ensure!(!repository.is_removed(), REMOVED);
     if has_unfinished_prune(repository.login()) && !repository.has_moved() {
         if let Err(error) = warn_of_changes_on_mirrors(repository) {
-            let console = repository.console();
-            console.warn(
-                console.explain(error.context("cannot look for changes that only a mirror has")),
+            let notices = repository.notices();
+            notices.warn(
+                notices.explain(error.context("cannot look for changes that only a mirror has")),
             );
         }
         return Ok(PruneStep::Finish);
@@ -139,8 +139,8 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     repository.resume_checkout()?;
     if check_writable(&mut repository.replica).is_ok() {
         let mut recording = repository.record(RecordOptions::default())?;
-        // A move leaves ignored files alone, and keeps the former rules.
-        recording.still_ignored.clear();
+        // A move leaves ignored files alone, and keeps the holds and the kept rules.
+        recording.waiting.clear();
         recording.ignores_everything = false;
         let problems = recording.problems();
         ensure!(problems.is_empty(), problems.join(". "));
@@ -316,16 +316,16 @@ fn warn_of_changes_on_mirrors(repository: &Repository) -> Result<()> {
     if repository.shared_mirrors().is_empty() {
         return Ok(());
     }
-    let console = repository.console();
+    let notices = repository.notices();
     for problem in describe_unread_mirrors(repository) {
-        console.warn(problem);
+        notices.warn(problem);
     }
     for space in earlier_spaces(repository.login())? {
         repository.client.folder().extend_mirrors(space);
         let old = repository.client.manual().replica(space)?;
         let paths = untransferred_paths(repository, &old)?;
         if !paths.is_empty() {
-            console.warn(format!(
+            notices.warn(format!(
                 "only the old space has the latest changes to these paths, so they arrive when their devices \
                  move: {}",
                 list_files(&paths)
@@ -379,16 +379,16 @@ async fn transfer_late_changes(
     let left_behind = files_where(&tree, &repository.store, |blob| {
         absent.contains(blob) && !announced.contains(blob) && !transferred.contains(blob)
     });
-    let console = repository.console();
+    let notices = repository.notices();
     if !left_behind.is_empty() {
-        console.warn(format!(
+        notices.warn(format!(
             "the latest content of these files is not available, so it arrives only when a device that has it \
              moves: {}",
             list_files(&left_behind)
         ));
     }
     for waiting in repository.store.waiting() {
-        console.warn(format!(
+        notices.warn(format!(
             "a change cannot be applied yet, so it arrives only when its author's device moves: {waiting}"
         ));
     }
@@ -505,7 +505,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 
     let index = index_for(&mut repository, &new)?;
     let worktree = repository.worktree();
-    worktree.hold_back_untracked(repository.index(), &index, &new.head_tree()?.projection())?;
+    worktree.hold_translated(repository.index(), &index, &new.head_tree()?.projection())?;
     let exclusions = exclusions_for(&mut repository, &new)?;
     exclusions.save(repository.location())?;
     repository.hold_back_excluded_files(&exclusions, &new.head_tree()?)?;

@@ -121,7 +121,7 @@ pub(super) fn free_mirrors(repository: &Repository, id: ContentId, full: &[PathB
         if let Err(error) = mirrors::delete_files(path, id) {
             let problem =
                 format!("cannot delete all old contents from the mirror {path:?}: {error}");
-            repository.console().warn(problem);
+            repository.notices().warn(problem);
         }
     }
 }
@@ -159,7 +159,7 @@ pub(super) fn discard_history(repository: &Repository, id: ContentId) -> Result<
         .map(|status| packs_on_mirror(&status.path, id));
     for (directory, bytes) in once((own, own_bytes)).chain(on_mirrors) {
         if bytes > 0 {
-            repository.console().notify(&format!(
+            repository.notices().notify(&format!(
                 "{directory:?} still has {} of the old space's contents, which other working directories may need. Once \
                  all of them have moved or are gone, `rm -r {}` frees that room.",
                 describe_size(bytes),

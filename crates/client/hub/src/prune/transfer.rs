@@ -179,7 +179,7 @@ impl<'a, 'b> Transfer<'a, 'b> {
         }
     }
 
-    /// Repeats a move, and a change of the executable bit.
+    /// Repeats a move, and a change of the permissions.
     fn transfer_attributes(
         &mut self,
         path: &str,
@@ -189,6 +189,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
     ) -> Result<()> {
         if node.executable != base.executable && node.executable != target.executable {
             self.draft.set_executable(target.id, node.executable)?;
+        }
+        if node.private != base.private && node.private != target.private {
+            self.draft.set_private(target.id, node.private)?;
         }
 
         let was_merged = base.id != node.id && base.name == node.name;
@@ -393,6 +396,9 @@ impl<'a, 'b> Transfer<'a, 'b> {
         let (parent, name) = split(path);
         let parent = self.directory(parent)?;
         let node = self.draft.create(parent, name, kind)?;
+        if self.trees.ours.node(old).is_some_and(|old| old.private) {
+            self.draft.set_private(node, true)?;
+        }
         self.targets.insert(old, node);
         self.parents.insert(node, parent);
         let origins = self.trees.correspondence.origins(self.trees.ours, old);

@@ -127,7 +127,7 @@ impl Repository {
             )?;
         }
         if let Some(name) = &adoption.own_rules {
-            self.console().warn(format!(
+            self.notices().warn(format!(
                 "kept this directory's own ignore rules as {name:?}, where they still apply"
             ));
         }
@@ -203,7 +203,7 @@ impl Repository {
         };
         // Resuming a checkout would rename every file that differs from the folder's. The checkouts
         // of an adoption only create files, so they can start again instead.
-        self.worktree().abandon_checkout()?;
+        self.worktree().abandon_checkout(&self.index)?;
         self.apply(&target, LocalChanges::Keep)?;
 
         let has_own_rules = self

@@ -8,10 +8,10 @@ use super::conflicts::{describe_many_siblings, describe_ref, describe_tree};
 use super::files::files_where;
 use super::mirrors::{MirrorReport, is_connected, save_reports};
 use super::open::Repository;
+use super::standing::NOT_ADMITTED;
 use super::standing::{MOVED, REMOVED, UNFINISHED};
 use super::summary::{Summary, WRITER};
 use super::switch::has_unfinished_prune;
-use crate::console::NOT_ADMITTED;
 use crate::space::Warning;
 
 const MAX_PAST_VERSIONS: usize = 256;
@@ -21,7 +21,7 @@ impl Repository {
     /// if they need an update, and returns the current summary. A failure to write only causes a
     /// warning.
     pub(crate) fn save_caches(&mut self) -> Result<Summary> {
-        self.print_notices();
+        self.pass_on_notices();
         let summary = summarize(self)?;
         let nodes = self.nodes()?;
         let mut saved = self.missing_packs.save(&self.login.location, &nodes);
@@ -37,8 +37,8 @@ impl Repository {
         match saved {
             Ok(()) => self.summary = Some(summary.clone()),
             Err(error) => {
-                let console = &self.login.console;
-                console.warn(console.explain(error.into()));
+                let notices = &self.login.notices;
+                notices.warn(notices.explain(error.into()));
             }
         }
         Ok(summary)

@@ -2,13 +2,12 @@
 //! checked-out version, which is its mapping from paths to contents (hub §1.5).
 
 use std::cell::OnceCell;
-use std::collections::{HashMap, HashSet};
-use std::fs::File;
-use std::io::Write;
+use std::collections::HashSet;
 
 use anyhow::{Context, Result, ensure};
-use hub_core::{BlobId, ConflictKind, Frontier, MAX_PATH_BYTES, NodeId, OpId, Projection, Tree};
+use hub_core::{BlobId, Frontier, Projection, Tree};
 
+use super::blobs::{Blobs, Cause};
 use super::changes::Change;
 use super::disk::DiskSpace;
 use super::exclusions::Exclusions;
@@ -18,22 +17,9 @@ use super::open::Repository;
 use super::set_aside::{keep_displaced_files, keep_omitted_files};
 use super::standing::REMOVED;
 use super::switch::has_unfinished_prune;
-use crate::console::short_id;
-use crate::file_time::FileTime;
-use crate::space::{BlobReader, PackForecast, SpaceError, Store, check_writable};
-use crate::worktree::{BlobSource, LocalChanges, Omissions, Reason, Target, is_ignore_file, split};
-
-/// Why a checkout runs. Only a sync gives a file at a new path the modification time that it had on
-/// the device that recorded it. Any other file gets the current time, so that build tools notice it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// The working directory follows head.
-    Sync,
-    /// The user has chosen a version.
-    Checkout,
-    /// The user's command has written the version.
-    Command,
-}
+use crate::space::{PackForecast, check_writable};
+use crate::text::short_id;
+use crate::worktree::{LocalChanges, Omissions, Target, split};
 
 impl Repository {
     /// Updates the files on disk to `version`, or to the folder's latest version if `version` is
@@ -68,7 +54,7 @@ impl Repository {
 
         let updated = self.apply(&Target { version, pinned }, local_changes)?;
         if is_shrinking {
-            self.login.console.warn(format!(
+            self.login.notices.warn(format!(
                 "some changes were withdrawn (see `hub warnings`), so the files no longer show \
                  them. Read them with `hub ls {previous}` and `hub cat PATH --at {previous}`. \
                  `hub reid --rescue` restores those that this device made"
@@ -148,7 +134,7 @@ impl Repository {
             .filter(|path| self.index.node_at(path).is_none())
             .collect();
         if !removed.is_empty() {
-            self.login.console.notify(&format!(
+            self.login.notices.notify(&format!(
                 "Removed from this device, because they are now in a directory that it leaves out: {}",
                 list_files(&removed)
             ));
@@ -215,7 +201,12 @@ impl Repository {
 
         let mut blobs = Blobs {
             unmerged,
+            base: self.index.base(),
             tree: &tree,
+            is_pinned: target.pinned,
+            account: self.login.account(),
+            foreign_nodes: OnceCell::new(),
+            ledger: OnceCell::new(),
             last_writes: OnceCell::new(),
             space: DiskSpace::measure(&self.login.disks(), &self.index),
             forecast: PackForecast::default(),
@@ -234,15 +225,15 @@ impl Repository {
         )?;
         drop(blobs);
 
-        let console = &self.login.console;
+        let notices = &self.login.notices;
         for path in &checkout.set_aside {
-            console.warn(format!("kept an unrecorded edit as {path:?}"));
+            notices.warn(format!("kept an unrecorded edit as {path:?}"));
         }
         match checkout.relaxations.as_slice() {
             [] => {}
-            [relaxation] => console.warn(relaxation),
-            _ => console.warn(
-                "this device keeps ignoring some paths that the folder would now sync: see `hub status`",
+            [relaxation] => notices.warn(relaxation),
+            _ => notices.warn(
+                "another account has removed ignore rules, which stay in force on this device: see `hub status`",
             ),
         }
 
@@ -250,7 +241,7 @@ impl Repository {
         let known = self.index.kept_directories();
         for path in kept.iter().filter(|path| !known.contains(path)) {
             if !kept.iter().any(|other| other == split(path).0) {
-                console.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
+                notices.warn(format!("kept the deleted directory {path:?}, because it has files that hub does not sync"));
             }
         }
 
@@ -271,100 +262,6 @@ impl Repository {
     /// the working directory is pinned to another version, to that version.
     pub(crate) fn is_checked_out(&self) -> bool {
         (self.index.is_pinned() || self.index.base() == self.store.head())
-            && self.index.unmaterialized().next().is_none()
-    }
-}
-
-struct Blobs<'a> {
-    tree: &'a Tree,
-    /// The last op that wrote each content of an ignore file.
-    last_writes: OnceCell<HashMap<BlobId, OpId>>,
-    /// The contents that are not written, because this device has yet to merge them with the files
-    /// on disk.
-    unmerged: HashSet<BlobId>,
-    space: DiskSpace,
-    forecast: PackForecast,
-    store: &'a Store,
-    cause: Cause,
-    reader: BlobReader<'a>,
-}
-
-impl Blobs<'_> {
-    fn read(&mut self, blob: BlobId, out: &mut dyn Write) -> Result<(), Reason> {
-        match self.reader.read(&blob, out) {
-            Ok(_) => Ok(()),
-            Err(SpaceError::NotDownloaded) => Err(self.explain_absence(blob)),
-            Err(SpaceError::Io(error)) => Err(error.into()),
-            Err(_) => Err(Reason::InvalidContent),
-        }
-    }
-
-    /// Returns why `blob` is unavailable. A content that does not fit on the disk is not
-    /// downloaded.
-    fn explain_absence(&mut self, blob: BlobId) -> Reason {
-        let size = self.store.blob_size(&blob).unwrap_or_default();
-        match self.forecast.largest_completed(&mut self.reader, &blob) {
-            Ok(pack_bytes) if self.space.take_in_turn(size, pack_bytes) => Reason::NotDownloaded,
-            Ok(_) => Reason::NoSpace,
-            Err(error) => error.into(),
-        }
-    }
-}
-
-impl BlobSource for Blobs<'_> {
-    fn write_blob(&mut self, blob: BlobId, file: &mut File) -> Result<(), Reason> {
-        if self.unmerged.contains(&blob) {
-            return Err(self.explain_absence(blob));
-        }
-        self.read(blob, file)
-    }
-
-    fn read_target(&mut self, blob: BlobId) -> Result<Vec<u8>, Reason> {
-        if self.store.blob_size(&blob) > Some(MAX_PATH_BYTES as u64) {
-            return Err(Reason::UnsafeLink);
-        }
-        let mut target = Vec::new();
-        self.read(blob, &mut target).map(|()| target)
-    }
-
-    fn modification_times(&self, files: Vec<(NodeId, BlobId)>) -> HashMap<NodeId, FileTime> {
-        match self.cause {
-            Cause::Sync => self.store.file_times(self.reader.replica(), files),
-            Cause::Checkout | Cause::Command => HashMap::new(),
-        }
-    }
-
-    fn is_requested(&self) -> bool {
-        self.cause == Cause::Command
-    }
-
-    fn is_created_after(&self, file: NodeId, rules: BlobId) -> bool {
-        let history = self.store.history();
-        let last_writes = self.last_writes.get_or_init(|| {
-            let nodes = self.tree.nodes().filter(|node| is_ignore_file(node.name));
-            let contents: HashSet<BlobId> = nodes.map(|node| node.blob).collect();
-            let mut writes = HashMap::new();
-            for op in history.closure(self.tree.version()).unwrap_or_default() {
-                if let Some(blob) = op.content().filter(|blob| contents.contains(blob)) {
-                    let last = writes.entry(blob).or_insert(op.id);
-                    *last = op.id.max(*last);
-                }
-            }
-            writes
-        });
-        // The order within one batch, such as a prune's, means nothing.
-        last_writes
-            .get(&rules)
-            .is_none_or(|&write| write.replica != file.replica && history.precedes(write, file))
-    }
-
-    fn sibling_originals(&self) -> HashMap<NodeId, NodeId> {
-        let mut originals = HashMap::new();
-        for conflict in self.tree.conflicts() {
-            if let ConflictKind::Sibling { sibling, .. } = conflict.kind {
-                originals.insert(sibling, self.tree.merged_nodes(conflict.node)[0]);
-            }
-        }
-        originals
+            && self.index.outdated().next().is_none()
     }
 }

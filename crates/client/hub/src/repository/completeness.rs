@@ -14,9 +14,8 @@ use units::plural;
 use super::files::{UnsentFile, files_where, list_files};
 use super::open::Repository;
 use super::standing::MOVED;
-use crate::console::address;
 use crate::space::MissingInput;
-use crate::text::list_some;
+use crate::text::{address, list_some};
 
 /// The files in the folder's latest version that the hosts lack. Each list has the largest file
 /// first.

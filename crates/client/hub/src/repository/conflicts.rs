@@ -13,8 +13,7 @@ use terminal::{escape_control, shell_word};
 use super::conflict_report::{ConflictReport, step};
 use super::dates::format_local;
 use super::open::Repository;
-use crate::console::short_id;
-use crate::text::{list_some, path_word};
+use crate::text::{list_some, path_word, short_id};
 use crate::worktree::{join, split};
 
 /// The number of siblings that a file can have without a warning.

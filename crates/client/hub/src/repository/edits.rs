@@ -40,7 +40,7 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
                 // The user has asked to share an empty file, and not what fills it later.
                 let worktree = repository.worktree();
                 if worktree.local_path_matcher(&repository.index)?(path, false) {
-                    worktree.hold_back(&repository.index, &BTreeSet::from([path.clone()]))?;
+                    worktree.hold(&repository.index, &BTreeSet::from([path.clone()]))?;
                 }
             }
             Ok(())

@@ -180,7 +180,7 @@ impl Repository {
         let held_back = worktree.hold_back_excluded(&self.index, &ending, &tree.projection())?;
         let held_back: Vec<String> = held_back.into_iter().collect();
         if !held_back.is_empty() {
-            self.console().warn(format!(
+            self.notices().warn(format!(
                 "an excluded directory was deleted or moved, so this device now ignores what you had put there: \
                  {}. Move it out of the folder, add it to .hubignore, or sync it with `hub unignore PATH`",
                 list_files(&held_back)

@@ -1,12 +1,13 @@
-//! Decides from the history which tracked files keep their edits on this device (hub §1.6).
+//! Decides from the history which files are held (hub §1.6).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::Result;
-use hub_core::{NodeId, OpId, Payload, Projection, Tree};
+use hub_core::{BlobId, NodeId, OpId, Payload, Projection, Tree};
 
 use super::open::Repository;
-use crate::worktree::ancestors;
+use crate::space::Store;
+use crate::worktree::{ancestors, join};
 
 impl Repository {
     /// Holds back the files of this device that stay at a path which the checkout of `tree`
@@ -39,7 +40,7 @@ impl Repository {
             })
             .map(|(path, ..)| path.to_owned())
             .collect();
-        Ok(self.worktree().hold_back(&self.index, &missed)?)
+        Ok(self.worktree().hold(&self.index, &missed)?)
     }
 
     /// Upgrades the first format of `.hub/ignore-rules`, which does not say why a file is held
@@ -67,7 +68,7 @@ impl Repository {
             }
         }
 
-        let is_released = |path: &&str| {
+        let is_released = |path: &String| {
             let Some(node) = self.index.node_at(path) else {
                 return false;
             };
@@ -81,11 +82,58 @@ impl Repository {
                 moves.all(|&moved| history.precedes(moved, recording))
             })
         };
-        let released = held
-            .iter()
-            .map(String::as_str)
-            .filter(is_released)
-            .collect();
+        let released: Vec<String> = held.into_iter().filter(is_released).collect();
         Ok(self.worktree().finish_upgrade(&self.index, &released)?)
     }
+}
+
+/// Returns the contents that the folder has had at or below the `held` paths, each with its path
+/// and its size in bytes. A path that `hub rm --cached` has untracked has none.
+pub(super) fn earlier_contents(
+    held: &HashSet<&str>,
+    tree: &Tree,
+    store: &Store,
+) -> Result<Vec<(String, BlobId, u64)>> {
+    if held.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ops = store.history().closure(tree.version())?;
+    let mut directories: HashMap<NodeId, Option<String>> = HashMap::new();
+    let mut paths: HashMap<NodeId, Vec<String>> = HashMap::new();
+    let mut untracked = HashSet::new();
+    for op in &ops {
+        match &op.payload {
+            Payload::Create { parent, name, .. } | Payload::Move { parent, name, .. } => {
+                let parent = directories
+                    .entry(*parent)
+                    .or_insert_with(|| tree.last_path(*parent));
+                let path = parent.as_ref().map(|parent| join(parent, name));
+                if let Some(path) = path.filter(|path| ancestors(path).any(|at| held.contains(at)))
+                {
+                    paths.entry(op.node()).or_default().push(path);
+                }
+            }
+            Payload::Untrack { node } => untracked.extend(tree.last_path(*node)),
+            _ => {}
+        }
+    }
+
+    let edits = ops.iter().filter_map(|op| Some((op.node(), op.content()?)));
+    let files = paths.keys().filter_map(|node| tree.node(*node));
+    let last = files
+        .filter(|node| node.kind.has_content())
+        .map(|node| (node.id, node.blob));
+    let mut contents = BTreeSet::new();
+    for (node, blob) in edits.chain(last) {
+        for path in paths.get(&node).into_iter().flatten() {
+            if !ancestors(path).any(|at| untracked.contains(at)) {
+                contents.extend(
+                    store
+                        .blob_size(&blob)
+                        .map(|size| (path.clone(), blob, size)),
+                );
+            }
+        }
+    }
+    Ok(contents.into_iter().collect())
 }

@@ -10,8 +10,8 @@ use hub_core::{Checkpoint, Frontier, Labels, ResolveError, Visibility, resolve_i
 use super::dates::{parse_date, version_at};
 use super::open::Repository;
 use super::private_labels::{load_private_labels, save_private_labels};
-use crate::console::short_id;
 use crate::space::checkpoint_author;
+use crate::text::short_id;
 
 const HEAD: &str = "head";
 const PUBLISHED: &str = "published/";

@@ -12,8 +12,8 @@ use minca_client::{Account, Client, DataFolder};
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 
+use super::notices::Notices;
 use super::summary::Summary;
-use crate::console::Console;
 use crate::disks::Disks;
 use crate::text::path_word;
 use crate::worktree::{STATE_DIRECTORY, Worktree};
@@ -279,14 +279,14 @@ pub(crate) enum IfNoAccount {
 #[derive(Clone)]
 pub(crate) struct Login {
     pub(super) location: Location,
-    pub(super) console: Console,
+    pub(super) notices: Notices,
     config: Config,
     account: Account,
 }
 
 impl Login {
     /// Unlocks the account of an existing working directory. Flags override its configuration.
-    pub(crate) fn new(location: Location, args: &AccountArgs, console: &Console) -> Result<Login> {
+    pub(crate) fn new(location: Location, args: &AccountArgs, notices: &Notices) -> Result<Login> {
         let mut config = location.config()?;
         if let Some(folder) = &args.folder {
             config.folder = normalize(folder)?;
@@ -299,12 +299,11 @@ impl Login {
         );
         location.check_account_is_outside(&config)?;
         let selector = Some(config.account.clone());
-        console.set_disks(location.disks(&config));
-        let flags = folder_args(&config, selector, args, console);
-        let account = unlock(&flags, console)?;
+        let flags = folder_args(&location, &config, selector, args, notices);
+        let account = unlock(&flags, notices)?;
         Ok(Login {
             location,
-            console: console.clone(),
+            notices: notices.clone(),
             config,
             account,
         })
@@ -315,13 +314,13 @@ impl Login {
     pub(crate) fn with_account(
         location: Location,
         account: Account,
-        console: &Console,
+        notices: &Notices,
     ) -> Result<Option<Login>> {
         let config = location.config()?;
         let is_own = config.account == account.did().to_string();
         Ok(is_own.then(|| Login {
             location,
-            console: console.clone(),
+            notices: notices.clone(),
             config,
             account,
         }))
@@ -333,7 +332,7 @@ impl Login {
         location: Location,
         args: &AccountArgs,
         if_no_account: IfNoAccount,
-        console: &Console,
+        notices: &Notices,
     ) -> Result<(Login, Option<String>)> {
         // If the directory already has a configuration, as when a clone is repeated, keep its
         // account.
@@ -366,22 +365,21 @@ impl Login {
             );
         }
 
-        console.set_disks(location.disks(&config));
-        let flags = folder_args(&config, account, args, console);
+        let flags = folder_args(&location, &config, account, args, notices);
         let is_new = if_no_account == IfNoAccount::Create && data.accounts()?.is_empty();
         let account = if is_new {
-            with_notices(console, |out| flags.open_or_create(None, false, out))?
+            with_notices(notices, |out| flags.open_or_create(None, false, out))?
                 .account()
                 .clone()
         } else {
-            unlock(&flags, console)?
+            unlock(&flags, notices)?
         };
 
         config.account = account.did().to_string();
         let recovery_code = is_new.then(|| account.recovery_code());
         let login = Login {
             location,
-            console: console.clone(),
+            notices: notices.clone(),
             config,
             account,
         };
@@ -392,8 +390,8 @@ impl Login {
         &self.location
     }
 
-    pub(crate) fn console(&self) -> &Console {
-        &self.console
+    pub(crate) fn notices(&self) -> &Notices {
+        &self.notices
     }
 
     pub(crate) fn disks(&self) -> Disks {
@@ -425,11 +423,11 @@ impl Login {
     /// Opens the account with this working directory's own device key. The caller must hold the
     /// working directory's lock.
     pub(super) fn client(&self) -> Result<Client> {
-        let console = self.console.clone();
+        let notices = self.notices.clone();
         let data = DataFolder::new(&self.config.folder, &self.location.state_path("state"))?
             // `recover_withdrawn` rescues these records.
             .exclude_from_rescue("hub.")
-            .on_warning(move |message| console.warn(console.add_disk_advice(message.to_string())))
+            .on_warning(move |message| notices.warn(notices.add_disk_advice(message.to_string())))
             // The space is unknown while `hub init` or `hub clone` creates the working directory.
             .manage_mirrors(self.space().ok())
             .with_account_mirrors(self.account_mirrors()?);
@@ -455,31 +453,33 @@ pub(crate) fn state_from_environment() -> Option<PathBuf> {
         .map(PathBuf::from)
 }
 
-/// Builds the flags that select and unlock the account. Also sets the flags that the console adds
-/// to the `hub member` commands in its hints.
+/// Builds the flags that select and unlock the account. Also tells the listener where the account
+/// is.
 fn folder_args(
+    location: &Location,
     config: &Config,
     account: Option<String>,
     args: &AccountArgs,
-    console: &Console,
+    notices: &Notices,
 ) -> FolderArgs {
     let flag = |name, path: &PathBuf| format!("--{name} {} ", path_word(path));
     let state = config.state.as_ref().map(|state| flag("state", state));
-    console.set_member_flags(flag("folder", &config.folder) + &state.unwrap_or_default());
+    let member_flags = flag("folder", &config.folder) + &state.unwrap_or_default();
+    notices.locate(location.disks(config), member_flags);
     let folder = config.folder.clone();
     let state = config.state.clone();
     FolderArgs::new(Some(folder), state, account, args.passphrase_file.clone())
 }
 
-fn unlock(flags: &FolderArgs, console: &Console) -> Result<Account> {
-    with_notices(console, |out| flags.unlock_account(out))
+fn unlock(flags: &FolderArgs, notices: &Notices) -> Result<Account> {
+    with_notices(notices, |out| flags.unlock_account(out))
 }
 
-/// Runs `call` with an output buffer, and then prints the buffer through the console.
-fn with_notices<T>(console: &Console, call: impl FnOnce(&mut Vec<u8>) -> T) -> T {
-    let mut notices = Vec::new();
-    let result = call(&mut notices);
-    console.notify(&String::from_utf8_lossy(&notices));
+/// Runs `call` with an output buffer, and then passes the buffer on as a notice.
+fn with_notices<T>(notices: &Notices, call: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    let mut output = Vec::new();
+    let result = call(&mut output);
+    notices.notify(&String::from_utf8_lossy(&output));
     result
 }
 

@@ -29,7 +29,7 @@ const NOTICE_DELAY: Duration = Duration::from_secs(3);
 pub(crate) struct Lock(FileLock);
 
 impl Lock {
-    /// Waits for the working directory's lock, and prints a notice if the wait is long.
+    /// Waits for the working directory's lock, and gives notice if the wait is long.
     pub(super) async fn acquire(login: &Login) -> Result<Lock> {
         let mut acquired = pin!(async {
             let queue = Lock::wait_for(&login.location.state_path("queue")).await?;
@@ -48,7 +48,7 @@ impl Lock {
             return result;
         }
         login
-            .console
+            .notices
             .notify("Waiting for another hub command in this directory...");
         acquired.await
     }

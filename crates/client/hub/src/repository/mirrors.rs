@@ -12,7 +12,7 @@ use units::plural;
 
 use super::files::{UnsentFile, list_files};
 use super::location::Location;
-use crate::console::Console;
+use super::notices::Notices;
 use crate::fs::{StateError, read_cache, update_cache};
 use crate::text::path_word;
 
@@ -47,14 +47,14 @@ impl MirrorReport {
 
     /// Gives the disks of the folder's own mirrors time to wake. Call this without the lock, so that other commands
     /// can run meanwhile.
-    pub(crate) fn wait_for_all(location: &Location, console: &Console) {
+    pub(crate) fn wait_for_all(location: &Location, notices: &Notices) {
         let reports: Vec<MirrorReport> = read_cache(&location.state_path(FILE), FORMAT);
         let awaited = reports
             .into_iter()
             .filter(|report| !report.is_account_mirror);
         let paths: Vec<PathBuf> = awaited.map(|report| report.path).collect();
         wait_until_awake(&paths, |path| {
-            console.notify(&format!(
+            notices.notify(&format!(
                 "Waiting up to 30 s for the mirror {path:?} to answer"
             ));
         });

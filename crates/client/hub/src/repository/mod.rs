@@ -3,7 +3,7 @@
 //! ```text
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
-//! ignore-rules        the ignore rules that have applied, and the paths that `unignore` has included
+//! ignore-rules        the kept rules, the held paths, and the paths that `unignore` has included
 //! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged
@@ -14,6 +14,7 @@
 //! next-space          the space that an interrupted prune was switching to
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
 //! set-aside/          files that a prune, a clone or an exclusion removed from the working directory
+//! replaced/           files that a checkout has replaced, in case a program still writes to them
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! .gitignore          hides this directory from git
@@ -22,6 +23,7 @@
 
 mod adoption;
 mod arguments;
+mod blobs;
 mod caches;
 mod changes;
 mod checkout;
@@ -40,11 +42,13 @@ mod lock;
 mod members;
 mod mirrors;
 mod new_rules;
+mod notices;
 mod open;
 mod packs;
 mod private_labels;
 mod problems;
 mod record;
+mod recorder;
 mod recording;
 mod removal;
 mod set_aside;
@@ -75,12 +79,13 @@ pub(crate) use location::{AccountArgs, IfNoAccount, Location, Login, state_from_
 pub(crate) use lock::Lock;
 pub(crate) use mirrors::{MirrorReport, is_connected};
 pub(crate) use new_rules::announce_new_rules;
+pub(crate) use notices::{Listener, Notices};
 pub(crate) use open::Repository;
 pub(crate) use problems::{ProblemReport, describe_outdated, suggest_removal};
 pub(crate) use record::{RecordOptions, UnstablePathError};
 pub(crate) use recording::{EVERYTHING_IGNORED, Recording};
 pub(crate) use set_aside::{contents_by_node, describe_set_aside, has_new_files, keep_contents};
-pub(crate) use standing::{MOVED, REMOVED, UNFINISHED};
+pub(crate) use standing::{MOVED, NOT_ADMITTED, REMOVED, UNFINISHED};
 pub(crate) use summary::Summary;
 pub(crate) use switch::{
     begin_switch, earlier_spaces, forget_earlier_spaces, has_unfinished_prune,

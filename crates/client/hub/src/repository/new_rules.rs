@@ -6,7 +6,7 @@ use hub_core::{BlobId, NodeId, Op, Tree};
 use minca_client::advanced::replica::Replica;
 
 use super::members::MemberNames;
-use crate::console::Console;
+use super::notices::Notices;
 use crate::space::Store;
 use crate::text::list_some;
 use crate::worktree::{MAX_GIT_RULES, RuleName, Scan, fold_case, is_local_ignore_file};
@@ -16,13 +16,13 @@ const MAX_NAMED_PATHS: usize = 3;
 /// The number of an ignore file's edits that are searched for the author of a line.
 const MAX_EDITS: usize = 100;
 
-/// Prints the [new rules](Scan::new_rules) of `scan`. `base` is the version that is checked out.
+/// Names the [new rules](Scan::new_rules) of `scan`. `base` is the version that is checked out.
 pub(crate) fn announce_new_rules(
     scan: &Scan<'_>,
     base: &Tree,
     store: &Store,
     replica: &mut Replica,
-    console: &Console,
+    notices: &Notices,
 ) {
     let rules = scan.new_rules();
     if rules.is_empty() {
@@ -42,10 +42,10 @@ pub(crate) fn announce_new_rules(
         edits.truncate(MAX_EDITS);
     }
 
-    for (RuleName { file, line }, paths) in &rules {
-        let source = if file.is_empty() {
-            "from another version of git's ignore files (see `hub status`)".to_owned()
-        } else if is_local_ignore_file(file) {
+    for (rule, paths) in &rules {
+        let RuleName { file, line } = rule;
+        let source = if is_local_ignore_file(file) {
+            let file = rule.source();
             format!("in {file} (only on this device: a rule in .hubignore covers the others too)")
         } else {
             let edits = projection.get(file).and_then(|file| edits.get(&file.node));
@@ -53,9 +53,9 @@ pub(crate) fn announce_new_rules(
             format!("in {file} (added {author})")
         };
         let paths = list_some(paths, MAX_NAMED_PATHS);
-        console.notify(&format!("The rule {line:?} {source} leaves out {paths}."));
+        notices.notify(&format!("The rule {line:?} {source} leaves out {paths}."));
     }
-    console
+    notices
         .notify("hub neither shares nor backs up those paths. `hub unignore PATH` includes one.");
 }
 

@@ -20,13 +20,13 @@ use super::location::{Location, Login};
 use super::lock::Lock;
 use super::members::MemberNames;
 use super::mirrors::MirrorReport;
+use super::notices::Notices;
 use super::packs::{MissingPacks, RefusedPacks};
 use super::private_labels::load_private_labels;
 use super::sizes::SizesSchedule;
 use super::standing::Standing;
 use super::summary::Summary;
 use super::switch::complete_switch;
-use crate::console::Console;
 use crate::progress::Progress;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
 use crate::worktree::{self, Index, Omissions, Target, Worktree, is_ignore_file, open_if_equal};
@@ -97,7 +97,7 @@ impl Repository {
         let retained = retained_ops(location, summary.as_ref());
         let store = Store::open(location.state_path("snapshot"), &replica, &retained)?;
         if store.warnings().contains(&Warning::SnapshotIgnored) {
-            login.console.warn(Warning::SnapshotIgnored);
+            login.notices.warn(Warning::SnapshotIgnored);
         }
         let mut repository = Repository {
             login: login.clone(),
@@ -119,7 +119,7 @@ impl Repository {
             client,
             _lock: lock,
         };
-        repository.print_notices();
+        repository.pass_on_notices();
         Ok(repository)
     }
 
@@ -152,8 +152,8 @@ impl Repository {
         self.location().worktree()
     }
 
-    pub(crate) fn console(&self) -> &Console {
-        self.login.console()
+    pub(crate) fn notices(&self) -> &Notices {
+        self.login.notices()
     }
 
     pub(crate) fn index(&self) -> &Index {
@@ -324,10 +324,10 @@ impl Repository {
         self.standing.has_found_successor() || self.replica.has_named_successor()
     }
 
-    pub(super) fn print_notices(&mut self) {
-        let console = &self.login.console;
+    pub(super) fn pass_on_notices(&mut self) {
+        let notices = &self.login.notices;
         for message in take_messages(&self.client) {
-            console.notify(&console.add_disk_advice(message));
+            notices.notify(&notices.add_disk_advice(message));
         }
     }
 }

@@ -24,13 +24,13 @@ pub(crate) struct ProblemReport {
 }
 
 impl ProblemReport {
-    /// Reports every path that is not updated on disk, apart from the excluded ones. `is_error`
+    /// Reports every path that is not updated on disk, unless that is on purpose. `is_error`
     /// selects the paths that make the command fail.
     pub(crate) fn new(
         repository: &Repository,
         is_error: impl Fn(&str, Reason) -> bool,
     ) -> ProblemReport {
-        let outdated = repository.index().unmaterialized();
+        let outdated = repository.index().outdated();
         let (failed, others): (Vec<_>, Vec<_>) =
             outdated.partition(|&(path, reason)| is_error(path, reason));
 

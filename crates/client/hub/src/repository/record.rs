@@ -1,30 +1,27 @@
 //! Records the changes in the working directory (hub §1.6).
 
 use std::collections::{BTreeSet, HashSet};
-use std::io;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clock::UnixTime;
-use hub_core::{Draft, Kind, Tree};
-use minca_client::advanced::replica::Replica;
+use hub_core::{Kind, Op, Tree};
+use minca_record::version::Version;
 
 use super::arguments::{ArgumentError, is_within};
 use super::changes::Change;
 use super::disk::DiskSpace;
-use super::files::{describe_unread_rules, list_files, outermost, unread_ignore_files};
-use super::new_rules::announce_new_rules;
+use super::files::{list_files, outermost};
 use super::open::Repository;
+use super::recorder::Recorder;
 use super::recording::Recording;
 use super::standing::REMOVED;
 use super::untracked::Untracked;
-use crate::console::short_id;
-use crate::progress::Progress;
-use crate::space::check_writable;
-use crate::text::path_word;
+use crate::space::{BatchWriter, check_writable};
+use crate::text::short_id;
 use crate::worktree::{
-    self, ChangeKind, LocalChanges, Reason, Scan, Scope, SkipReason, SkippedPath, has_rules,
-    is_ignore_file, split,
+    self, ChangeKind, Index, LocalChanges, Reason, Relaxation, Scan, Scope, SkipReason,
+    SkippedPath, is_ignore_file, split,
 };
 
 /// A callback that returns whether to leave a changed file for a later recording. Its arguments are
@@ -46,6 +43,11 @@ pub(crate) struct RecordOptions<'a> {
     /// [mass deletion](worktree::Scan::mass_deletion).
     pub(crate) recent_deletions: usize,
     pub(crate) deferral: Option<Deferral<'a>>,
+    /// Returns whether to leave the new paths in a [new directory](Scan::new_directories) to a later
+    /// recording.
+    pub(crate) delays_directory: Option<&'a mut dyn FnMut(&str) -> bool>,
+    /// The directories that `delays_directory` has delayed before, even if they are no longer new.
+    pub(crate) delayed_directories: &'a [String],
     /// Whether to leave the new paths to a later recording if a checkout is about to bring an ignore
     /// file above them. See [`Recording::awaits_rules`].
     pub(crate) awaits_rules: bool,
@@ -83,6 +85,58 @@ impl<'a> RecordOptions<'a> {
             ..RecordOptions::default()
         }
     }
+
+    /// Postpones what must not be recorded yet, such as the new paths in the `awaited` directories,
+    /// and returns the start of the result.
+    fn apply(
+        &mut self,
+        scan: &mut Scan<'_>,
+        base: &Tree,
+        awaited: &HashSet<String>,
+    ) -> Result<Recording> {
+        let unconfirmed_deletion = scan.mass_deletion(self.recent_deletions);
+        let mut recording = Recording {
+            awaits_rules: scan.postpone_new_paths_in(awaited),
+            waiting: waiting_paths(scan),
+            ignores_everything: scan.ignores_everything(),
+            unconfirmed_deletion: unconfirmed_deletion.filter(|_| !self.confirm_deletions),
+            is_partial: scan.is_partial(),
+            ..Recording::default()
+        };
+        if recording.unconfirmed_deletion.is_some() {
+            scan.postpone_unconfirmed_deletions();
+        }
+        if let Some(delays) = &mut self.delays_directory {
+            let earlier = self.delayed_directories.iter().map(String::as_str);
+            let directories: HashSet<&str> = earlier.chain(scan.new_directories()).collect();
+            let delayed = directories
+                .into_iter()
+                .filter(|directory| delays(directory));
+            let delayed: HashSet<String> = delayed.map(str::to_owned).collect();
+            if scan.postpone_new_paths_in(&delayed) {
+                recording.new_directories.extend(delayed);
+            }
+        }
+
+        scan.spares_truncated = self.spares_truncated;
+        if let Some(deferral) = self.deferral.take() {
+            scan.defer(deferral);
+        }
+        if let Some(review) = self.review.take() {
+            review(scan, base)?;
+        }
+        if let Some(roots) = self.untracked {
+            scan.postpone_contents(|path| is_within(path, roots));
+        }
+        Ok(recording)
+    }
+}
+
+fn waiting_paths(scan: &Scan<'_>) -> Vec<(String, Relaxation)> {
+    let waiting = scan.waiting();
+    waiting
+        .map(|(path, cause)| (path.to_owned(), cause))
+        .collect()
 }
 
 /// The error for a recording that was abandoned because the file at this path is still changing,
@@ -99,7 +153,7 @@ impl UnstablePathError {
 
 impl Repository {
     /// Records the changes in the working directory.
-    pub(crate) fn record(&mut self, options: RecordOptions<'_>) -> Result<Recording> {
+    pub(crate) fn record(&mut self, mut options: RecordOptions<'_>) -> Result<Recording> {
         self.prepare_recording()?;
         let latest = self.head_if_untracking()?;
         let mut awaited = HashSet::new();
@@ -113,29 +167,24 @@ impl Repository {
         }
 
         let worktree = self.login.location.worktree();
+        if options.scope.is_all() {
+            for path in worktree.recover_late_writes(&self.index)? {
+                (self.login.notices).warn(format!("kept an unrecorded edit as {path:?}"));
+            }
+        }
         let accepted = options.confirm_deletions.then(|| {
             let mut index = self.index.clone();
             index.accept_mounts(worktree.root());
             index
         });
         let index = accepted.as_ref().unwrap_or(&self.index);
-        let scan_files = |replica: &mut Replica| -> Result<Scan<'_>> {
-            let mut scan = worktree.scan_within(index, &options.scope)?;
-            scan.detect_moves_by_content(|blob| {
-                let mut content = Vec::new();
-                let read = self.store.reader(replica).read(&blob, &mut content);
-                read.ok().map(|_| content)
-            })?;
-            Ok(scan)
+        let mut recorder = Recorder {
+            login: &self.login,
+            store: &self.store,
+            replica: &mut self.replica,
+            base: &tree,
         };
-        let mut scan = scan_files(&mut self.replica)?;
-        let renamed = scan.renamed_directories();
-        if !renamed.is_empty()
-            && check_writable(&mut self.replica).is_ok()
-            && worktree.copy_rules(index, &renamed)?
-        {
-            scan = scan_files(&mut self.replica)?;
-        }
+        let mut scan = recorder.scan(worktree, index, &options.scope)?;
 
         // The next checkout stops tracking these paths, but every member could read their contents
         // in the history.
@@ -143,145 +192,77 @@ impl Repository {
             let untracked = Untracked::in_scan(&scan, &tree, &latest);
             scan.postpone_contents(|path| untracked.stays_untracked(None, path));
         }
-
-        let awaits_rules = scan.postpone_new_paths_in(&awaited);
-        let still_ignored: Vec<_> = scan.formerly_ignored().map(str::to_owned).collect();
-        let ignores_everything = scan.ignores_everything();
-        let unconfirmed_deletion = scan.mass_deletion(options.recent_deletions);
-        let unconfirmed_deletion = unconfirmed_deletion.filter(|_| !options.confirm_deletions);
-        if unconfirmed_deletion.is_some() {
-            scan.postpone_unconfirmed_deletions();
-        }
-
-        scan.spares_truncated = options.spares_truncated;
-        if let Some(deferral) = options.deferral {
-            scan.defer(deferral);
-        }
-        if let Some(review) = options.review {
-            review(&mut scan, &tree)?;
-        }
-        let is_untracked = |path: &str| {
-            options
-                .untracked
-                .is_some_and(|roots| is_within(path, roots))
-        };
-        if options.untracked.is_some() {
-            scan.postpone_contents(is_untracked);
-        }
-
-        let deleted_files = scan.deleted_files();
-        let spared = scan.spared(Reason::Missing);
+        let mut recording = options.apply(&mut scan, &tree, &awaited)?;
         let mut changes = scan.changes();
         if !changes.is_empty() {
-            check_writable(&mut self.replica)?;
+            check_writable(recorder.replica)?;
         }
+        recorder.warn_of_rules(&scan, &changes, options.untracked);
 
-        self.warn_of_rules(&scan, &changes, is_untracked);
-        announce_new_rules(
-            &scan,
-            &tree,
-            &self.store,
-            &mut self.replica,
-            &self.login.console,
-        );
-
-        let mut batch = self.store.begin(&mut self.replica, tree.version())?;
-        batch.set_space_limit(DiskSpace::measure(&self.login.disks(), &self.index).for_packs());
-        let mut draft = Draft::new(&tree, batch.provisional_id(), batch.counter_floor());
-
-        let progress = Progress::files("Recording");
-        let mut done = 0;
-        let mut recorded = scan.record(&mut draft, |file, size| {
-            done += 1;
-            progress.set(done, changes.len() as u64);
-            match self
-                .store
-                .add_blob(&mut self.replica, &mut batch, file, size)
-            {
-                Err(error) if error.is_disk_full() => {
-                    Err(io::Error::from(io::ErrorKind::StorageFull).into())
-                }
-                added => Ok(added?),
-            }
-        })?;
-        let ops = draft.finish();
-        let is_partial = scan.is_partial();
+        let (mut batch, ops, recorded) = recorder.draft(&scan, index, changes.len())?;
+        let deleted_files = scan.deleted_files();
+        let spared = scan.spared(Reason::Missing);
         let keeps_paths = self.keeps_paths(&tree, &changes);
-        drop((scan, tree, progress));
+        drop((scan, tree));
 
-        for skipped in &recorded.skipped {
-            if ops.is_empty() && skipped.reason == SkipReason::Unstable {
-                self.replica.files_mut().remove_unreferenced_files()?;
-                return Err(UnstablePathError(skipped.path.clone()).into());
-            }
-            if let SkipReason::Unreadable(_)
-            | SkipReason::Unstable
-            | SkipReason::Truncated
-            | SkipReason::NoSpace = skipped.reason
-            {
-                changes.retain(|change| change.path != skipped.path);
-            }
+        let mut skipped = recorded.skipped.iter();
+        let unstable = skipped.find(|skipped| skipped.reason == SkipReason::Unstable);
+        if let Some(unstable) = unstable.filter(|_| ops.is_empty()) {
+            self.replica.files_mut().remove_unreferenced_files()?;
+            return Err(UnstablePathError(unstable.path.clone()).into());
         }
-
-        if !spared.is_empty() {
-            self.login.console.warn(format!(
-                "kept {} in the folder, which has files or changes there that are ignored or not on this device. \
-                 `hub rm PATH` deletes those too",
-                list_files(&outermost(&spared))
-            ));
-        }
-
-        let mut reasons = recorded.skipped.iter().map(|skipped| skipped.reason);
-        let is_disk_full = reasons.any(|reason| reason == SkipReason::NoSpace);
-        let mut relaxations = Vec::new();
-        if !still_ignored.is_empty() {
-            relaxations = worktree.relaxations(&recorded.index)?;
-        }
-        let mut recording = Recording {
-            disk_advice: is_disk_full.then(|| self.login.disks().advice()),
-            skipped: recorded.skipped,
-            is_partial,
-            next_scope: recorded.next_scope,
-            unconfirmed_deletion,
-            still_ignored,
-            ignores_everything,
-            awaits_rules,
-            relaxations,
-            ignored_deletions: worktree.ignored_deletions(&recorded.index)?,
-            ..Recording::default()
-        };
+        self.warn_of_spared(&spared);
+        recording.ignored_deletions = self.worktree().ignored_deletions(&recorded.index)?;
+        recording.next_scope = recorded.next_scope;
+        recording.set_skipped(recorded.skipped, &mut changes, &self.login.disks());
 
         if ops.is_empty() {
             if recorded.index != self.index {
-                worktree.save_index(&recorded.index)?;
+                self.worktree().save_index(&recorded.index)?;
                 self.index = recorded.index;
             }
             return Ok(recording);
         }
-
         batch.set_times(recorded.times);
-        let provisional = batch.provisional_id();
-        let batch = self.store.seal(&mut self.replica, batch, ops)?;
-        recorded
-            .index
-            .replace_replica(provisional, batch.replica_id());
-        worktree.prepare_index(&recorded.index)?;
-
-        recording.records = self
-            .store
-            .commit(&mut self.replica, batch, UnixTime::now())?;
-        worktree.promote_index(&recorded.index)?;
-        self.index = recorded.index;
+        recording.records = self.commit_recording(batch, ops, recorded.index)?;
 
         // Files with colliding names are told apart by a suffix. The recorded changes may have
         // altered those suffixes, so update the files on disk to match.
         if !keeps_paths || self.index.unmaterialized().next().is_some() {
             self.apply(&self.target(), LocalChanges::Keep)?;
         }
-
         recording.changes = changes.into_iter().map(Change::from).collect();
         recording.deleted_files = deleted_files;
         Ok(recording)
+    }
+
+    /// Commits `ops` together with `index`, which describes their result.
+    fn commit_recording(
+        &mut self,
+        batch: BatchWriter,
+        ops: Vec<Op>,
+        mut index: Index,
+    ) -> Result<Vec<Version>> {
+        let provisional = batch.provisional_id();
+        let batch = self.store.seal(&mut self.replica, batch, ops)?;
+        index.replace_replica(provisional, batch.replica_id());
+        self.worktree().prepare_index(&index)?;
+
+        let now = UnixTime::now();
+        let records = self.store.commit(&mut self.replica, batch, now)?;
+        self.worktree().promote_index(&index)?;
+        self.index = index;
+        Ok(records)
+    }
+
+    fn warn_of_spared(&self, spared: &[String]) {
+        if !spared.is_empty() {
+            self.login.notices.warn(format!(
+                "kept {} in the folder, which has files or changes there that are ignored or not on this device. \
+                 `hub rm PATH` deletes those too",
+                list_files(&outermost(spared))
+            ));
+        }
     }
 
     /// Whether `changes` to `base` leave every path as it is. Symlinks and ignore rules may not,
@@ -336,45 +317,16 @@ impl Repository {
         Ok(directories)
     }
 
-    /// Warns of the ignore rules among `changes` that do less than the user may expect.
-    fn warn_of_rules(
-        &self,
-        scan: &Scan<'_>,
-        changes: &[worktree::Change],
-        is_untracked: impl Fn(&str) -> bool,
-    ) {
-        if changes.iter().any(|change| has_rules(&change.path)) {
-            let mut tracked = scan.tracked_despite_rules();
-            tracked.retain(|path| !is_untracked(path));
-            if let Some(first) = tracked.first() {
-                self.login.console.warn(format!(
-                    "the ignore rules match tracked paths, which are still synced: {}. The rules affect every \
-                     device. To stop syncing a path, run a command such as `hub rm --cached {}` in the top \
-                     directory. To leave a directory off only this device, use `hub exclude` instead of a rule",
-                    list_files(&tracked),
-                    path_word(first)
-                ));
-            }
-        }
-
-        if let Some(warning) = describe_unread_rules(&unread_ignore_files(changes)) {
-            self.login.console.warn(format!(
-                "{warning}. `hub rm --cached PATH` stops syncing a path that is already recorded"
-            ));
-        }
-    }
-
-    /// Updates the paths that `recording` lists as excluded or still ignored. A checkout since the
+    /// Updates the paths that `recording` lists as excluded or waiting. A checkout since the
     /// recording may have changed the reason why they stay on this device.
     pub(crate) fn update_held_back(&self, recording: &mut Recording) -> Result<()> {
         let is_excluded = |skipped: &SkippedPath| skipped.reason == SkipReason::Excluded;
-        if recording.still_ignored.is_empty() && !recording.skipped.iter().any(is_excluded) {
+        if recording.waiting.is_empty() && !recording.skipped.iter().any(is_excluded) {
             return Ok(());
         }
 
         let scan = self.worktree().scan(&self.index)?;
-        recording.still_ignored = scan.formerly_ignored().map(str::to_owned).collect();
-        recording.relaxations = scan.relaxations();
+        recording.waiting = waiting_paths(&scan);
         recording.skipped.retain(|skipped| !is_excluded(skipped));
         let skipped = scan.skipped().iter().cloned();
         recording.skipped.extend(skipped.filter(is_excluded));
@@ -396,7 +348,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Records the changes in the working directory and returns them. Prints a warning for changes
+    /// Records the changes in the working directory and returns them. Warns of changes
     /// that stay unrecorded until the user acts.
     pub(crate) fn record_with_warnings(
         &mut self,
@@ -408,7 +360,7 @@ impl Repository {
         recording
             .problems()
             .iter()
-            .for_each(|problem| self.login.console.warn(problem));
+            .for_each(|problem| self.login.notices.warn(problem));
         Ok(recording.changes)
     }
 
@@ -435,19 +387,27 @@ impl Repository {
         // An exclusion frees the room that the recording needs, and a checkout keeps every
         // unrecorded change.
         self.load_index()?;
-        self.login.console.warn(format!(
+        self.login.notices.warn(format!(
             "the disk is nearly full, so your changes wait for the next sync: {error:#}"
         ));
         Ok(0)
     }
 
+    /// Returns an empty recording that lists the paths which wait for `hub unignore`.
+    pub(crate) fn find_waiting(&self) -> Result<Recording> {
+        Ok(Recording {
+            waiting: waiting_paths(&self.worktree().scan(&self.index)?),
+            ..Recording::default()
+        })
+    }
+
     /// Scans the working directory, and returns the first path that has an unrecorded change or
-    /// that a former ignore rule holds back.
+    /// that waits for `hub unignore`.
     pub(crate) fn first_unrecorded_path(&self) -> Result<Option<String>> {
         let worktree = self.location().worktree();
         let scan = worktree.scan(&self.index)?;
         let changed = scan.changes().into_iter().next().map(|change| change.path);
-        let still_ignored = scan.formerly_ignored().next().map(str::to_owned);
-        Ok(changed.or(still_ignored))
+        let waiting = scan.waiting().next().map(|(path, _)| path.to_owned());
+        Ok(changed.or(waiting))
     }
 }

@@ -1,11 +1,14 @@
 //! The result of recording the working directory, and the messages about what it has left out.
 
+use std::collections::HashSet;
+
 use minca_record::version::Version;
 
 use super::changes::Change;
 use super::files::{describe_ignored_deletions, list_files};
+use crate::disks::Disks;
 use crate::text::path_word;
-use crate::worktree::{MassDeletion, Relaxation, Scope, SkipReason, SkippedPath};
+use crate::worktree::{self, MassDeletion, Relaxation, Scope, SkipReason, SkippedPath};
 
 /// The problem of a folder whose rules leave out everything.
 pub(crate) const EVERYTHING_IGNORED: &str = "the ignore rules match everything in the top directory, so no \
@@ -25,15 +28,15 @@ pub(crate) struct Recording {
     pub(crate) next_scope: Scope,
     /// A mass deletion that was not recorded, because the user has not confirmed it.
     pub(crate) unconfirmed_deletion: Option<MassDeletion>,
-    /// The paths that only a former ignore rule holds back.
-    pub(crate) still_ignored: Vec<String>,
+    /// See [`Scan::waiting`](crate::worktree::Scan::waiting).
+    pub(crate) waiting: Vec<(String, Relaxation)>,
     /// See [`Scan::ignores_everything`](crate::worktree::Scan::ignores_everything).
     pub(crate) ignores_everything: bool,
     /// Whether new paths wait for an ignore file. The caller must record again after a checkout,
     /// even if that fails.
     pub(crate) awaits_rules: bool,
-    /// The former rules, if `still_ignored` has any path.
-    pub(super) relaxations: Vec<Relaxation>,
+    /// The new directories that are left to a later recording.
+    pub(crate) new_directories: Vec<String>,
     /// The tracked paths that are ignored and missing.
     pub(super) ignored_deletions: Vec<String>,
     /// Which disk is full, if a file was skipped for that reason.
@@ -43,13 +46,35 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
+    /// Notes the `skipped` paths, and removes those that could not be read from `changes`.
+    pub(super) fn set_skipped(
+        &mut self,
+        skipped: Vec<SkippedPath>,
+        changes: &mut Vec<worktree::Change>,
+        disks: &Disks,
+    ) {
+        use SkipReason::{NoSpace, Truncated, Unreadable, Unstable};
+        let unread = skipped.iter().filter(|skipped| {
+            matches!(
+                skipped.reason,
+                Unreadable(_) | Unstable | Truncated | NoSpace
+            )
+        });
+        let unread: HashSet<&str> = unread.map(|skipped| skipped.path.as_str()).collect();
+        changes.retain(|change| !unread.contains(change.path.as_str()));
+
+        let is_disk_full = skipped.iter().any(|skipped| skipped.reason == NoSpace);
+        self.disk_advice = is_disk_full.then(|| disks.advice());
+        self.skipped = skipped;
+    }
+
     /// Returns whether every change was recorded, apart from the kinds of files that hub never
     /// tracks.
     pub(crate) fn is_complete(&self) -> bool {
         use SkipReason::{NotUtf8, SpecialFile};
         let mut reasons = self.skipped.iter().map(|skipped| skipped.reason);
         self.unconfirmed_deletion.is_none()
-            && self.still_ignored.is_empty()
+            && self.waiting.is_empty()
             && !self.ignores_everything
             && self.ignored_deletions.is_empty()
             && reasons.all(|reason| matches!(reason, SpecialFile | NotUtf8))
@@ -89,48 +114,36 @@ impl Recording {
                 self.ignores_everything
                     .then(|| EVERYTHING_IGNORED.to_owned()),
             )
-            .chain(self.describe_still_ignored())
+            .chain(self.describe_waiting())
             .chain(describe_ignored_deletions(&self.ignored_deletions))
             .collect()
     }
 
-    /// Returns a sentence about the paths that are ignored without a rule, and one about those that
-    /// earlier rules match.
-    fn describe_still_ignored(&self) -> Vec<String> {
-        let root_of = |path: &str| self.relaxations.iter().find(|root| root.covers(path));
-        let (by_path, by_rule): (Vec<_>, Vec<_>) =
-            (self.still_ignored.iter()).partition(|path| root_of(path).is_some());
-
-        let mut sentences = Vec::new();
-        if let Some(root) = by_path.first().and_then(|path| root_of(path)) {
-            sentences.push(format!(
-                "not synced, because this device keeps ignoring these paths (see `hub status`): {}. \
-                 To keep a path private, add it to .hubignore or move it out of the folder. To sync \
-                 it, run a command such as `hub unignore {}`",
-                list_files(&by_path),
-                path_word(root.name())
-            ));
-        }
-        if !by_rule.is_empty() {
-            let has = |kind: fn(&Relaxation) -> bool| self.relaxations.iter().any(kind);
-            let has_rule = has(|relaxation| matches!(relaxation, Relaxation::Rule(_)));
-            let has_negation = has(|relaxation| matches!(relaxation, Relaxation::Negation(_)));
-            let remedy = match (has_rule, has_negation) {
-                (_, false) => "Put the rules back in .hubignore",
-                (false, true) => "Remove the new `!` lines from .hubignore to keep the rules",
-                (true, true) => "Put the rules back in .hubignore and remove its new `!` lines",
-            };
-            let mut lines = self.relaxations.iter();
-            let line =
-                lines.find(|line| matches!(line, Relaxation::Rule(_) | Relaxation::Negation(_)));
-            let command = line.map_or_else(|| "hub unignore PATH".to_owned(), Relaxation::command);
-            sentences.push(format!(
-                "not synced, because earlier ignore rules stay in force on this device (see `hub status`): {}. \
-                 {remedy}, or end them with a command such as `{command}`",
-                list_files(&by_rule)
-            ));
-        }
-        sentences
+    /// Returns a sentence about the held paths, and one about those that kept rules match.
+    fn describe_waiting(&self) -> Vec<String> {
+        let describe = |is_held: bool| {
+            let waiting = self.waiting.iter();
+            let selected =
+                waiting.filter(|(_, cause)| matches!(cause, Relaxation::Path(_)) == is_held);
+            let (paths, causes): (Vec<_>, Vec<_>) =
+                selected.map(|(path, cause)| (path, cause)).unzip();
+            let command = causes.first()?.command();
+            let paths = list_files(&paths);
+            Some(if is_held {
+                format!(
+                    "not synced, because this device has ignored these paths, and still holds them (see `hub \
+                     status`): {paths}. To keep a path private, add it to .hubignore or move it out of the \
+                     folder. To sync it, run a command such as `{command}`, which also takes a quoted wildcard"
+                )
+            } else {
+                format!(
+                    "not synced, because ignore rules that another account has changed stay in force on this \
+                     device (see `hub status`): {paths}. Put the rules back in .hubignore, or end them with a \
+                     command such as `{command}`"
+                )
+            })
+        };
+        describe(true).into_iter().chain(describe(false)).collect()
     }
 
     /// Returns a warning if files have appeared in excluded directories.

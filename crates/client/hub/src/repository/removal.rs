@@ -43,7 +43,7 @@ pub(super) fn remove(repository: &mut Repository, arguments: &[String]) -> Resul
         draft.delete(node)
     })?);
     if !unseen.is_empty() {
-        repository.console().warn(format!(
+        repository.notices().warn(format!(
             "this deletes {} on every device: {}. `hub restore` undoes that",
             plural(unseen.len(), "excluded file"),
             list_files(&unseen)
@@ -104,6 +104,7 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
     changes.extend(commit(repository, &selection, |draft, node| {
         draft.untrack(node)
     })?);
+    (repository.worktree()).hold_untracked(&repository.index, &roots)?;
     Ok(changes)
 }
 

@@ -42,7 +42,7 @@ pub(super) fn keep_displaced_files(
     let worktree = login.location().worktree();
     let kept = worktree.keep_copies(index, &label("prune"), &displaced)?;
     if !kept.is_empty() {
-        login.console.notify(&format!(
+        login.notices.notify(&format!(
             "Kept {} that the prune deletes or replaces in {:?}: {}",
             plural(kept.len(), "file"),
             worktree.set_aside_directory(),
@@ -67,7 +67,7 @@ pub(super) fn keep_omitted_files(
     let worktree = repository.worktree();
     let kept = worktree.keep_copies(&repository.index, &label("exclude"), &unpacked)?;
     if !kept.is_empty() {
-        repository.console().warn(format!(
+        repository.notices().warn(format!(
             "kept {} of an excluded directory in {:?}, because this device has no other copy: {}",
             plural(kept.len(), "file"),
             worktree.set_aside_directory(),
@@ -196,7 +196,7 @@ impl OldFiles {
         let worktree = login.location().worktree();
         let removed = worktree.paths_with_copies(label, &as_list(&self.leftovers));
         if !removed.is_empty() {
-            login.console.warn(format!(
+            login.notices.warn(format!(
             "set aside {} that the folder has deleted or moved, in {:?}: {}. Move a file back to add it again",
             plural(removed.len(), "file"),
             worktree.set_aside_directory(),
@@ -205,7 +205,7 @@ impl OldFiles {
         }
         let kept = worktree.paths_with_copies(label, &as_list(&self.outdated));
         if !kept.is_empty() {
-            login.console.warn(format!(
+            login.notices.warn(format!(
             "kept {} that the folder's later version replaces, in {:?}: {}. Copy a file back if you had \
              reverted it on purpose",
             plural(kept.len(), "file"),

@@ -81,7 +81,7 @@ impl Repository {
                  `hub clone` does: run `hub sync` to finish"
             );
         }
-        login.console.notify("Rebuilt the index.");
+        login.notices.notify("Rebuilt the index.");
         Ok(repository)
     }
 }

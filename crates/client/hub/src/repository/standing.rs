@@ -5,6 +5,11 @@ use minca_client::ClientError;
 pub(crate) const REMOVED: &str = "this account was removed from the shared folder, so it no longer \
     syncs. The files and the history on this device remain readable";
 
+pub(crate) const NOT_ADMITTED: &str = "This account was probably removed from the shared folder, or its invite \
+    has ended. The files and the history on this device remain readable, and `hub clone NEW_INVITE .` \
+    rejoins. Otherwise the host does not store the space (see `hub member host status`), or \
+    this device's clock is wrong";
+
 pub(crate) const MOVED: &str = "the founder has pruned this folder, which continues in a new space: run `hub \
     prune` to move there with this device's changes";
 

@@ -1,5 +1,5 @@
-//! Restores the symlinks that a checkout does not write, such as absolute ones. The user must name
-//! the link, and must have recorded it: no other member may choose where it is or where it leads.
+//! Restores the symlinks that a checkout does not write, such as absolute ones. The user must have
+//! recorded the link: no other member may choose where it is or where it leads.
 
 use std::collections::HashSet;
 
@@ -11,27 +11,27 @@ use super::scope::Scope;
 use crate::repository::Repository;
 use crate::worktree::{LocalChanges, Reason};
 
-/// What has become of the named links that the checkout left out.
+/// What has become of the links that the checkout left out.
 #[derive(Default)]
-pub(super) struct NamedLinks {
-    /// The paths of the links, whether or not they are written.
+pub(super) struct RestoredLinks {
+    /// The paths of the written links, and of the named ones.
     pub(super) paths: Vec<String>,
     /// A sentence for each written link.
     pub(super) notes: Vec<String>,
-    /// A sentence for each of the others.
+    /// A sentence for each named link that is not written.
     pub(super) errors: Vec<String>,
 }
 
-pub(super) fn restore_named_links(
+pub(super) fn restore_own_links(
     repository: &mut Repository,
     scope: &Scope,
-) -> Result<NamedLinks> {
+) -> Result<RestoredLinks> {
     use Reason::{IgnoredLink, LinksUnsupported, OwnLink, UnsafeLink};
 
     let named: HashSet<&str> = scope.named().collect();
     let outdated = repository.index().unmaterialized();
     let unwritten: Vec<(String, Reason)> = outdated
-        .filter(|(path, _)| named.contains(path))
+        .filter(|(path, _)| scope.contains(path))
         .filter(|(_, reason)| {
             matches!(
                 reason,
@@ -40,7 +40,7 @@ pub(super) fn restore_named_links(
         })
         .map(|(path, reason)| (path.to_owned(), reason))
         .collect();
-    let mut links = NamedLinks::default();
+    let mut links = RestoredLinks::default();
     if unwritten.is_empty() {
         return Ok(links);
     }
@@ -56,6 +56,7 @@ pub(super) fn restore_named_links(
             Ok(target) => links.notes.push(format!(
                 "Wrote the symlink {path:?}, which leads to {target:?}."
             )),
+            Err(_) if !named.contains(&*path) => continue,
             Err(cause) => links
                 .errors
                 .push(format!("{path:?} was not written: {cause}")),

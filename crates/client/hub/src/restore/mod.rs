@@ -13,13 +13,12 @@ use anyhow::{Result, ensure};
 use hub_core::{BlobId, Draft, DraftError, Entry, Frontier, Kind, Projection};
 use units::plural;
 
-use crate::console::short_id;
 use crate::repository::{Change, DiskSpace, ProblemReport, RecordOptions, Repository};
 use crate::space::BatchWriter;
 use crate::sync::{complete_checkout, download_and_write, download_available};
-use crate::text::path_word;
+use crate::text::{path_word, short_id};
 use crate::worktree::{LocalChanges, has_rules, is_at_or_below, split};
-use links::{NamedLinks, restore_named_links};
+use links::{RestoredLinks, restore_own_links};
 use placement::Placement;
 use scope::{Scope, ancestors};
 use undelete::{Outcome, Selection, undelete};
@@ -46,7 +45,7 @@ pub(crate) struct Restoration {
 }
 
 impl Restoration {
-    fn add_links(&mut self, links: NamedLinks) {
+    fn add_links(&mut self, links: RestoredLinks) {
         self.notes.extend(links.notes);
         self.problems.add_errors(links.errors);
     }
@@ -125,7 +124,7 @@ async fn restore_deleted(
     let mut outcome = undelete(&mut draft, &before, store, &untracked, &scope, selection)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
     outcome.restored.extend(undone);
-    let links = restore_named_links(repository, &scope)?;
+    let links = restore_own_links(repository, &scope)?;
     outcome.restored.extend(links.paths.iter().cloned());
 
     let mut problems = ProblemReport::for_paths(repository, |path| scope.contains(path));
@@ -210,7 +209,7 @@ async fn restore_version(
     let (batch, mut draft) = repository.begin(&tree)?;
     restore_entries(&mut draft, &before, &entries, &scope)?;
     changes.extend(commit(repository, batch, draft, &before).await?);
-    let links = restore_named_links(repository, &scope)?;
+    let links = restore_own_links(repository, &scope)?;
 
     let problem = describe_paths(&left).map(|left| {
         let cause = if lacks_space {
@@ -460,6 +459,10 @@ fn restore_entries(
         }
         if entry.executable != old.is_some_and(|old| old.executable) {
             draft.set_executable(node, entry.executable)?;
+        }
+        // An earlier content does not make a file readable again.
+        if entry.private && !old.is_some_and(|old| old.private) {
+            draft.set_private(node, true)?;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tracks which paths are taken while `restore` drafts its changes.
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
+use std::collections::{HashMap, HashSet};
 
 use hub_core::{Draft, DraftError, Kind, NodeId, Projection};
 
@@ -10,6 +11,8 @@ use crate::worktree::split;
 pub(super) struct Placement<'a> {
     current: &'a Projection,
     added: HashMap<String, (NodeId, Kind)>,
+    /// The last paths of the directories to which only their owner had access.
+    private: OnceCell<HashSet<String>>,
 }
 
 impl<'a> Placement<'a> {
@@ -17,6 +20,7 @@ impl<'a> Placement<'a> {
         Placement {
             current,
             added: HashMap::new(),
+            private: OnceCell::new(),
         }
     }
 
@@ -45,6 +49,16 @@ impl<'a> Placement<'a> {
         let (parent, name) = split(path);
         let parent = self.make_directories(draft, parent)?;
         let node = draft.create(parent, name, Kind::Directory)?;
+        let tree = draft.base();
+        let private = self.private.get_or_init(|| {
+            let nodes = tree
+                .nodes()
+                .filter(|node| node.private && node.kind == Kind::Directory);
+            nodes.filter_map(|node| tree.last_path(node.id)).collect()
+        });
+        if private.contains(path) {
+            draft.set_private(node, true)?;
+        }
         self.add(path, node, Kind::Directory);
         Ok(node)
     }

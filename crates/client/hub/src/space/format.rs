@@ -228,6 +228,7 @@ pub(super) enum CompactOp {
     /// Resolves a conflict. The fields are the id of the affected file or directory, and the id of
     /// the operation that lost the conflict.
     Resolve(CompactId, CompactId),
+    SetPrivate(CompactId, bool),
 }
 
 impl Manifest {
@@ -254,6 +255,7 @@ impl Manifest {
             Payload::SetExecutable { node, executable } => {
                 CompactOp::SetExecutable(compact(node), *executable)
             }
+            Payload::SetPrivate { node, private } => CompactOp::SetPrivate(compact(node), *private),
             Payload::Resolve { node, loser } => CompactOp::Resolve(compact(node), compact(loser)),
         });
 
@@ -315,6 +317,10 @@ impl Manifest {
                 CompactOp::SetExecutable(node, executable) => Payload::SetExecutable {
                     node: expand(node)?,
                     executable: *executable,
+                },
+                CompactOp::SetPrivate(node, private) => Payload::SetPrivate {
+                    node: expand(node)?,
+                    private: *private,
                 },
                 CompactOp::Resolve(node, loser) => Payload::Resolve {
                     node: expand(node)?,

@@ -181,8 +181,8 @@ pub(crate) async fn complete_checkout(
 }
 
 fn warn_of_failure(repository: &Repository, error: Error) {
-    let console = repository.console();
-    console.warn(console.explain(error.context("cannot download some contents")));
+    let notices = repository.notices();
+    notices.warn(notices.explain(error.context("cannot download some contents")));
 }
 
 /// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a

@@ -107,9 +107,9 @@ async fn confirmed_by_all(
         match Box::pin(Hosts::of(repository).unserved(node, packs)).await {
             Ok(missing) => confirmed = &confirmed - &missing,
             Err(error) => {
-                let console = repository.console();
+                let notices = repository.notices();
                 let error = error.context("cannot ask a host for the excluded contents");
-                console.warn(console.explain(error));
+                notices.warn(notices.explain(error));
                 confirmed.clear();
             }
         }

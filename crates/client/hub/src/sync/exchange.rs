@@ -74,7 +74,7 @@ pub(crate) async fn exchange(
     if (error.is_some() || repository.nodes()?.is_empty())
         && let Some(notice) = maintain_through_mirrors(&mut repository)?
     {
-        repository.console().notify(&notice.to_string());
+        repository.notices().notify(&notice.to_string());
     }
     if has_read_host || has_history_without_host(&repository)? {
         repository.note_history_received()?;
@@ -93,8 +93,8 @@ pub(crate) async fn exchange(
     let cause = error.as_ref().map(ToString::to_string);
     for message in take_messages(&repository.client) {
         if cause.as_ref().is_none_or(|cause| !message.contains(cause)) {
-            let console = repository.console();
-            console.notify(&console.add_disk_advice(message));
+            let notices = repository.notices();
+            notices.notify(&notices.add_disk_advice(message));
         }
     }
 

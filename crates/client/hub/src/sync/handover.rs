@@ -14,9 +14,10 @@ use units::{describe_size, plural};
 
 use super::hosts::{Hosts, WorkingFiles, ids, working_files};
 use super::uploads::{ExchangeOutcome, Repair, check_hosts};
-use crate::console::{Console, address};
+use crate::repository::Notices;
 use crate::repository::{Repository, UnsentFile, contents_of, files_where, list_files};
 use crate::space::{Store, folder_name};
+use crate::text::address;
 
 /// The host that the account leaves.
 pub(crate) struct Departure<'a> {
@@ -57,11 +58,11 @@ pub(crate) async fn hand_over_directory(
     leaving: &str,
     departure: &Departure<'_>,
 ) -> Result<Option<String>> {
-    let console = repository.console().clone();
+    let notices = repository.notices().clone();
     let files = working_files(repository);
     let mut hosts = Hosts::of(repository);
     let remainder = hosts
-        .hand_over(leaving, departure, &files, &console)
+        .hand_over(leaving, departure, &files, &notices)
         .await?;
     // Refresh the list of missing packs for `hub status`. This asks every host, so it fails if the
     // host that is being left is gone. Ignore a failure, because the copy to the other hosts has
@@ -80,13 +81,13 @@ pub(crate) async fn hand_over_space(
     entry: &SpaceEntry,
     leaving: &str,
     departure: &Departure<'_>,
-    console: &Console,
+    notices: &Notices,
 ) -> Result<Option<String>> {
     let mut replica = client.manual().replica(entry.space.id())?;
     let mut store = Store::without_snapshot(&replica)?;
     let files = WorkingFiles::new();
     let mut hosts = Hosts::new(client, &mut replica, &mut store);
-    let remainder = hosts.hand_over(leaving, departure, &files, console).await?;
+    let remainder = hosts.hand_over(leaving, departure, &files, notices).await?;
     replica.sync_mirrors()?;
     Ok(remainder)
 }
@@ -99,7 +100,7 @@ impl Hosts<'_> {
         leaving: &str,
         departure: &Departure<'_>,
         files: &WorkingFiles,
-        console: &Console,
+        notices: &Notices,
     ) -> Result<Option<String>> {
         let entry = self.client.folder().space(self.replica.space().id())?;
         // Any subscriber may be the only payer.
@@ -118,15 +119,15 @@ impl Hosts<'_> {
         let mut exclusive = self.exclusive(leaving, &tree, files).await?;
 
         if exclusive.reached.is_empty() {
-            console.notify(&format!("No other host stores the folder {name:?}."));
+            notices.notify(&format!("No other host stores the folder {name:?}."));
         } else if exclusive.packs.is_empty() {
-            console.notify(&format!(
+            notices.notify(&format!(
                 "Nothing of the folder {name:?} is only on {}.",
                 address(leaving)
             ));
         } else {
             let description = exclusive.describe(leaving, &name);
-            console.notify(&format!("{description}. Copying to the other hosts."));
+            notices.notify(&format!("{description}. Copying to the other hosts."));
         }
 
         // Give the other hosts the current files that they lack. This includes files that the old

@@ -131,7 +131,7 @@ fn packs_to_download(
     let fewer = repository.store.packs_to_supply(&included, missing);
     if fewer.len() < wanted.len() {
         repository
-            .console()
+            .notices()
             .warn("this device has no room to copy the excluded directories to a mirror");
     }
     Ok(fewer)
@@ -147,7 +147,7 @@ pub(crate) fn mirror_problems(repository: &Repository) -> Result<Vec<String>> {
             Some(problem)
                 if !report.connected && (has_other_target || report.is_account_mirror) =>
             {
-                repository.console().warn(problem);
+                repository.notices().warn(problem);
             }
             problem => problems.extend(problem),
         }

@@ -7,10 +7,9 @@ use minca_record::content_id::ContentId;
 use minca_record::version::Version;
 use units::plural;
 
-use crate::console::short_id;
 use crate::repository::Repository;
 use crate::space::{Batch, WithdrawalCause};
-use crate::text::list_some;
+use crate::text::{list_some, short_id};
 
 const MAX_VERSIONS_LISTED: usize = 10;
 
@@ -35,7 +34,7 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
         let manual = repository.client.manual();
         manual.replace_device_key(&mut repository.replica)?;
         let notice = Notice::DeviceKeyReplaced.to_string();
-        repository.console().notify(&notice);
+        repository.notices().notify(&notice);
     }
     let Repository { store, replica, .. } = repository;
     let plan = store.rescue_plan(replica).unasked(replica);
@@ -50,11 +49,11 @@ pub(crate) fn recover_withdrawn(repository: &mut Repository) -> Result<(usize, V
             "this account's roles have changed"
         };
         let notice = format!("Restored {changes} withdrawn because {reason}.");
-        repository.console().notify(&notice);
+        repository.notices().notify(&notice);
     }
     for (warning, ids) in describe_withdrawn(repository) {
         if repository.replica.mark_reported(&ids)? {
-            repository.console().notify(&format!("{warning}."));
+            repository.notices().notify(&format!("{warning}."));
         }
     }
     Ok((plan.batches.len(), records))

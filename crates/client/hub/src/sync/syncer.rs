@@ -72,6 +72,10 @@ pub(crate) async fn sync(
 ) -> Result<(Repository, SyncResult)> {
     let first = Attempt::run(repository, options, SyncResult::default());
     let (mut repository, mut synced) = Box::pin(first).await?;
+    if !synced.is_complete && synced.problems.errors().is_empty() {
+        // The checkout may have taken a rule away, which must fail the command.
+        synced.problems.add_recording(&repository.find_waiting()?);
+    }
     if !synced.is_complete || repository.first_unrecorded_path()?.is_none() {
         return Ok((repository, synced));
     }
@@ -368,11 +372,11 @@ impl Attempt {
         }
         self.synced.problems = problems;
         if let Some(warning) = self.synced.recording.describe_excluded_files() {
-            repository.console().warn(warning);
+            repository.notices().warn(warning);
         }
         let mut warnings = repository.store.warnings().into_iter();
         if let Some(warning) = warnings.find(|warning| matches!(warning, Warning::Abandoned(_))) {
-            repository.console().warn(warning);
+            repository.notices().warn(warning);
         }
         Ok(())
     }
@@ -384,7 +388,7 @@ impl Attempt {
             recording,
             checkout,
         } = std::mem::take(&mut self.failures);
-        let console = self.repository.console();
+        let notices = self.repository.notices();
         let mut problems = self.synced.problems.errors().to_vec();
         let (error, other) = match (hosts, recording, checkout) {
             (None, None, None) => return Ok(()),
@@ -405,8 +409,8 @@ impl Attempt {
                 (error.context(context), recording.or(checkout))
             }
         };
-        problems.extend(other.map(|error| console.explain(error)));
-        problems.iter().for_each(|problem| console.warn(problem));
+        problems.extend(other.map(|error| notices.explain(error)));
+        problems.iter().for_each(|problem| notices.warn(problem));
         Err(error)
     }
 }

@@ -12,8 +12,8 @@ use minca_record::files::FileId;
 use minca_record::version::Version;
 
 use super::hosts::{Hosts, ids, remaining_quota, working_files};
-use crate::console::address;
 use crate::repository::{Repository, unsent_report};
+use crate::text::address;
 
 /// The hosts to repair during a sync. To repair a host is to upload the current file contents that
 /// it lacks, as new copies if necessary.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hub_core::Frontier;
 
-use crate::console::short_id;
+use crate::text::short_id;
 
 /// Deletions that follow each other within this time are added up.
 const WINDOW: Duration = Duration::from_secs(30);

@@ -6,8 +6,9 @@ use hub_core::Frontier;
 use serde::Serialize;
 use terminal::escape_control;
 
-use crate::console::{MAX_LISTED_CONFLICTS, short};
+use crate::console::MAX_LISTED_CONFLICTS;
 use crate::repository::ConflictReport;
+use crate::text::short;
 
 /// An event that `hub watch` reports to the user.
 #[derive(Serialize)]

@@ -13,11 +13,13 @@ mod deletion_guard;
 mod event;
 mod exchanges;
 mod monitor;
+mod new_directories;
 mod pacer;
 mod recorder;
 mod reporter;
 mod updater;
 mod uploader;
+mod watches;
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -33,6 +35,7 @@ use minca_record::version::Version;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep_until;
 
+use crate::console::Console;
 use crate::repository::{
     Lock, Login, MOVED, MirrorReport, REMOVED, Repository, describe_outdated, describe_unreceived,
     needs_upgrade, suggest_removal,
@@ -57,14 +60,14 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Syncs until SIGINT or SIGTERM. Unrecorded edits are then synced, unless a second signal arrives.
-pub(crate) async fn watch(login: &Login) -> Result<()> {
+pub(crate) async fn watch(login: &Login, console: &Console) -> Result<()> {
     let _only_watcher = Lock::for_watch(login.location())
         .await?
         .context("`hub watch` is already running in this directory")?;
     crate::fs::remove(&login.location().state_path(PROBLEMS_FILE))?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut watcher = Watcher::new(login, login.space()?, Reporter::new(login));
+    let mut watcher = Watcher::new(login, login.space()?, Reporter::new(login, console));
     let mut stop_requested = async || {
         tokio::select! {
             _ = interrupt.recv() => {}
@@ -91,7 +94,7 @@ pub(crate) async fn watch(login: &Login) -> Result<()> {
     let cause = tokio::select! {
         result = Box::pin(sync_deferred(login, &mut reporter)) => match result {
             Ok(()) => return Ok(()),
-            Err(error) => login.console().explain(error),
+            Err(error) => login.notices().explain(error),
         },
         () = tokio::time::sleep(FINAL_SYNC_TIMEOUT) => "the sync took too long".to_owned(),
         () = stop_requested() => "the sync was interrupted".to_owned(),
@@ -448,7 +451,7 @@ impl<'a> Watcher<'a> {
         } else if repository.has_moved() {
             MOVED.to_owned()
         } else {
-            self.login.console().explain(lost.error.into())
+            self.login.notices().explain(lost.error.into())
         };
         self.reporter.disconnected(lost.url, &cause);
     }

@@ -3,14 +3,15 @@
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use notify::{Config, ErrorKind, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+use notify::Event;
 use tokio::sync::Notify;
 
+use super::watches::Watches;
 use crate::repository::{Login, Repository};
 use crate::worktree::Scope;
 
@@ -34,10 +35,7 @@ const MAX_PATHS: usize = 4096;
 
 /// Collects file system events, and decides when the working directory is scanned.
 pub(super) struct Monitor {
-    _watcher: Option<RecommendedWatcher>,
-    /// The error that keeps file system events from arriving for some or all directories. It is
-    /// unset while events work.
-    failure: Arc<OnceLock<String>>,
+    watches: Watches,
     paths: Receiver<PathBuf>,
     has_lost_events: Arc<AtomicBool>,
     /// Signalled when a path is queued or events are lost.
@@ -54,6 +52,8 @@ pub(super) struct Monitor {
     scope: Scope,
     /// When the next full scan is due. Partial scans do not postpone it.
     full_scan_at: Instant,
+    /// When every watch is renewed, in case one has been lost without an event.
+    watches_due_at: Instant,
     /// When the first deferred file is due.
     deferred_until: Option<Instant>,
 }
@@ -65,8 +65,6 @@ impl Monitor {
         let has_lost_events = Arc::new(AtomicBool::new(false));
         let lost = has_lost_events.clone();
         let own = login.location().state_directory();
-        let failure = Arc::new(OnceLock::new());
-        let later_failure = failure.clone();
         let signal = Arc::new(Notify::new());
         let handler_signal = signal.clone();
 
@@ -76,16 +74,6 @@ impl Monitor {
             });
             if is_own {
                 return;
-            }
-
-            if let Err(
-                error @ notify::Error {
-                    kind: ErrorKind::MaxFilesWatch,
-                    ..
-                },
-            ) = &event
-            {
-                later_failure.get_or_init(|| error.to_string());
             }
 
             let is_queued = event.is_ok_and(|event| {
@@ -98,23 +86,9 @@ impl Monitor {
             handler_signal.notify_one();
         };
 
-        // Merely reading a file must trigger no scan. Of the access events, take only the close
-        // after writing, which is the one sign of a write through a memory map.
-        let config = Config::default()
-            .with_event_kinds(EventKindMask::CORE | EventKindMask::ACCESS_CLOSE)
-            .with_follow_symlinks(false);
-        let watcher = RecommendedWatcher::new(handler, config).and_then(|mut watcher| {
-            watcher.watch(login.location().root(), RecursiveMode::Recursive)?;
-            Ok(watcher)
-        });
-        if let Err(error) = &watcher {
-            failure.get_or_init(|| error.to_string());
-        }
-
         let now = Instant::now();
         Monitor {
-            _watcher: watcher.ok(),
-            failure,
+            watches: Watches::new(login.location().root(), handler),
             paths,
             has_lost_events,
             signal,
@@ -124,6 +98,7 @@ impl Monitor {
             deferrals: 0,
             scope: Scope::ALL,
             full_scan_at: now,
+            watches_due_at: now,
             deferred_until: None,
         }
     }
@@ -141,7 +116,9 @@ impl Monitor {
         let index = repository.index();
         for path in &paths {
             let relative = path.strip_prefix(worktree.root()).unwrap_or(Path::new(""));
-            self.scope.add_event(index, &relative.to_string_lossy());
+            let relative = relative.to_string_lossy();
+            self.scope.add_event(index, &relative);
+            self.watches.note_event(worktree, &relative);
         }
 
         let paths: Vec<_> = paths
@@ -151,7 +128,20 @@ impl Monitor {
             .filter(|path| !(is_deferred(path) && worktree.root().join(path).is_file()))
             .collect();
         let now = Instant::now();
-        if self.has_lost_events.swap(false, Ordering::Relaxed) {
+        let has_lost_events = self.has_lost_events.swap(false, Ordering::Relaxed);
+        if has_lost_events {
+            self.watches.renew_all();
+        }
+        if now >= self.watches_due_at {
+            self.watches_due_at = self.full_scan_at.max(now + MIN_RESCAN_INTERVAL);
+            self.watches.renew_all();
+        }
+        // A file in a newly watched directory may have changed without an event.
+        for directory in self.watches.update(worktree, index) {
+            self.scope.add_event(index, &directory);
+            self.request_scan();
+        }
+        if has_lost_events {
             self.request_full_scan();
         } else if !paths.is_empty()
             && (self.expects_change || !worktree.matches_index(index, &paths))
@@ -161,7 +151,7 @@ impl Monitor {
             self.pending = Some((now, now));
         }
 
-        if now >= self.full_scan_at || self.failure.get().is_some() {
+        if now >= self.full_scan_at || self.watches.failure().is_some() {
             self.select_all();
         }
         self.pending.is_some() && Instant::now() >= self.due_at()
@@ -170,6 +160,11 @@ impl Monitor {
     /// Returns the directories that the scan which is due must examine.
     pub(super) fn scope(&self) -> Scope {
         self.scope.clone()
+    }
+
+    /// Looks for directories that need a watch, because the ignore rules may have changed.
+    pub(super) fn renew_watches(&mut self) {
+        self.watches.renew_all();
     }
 
     /// Makes the next scan a full one, without requesting it.
@@ -244,7 +239,7 @@ impl Monitor {
 
     /// Schedules the next periodic scan, after a full scan of a folder with this number of `files`.
     pub(super) fn schedule_full_scan(&mut self, files: usize) {
-        let interval = match self.failure.get() {
+        let interval = match self.watches.failure() {
             Some(_) => POLL_INTERVAL,
             None => RESCAN_INTERVAL_PER_FILE
                 .mul_f64(files as f64)
@@ -256,7 +251,7 @@ impl Monitor {
     /// Returns a warning for the user if file system events are unavailable, so that changes are
     /// noticed late.
     pub(super) fn problem(&self) -> Option<String> {
-        let cause = self.failure.get()?;
+        let cause = self.watches.failure()?;
         Some(format!(
             "scanning every {} s for changes, because events failed: {cause}",
             POLL_INTERVAL.as_secs()

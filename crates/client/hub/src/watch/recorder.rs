@@ -9,9 +9,10 @@ use units::plural;
 use super::backoff::Backoff;
 use super::deletion_guard::{DeletionGuard, Deletions};
 use super::monitor::Monitor;
+use super::new_directories::NewDirectories;
 use super::pacer::{Decisions, Pacer};
 use super::reporter::{Reporter, Task};
-use crate::repository::{Login, RecordOptions, Repository, UnstablePathError};
+use crate::repository::{Login, RecordOptions, Recording, Repository, UnstablePathError};
 use crate::space::SpaceError;
 use crate::worktree::{Scope, SkipReason, SkippedPath};
 
@@ -40,6 +41,7 @@ pub(super) enum RecordState {
 pub(super) struct Recorder {
     monitor: Monitor,
     pacer: Pacer,
+    new_directories: NewDirectories,
     deletion_guard: DeletionGuard,
     backoff: Backoff,
     /// The state after the last scan that succeeded.
@@ -55,6 +57,7 @@ impl Recorder {
         Recorder {
             monitor: Monitor::new(login),
             pacer: Pacer::default(),
+            new_directories: NewDirectories::default(),
             deletion_guard: DeletionGuard::default(),
             backoff: Backoff::for_local_task(),
             last_scan: RecordState::Incomplete,
@@ -86,6 +89,7 @@ impl Recorder {
     /// Makes the next scan a full one, because another command may have changed the ignore rules.
     pub(super) fn note_reopened(&mut self) {
         self.monitor.select_all();
+        self.monitor.renew_watches();
     }
 
     /// Returns whether a change is waiting to be recorded, even one whose event has only just
@@ -98,9 +102,9 @@ impl Recorder {
     /// Returns the first deferred path and the number of deferred files, if there are any.
     pub(super) fn deferred(&self) -> Option<(String, usize)> {
         let truncated = self.truncated.iter().map(String::as_str);
-        let first = self.pacer.deferred_paths().chain(truncated).min()?;
-        let count = self.pacer.deferred_paths().len() + self.truncated.len();
-        Some((first.to_owned(), count))
+        let paths = self.pacer.deferred_paths().chain(truncated);
+        let paths: Vec<&str> = paths.chain(self.new_directories.paths()).collect();
+        Some(((*paths.iter().min()?).to_owned(), paths.len()))
     }
 
     /// Schedules the recording of the deferred files that a checkout of head would change, and
@@ -165,7 +169,12 @@ impl Recorder {
             self.pacer
                 .defers(&mut decisions, path, size, age, Instant::now())
         };
+        let worktree = repository.worktree().clone();
+        let mut delays_directory = |path: &str| self.new_directories.delays(&worktree, path);
+        let delayed: Vec<String> = self.new_directories.paths().map(str::to_owned).collect();
         let mut options = RecordOptions::new(false);
+        options.delays_directory = Some(&mut delays_directory);
+        options.delayed_directories = &delayed;
         options.recent_deletions = recent_deletions;
         options.scope = self.monitor.scope();
         options.deferral = Some(&mut deferral);
@@ -208,7 +217,28 @@ impl Recorder {
             }
         }
         self.pacer.note_recording(decisions, Instant::now());
+        self.schedule_next_scan(repository, &mut recording, started);
 
+        let deletions = Deletions {
+            recorded: recording.deleted_files,
+            needs_confirmation: recording.unconfirmed_deletion.is_some(),
+        };
+        self.deletion_guard.observe(deletions, base, Instant::now());
+        reporter.set_problems(Task::Record, self.problems(&recording));
+        if !recording.records.is_empty() {
+            reporter.recorded(repository.index().base(), &recording);
+        }
+        Ok(recording.records)
+    }
+
+    /// Takes note of what a recording that began at `started` has left to do.
+    fn schedule_next_scan(
+        &mut self,
+        repository: &Repository,
+        recording: &mut Recording,
+        started: Instant,
+    ) {
+        (self.new_directories).note_recording(&recording.new_directories, started);
         self.awaits_rules_since = recording
             .awaits_rules
             .then(|| self.awaits_rules_since.unwrap_or(started));
@@ -219,7 +249,12 @@ impl Recorder {
         self.truncated = truncated.map(|skipped| skipped.path.clone()).collect();
         let truncated_check =
             (!self.truncated.is_empty()).then(|| Instant::now() + TRUNCATED_CHECK_INTERVAL);
-        let timers = [self.pacer.due_at(), rules_check, truncated_check];
+        let timers = [
+            self.pacer.due_at(),
+            self.new_directories.due_at(),
+            rules_check,
+            truncated_check,
+        ];
         let due_at = timers.into_iter().flatten().min();
         let scope = std::mem::take(&mut recording.next_scope);
         self.monitor.scanned(scope, due_at);
@@ -234,13 +269,9 @@ impl Recorder {
         } else {
             RecordState::Incomplete
         };
+    }
 
-        let deletions = Deletions {
-            recorded: recording.deleted_files,
-            needs_confirmation: recording.unconfirmed_deletion.is_some(),
-        };
-        self.deletion_guard.observe(deletions, base, Instant::now());
-
+    fn problems(&self, recording: &Recording) -> Vec<String> {
         let lasting = recording.skipped.iter().filter(|skipped| {
             matches!(
                 skipped.reason,
@@ -254,17 +285,13 @@ impl Recorder {
         problems.extend(recording.describe_excluded_files());
         problems.extend(lasting);
         problems.extend(describe_unsyncable(&recording.skipped));
-        reporter.set_problems(Task::Record, problems);
-
-        if !recording.records.is_empty() {
-            reporter.recorded(repository.index().base(), &recording);
-        }
-        Ok(recording.records)
+        problems
     }
 
     /// Scans a pinned working directory, whose changes cannot be recorded.
     fn check_pinned(&mut self, repository: &Repository, reporter: &mut Reporter<'_>) -> Result<()> {
         self.pacer = Pacer::default();
+        self.new_directories = NewDirectories::default();
         self.truncated.clear();
         self.backoff.reset();
         self.monitor.scanned(Scope::ALL, None);

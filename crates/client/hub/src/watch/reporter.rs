@@ -9,7 +9,7 @@ use hub_core::Frontier;
 use units::{describe_size, plural};
 
 use super::event::Event;
-use crate::console::describe_changes;
+use crate::console::{Console, describe_changes};
 use crate::repository::{ConflictReport, Location, Lock, Login, Recording};
 
 pub(super) const PROBLEMS_FILE: &str = "watch-problems";
@@ -80,6 +80,7 @@ impl Outcome {
 #[derive(Clone)]
 pub(super) struct Reporter<'a> {
     login: &'a Login,
+    console: Console,
     is_ready: bool,
     /// What the user was last told about the connection, if anything.
     is_connected: Option<bool>,
@@ -97,9 +98,10 @@ pub(super) struct Reporter<'a> {
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(login: &'a Login) -> Reporter<'a> {
+    pub(super) fn new(login: &'a Login, console: &Console) -> Reporter<'a> {
         Reporter {
             login,
+            console: console.clone(),
             is_ready: false,
             is_connected: None,
             failure_kinds: BTreeMap::new(),
@@ -113,7 +115,7 @@ impl<'a> Reporter<'a> {
 
     fn print(&self, event: Event) {
         // Syncing continues even if the output is closed or its disk is full.
-        self.login.console().print(&event).ok();
+        self.console.print(&event).ok();
     }
 
     pub(super) fn warn(&self, problem: &str) {
@@ -250,7 +252,7 @@ impl<'a> Reporter<'a> {
 
     /// Reports an error with its remedy, unless it repeats the last one.
     pub(super) fn error(&mut self, error: Error) {
-        self.error_message(self.login.console().explain(error));
+        self.error_message(self.console.explain(error));
     }
 
     /// Like [`error`](Reporter::error), for a finished sentence.

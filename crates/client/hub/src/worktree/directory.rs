@@ -7,33 +7,18 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use durable_fs::{Directory, SyncBatch};
-use rustix::fs::{AtFlags, FileType, Mode, mkdirat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use super::aliases::AliasGuard;
 use super::files::{READ, is_absent, is_bad_name, rename_new};
-use super::ignore_rules::IgnoreRules;
 use super::names::{ancestors, split};
 use super::stat::Stat;
-use super::{Error, Index, Reason, Worktree, probes};
+use super::{Reason, Worktree, probes};
 
 /// The suffixes of an SQLite database's journals.
 const JOURNAL_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
-
-impl Worktree {
-    /// Creates the directory `path` and its parents, and stops at the first one that is obstructed.
-    pub(crate) fn make_directories(&self, index: &Index, path: &str) -> Result<(), Error> {
-        let rules = IgnoreRules::load(self, index)?;
-        let mut cursor = Cursor::guarded(self).map_err(Error::io("."))?;
-        for directory in ancestors(path).collect::<Vec<_>>().into_iter().rev() {
-            if cursor.make_directory(directory, None, &rules).is_err() {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
 
 /// Resolves paths below a root one name at a time, and keeps the last directory open.
 pub(super) struct Cursor {
@@ -163,7 +148,7 @@ impl Cursor {
         &mut self,
         path: &str,
         mode: Option<u32>,
-        rules: &IgnoreRules<'_>,
+        is_ignored: impl Fn() -> bool,
     ) -> Result<Stat, Reason> {
         let mode = Mode::from_raw_mode(mode.unwrap_or(0o777) as _);
         let made = self
@@ -175,7 +160,7 @@ impl Cursor {
         }
         let reason = made.map_or_else(Reason::from, |()| Reason::Obstructed);
         self.directory_stat(path)
-            .filter(|_| !(self.is_respelled(path) && rules.ignores(path, true)))
+            .filter(|_| !(self.is_respelled(path) && is_ignored()))
             .ok_or_else(|| self.explain(path, reason))
     }
 
@@ -255,6 +240,15 @@ impl Cursor {
     pub(super) fn open(&mut self, path: &str) -> io::Result<File> {
         let (parent, name) = self.parent(path)?;
         Ok(openat(parent, name, READ, Mode::empty())?.into())
+    }
+
+    /// Opens a directory for reading. `.` is the root.
+    pub(super) fn open_directory(&mut self, path: &str) -> io::Result<File> {
+        if path == "." {
+            return File::open(&self.root_path);
+        }
+        let (parent, name) = self.parent(path)?;
+        Ok(openat(parent, name, READ | OFlags::DIRECTORY, Mode::empty())?.into())
     }
 
     /// Makes `paths` and their directory entries durable. Missing and unreadable paths are skipped.

@@ -41,7 +41,7 @@ pub enum Error {
     UnrecordedChanges(Vec<String>),
     /// These local paths cannot be recorded. For each of them, the repository already has several
     /// paths that differ from it only in case, and this case-insensitive file system cannot hold
-    /// those. See [`BlockedPath`](super::BlockedPath).
+    /// those. See [`BlockedPath`](crate::worktree::BlockedPath).
     #[error("unmaterialized paths collide with {}; rename or remove the local files", list(.0))]
     Blocked(Vec<String>),
     /// A checkout was interrupted, so the working tree may mix files of the old and the new

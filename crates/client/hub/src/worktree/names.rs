@@ -4,8 +4,12 @@ use std::path::Path;
 
 use unicode_normalization::UnicodeNormalization;
 
-use super::{Reason, STATE_DIRECTORY};
+use super::reason::Reason;
 
+/// The name of the directory, in the root, that holds hub's own files.
+pub const STATE_DIRECTORY: &str = ".hub";
+/// The name of the file, in the root, that has hub's own ignore rules.
+pub const IGNORE_FILE: &str = ".hubignore";
 /// The temporary name of a file being copied to another file system, and of the directory in which
 /// names are tried.
 pub(super) const COPY_NAME: &str = ".hub.copy";
@@ -37,6 +41,18 @@ pub(crate) fn join(parent: &str, name: &str) -> String {
 /// Whether `path` is `directory`, which is empty for the root, or is below it.
 pub(crate) fn is_at_or_below(path: &str, directory: &str) -> bool {
     Path::new(path).starts_with(directory)
+}
+
+/// Returns what `path` becomes when `from` is renamed to `to`, if it is at or below `from`.
+pub(super) fn relocate(path: &str, from: &str, to: &str) -> Option<String> {
+    let rest = path.strip_prefix(from)?;
+    (rest.is_empty() || rest.starts_with('/')).then(|| [to, rest].concat())
+}
+
+/// Returns a name under which a file called `name` can make way, without losing its changes.
+pub(super) fn unrecorded_name(name: &str, attempt: u64) -> String {
+    let stem = &name[..name.floor_char_boundary(MAX_NAME - 32)];
+    format!("{stem}.unrecorded-{attempt}")
 }
 
 /// The path and its ancestors, innermost first, without the root.

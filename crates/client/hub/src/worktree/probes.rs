@@ -7,7 +7,8 @@ use std::path::Path;
 
 use super::files::is_mount_point;
 use super::names::{Folding, split};
-use super::{INDEX, Index, STATE_DIRECTORY, Worktree};
+use super::root::INDEX;
+use super::{Index, STATE_DIRECTORY, Worktree};
 
 /// Returns the differences between names that the disk disregards. The caller must hold the
 /// repository's lock.
@@ -65,16 +66,16 @@ fn is_alias(directory: &Path, name: &str) -> bool {
     directory.join(name).symlink_metadata().is_ok() && !is_listed()
 }
 
-/// Returns whether a file keeps the executable bit that it is given. Assumes so if no file can be
+/// Returns whether a file keeps the permissions that it is given. Assumes so if no file can be
 /// created.
-pub(super) fn stores_executable_bit(worktree: &Worktree) -> bool {
+pub(super) fn stores_modes(worktree: &Worktree) -> bool {
     // `status` runs without the lock, so each process needs its own file.
     let path = worktree.state_path(&format!("probe-{}", std::process::id()));
     if File::create(&path).is_err() {
         return true;
     }
-    let keeps = |mode| matches!(set_mode(&path, mode), Ok(kept) if kept & 0o100 == mode & 0o100);
-    let is_stored = keeps(0o700) && keeps(0o600);
+    let keeps = |mode| matches!(set_mode(&path, mode), Ok(kept) if kept & 0o144 == mode & 0o144);
+    let is_stored = keeps(0o744) && keeps(0o600);
     fs::remove_file(&path).ok();
     is_stored
 }

@@ -80,6 +80,11 @@ impl Stat {
         }
     }
 
+    /// Whether only the owner has access, or `None` if the permissions are unknown.
+    pub(super) fn is_private(&self) -> Option<bool> {
+        self.mode.map(|mode| mode & 0o077 == 0)
+    }
+
     pub(super) fn is_link(&self) -> bool {
         self.mode == Some(LINK_MODE)
     }
@@ -143,6 +148,14 @@ impl Stat {
             self.untrusted()
         }
     }
+}
+
+/// The time since a file or a directory last changed. It is very long if that is in the future.
+pub(super) fn time_since_change(metadata: &Metadata) -> Duration {
+    let changed = metadata.ctime().saturating_mul(SECOND);
+    let age = nanoseconds(SystemTime::now())
+        .saturating_sub(changed.saturating_add(metadata.ctime_nsec()));
+    Duration::from_nanos(age.try_into().unwrap_or(u64::MAX))
 }
 
 fn nanoseconds(time: SystemTime) -> i64 {

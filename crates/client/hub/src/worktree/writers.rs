@@ -1,8 +1,8 @@
-//! Finds the files that a program has open for writing. If a checkout replaced such a file, the
-//! program's later writes would be lost. A recording waits for one that the program has emptied.
+//! Finds the files that a program has open for writing. A checkout leaves such a file alone, and a
+//! recording waits for one that the program has emptied.
 
 use std::cell::OnceCell;
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsFd;
@@ -16,14 +16,14 @@ use super::directory::Cursor;
 /// stay empty and open for good.
 const MAX_CONTENT_WAIT: Duration = Duration::from_secs(300);
 
-/// The devices and inodes of the files that are open, or mapped, for writing. They are known only
+/// The inodes and devices of the files that are open, or mapped, for writing. They are known only
 /// on Linux, and only for the processes that this user may inspect.
-pub(super) struct OpenWriters(HashSet<(u64, u64)>);
+pub(super) struct OpenWriters(BTreeSet<(u64, u64)>);
 
 impl OpenWriters {
     #[cfg(target_os = "linux")]
     pub(super) fn read() -> OpenWriters {
-        let mut files = HashSet::new();
+        let mut files = BTreeSet::new();
         for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
             if process
                 .file_name()
@@ -40,11 +40,20 @@ impl OpenWriters {
 
     #[cfg(not(target_os = "linux"))]
     pub(super) fn read() -> OpenWriters {
-        OpenWriters(HashSet::new())
+        OpenWriters(BTreeSet::new())
     }
 
     pub(super) fn contains(&self, file: &Metadata) -> bool {
-        self.0.contains(&(file.dev(), file.ino()))
+        self.0.contains(&(file.ino(), file.dev()))
+    }
+
+    /// Like [`contains`](Self::contains), on any device. btrfs reports another one for a mapping.
+    pub(super) fn may_contain(&self, file: &Metadata) -> bool {
+        let inode = file.ino();
+        self.0
+            .range((inode, 0)..=(inode, u64::MAX))
+            .next()
+            .is_some()
     }
 }
 
@@ -69,7 +78,7 @@ fn is_own_output(file: &Metadata) -> bool {
 impl Worktree {
     /// Returns whether any of the files at `paths` is neither locked nor open for writing.
     pub fn is_any_released(&self, paths: &[&str]) -> bool {
-        let Ok(mut cursor) = Cursor::new(&self.root) else {
+        let Ok(mut cursor) = Cursor::new(self.root()) else {
             return true;
         };
         let writers = OpenWriters::read();
@@ -102,8 +111,8 @@ mod linux {
             // The flag avoids a wait for the server of an unrelated network file system.
             let file = statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
             Some((
-                makedev(file.stx_dev_major, file.stx_dev_minor),
                 file.stx_ino,
+                makedev(file.stx_dev_major, file.stx_dev_minor),
             ))
         })
     }
@@ -117,10 +126,8 @@ mod linux {
                 .filter(|access| access.contains('w') && access.ends_with('s'))?;
             let (major, minor) = fields.nth(1)?.split_once(':')?;
             let number = |text| u32::from_str_radix(text, 16).ok();
-            Some((
-                makedev(number(major)?, number(minor)?),
-                fields.next()?.parse().ok()?,
-            ))
+            let device = makedev(number(major)?, number(minor)?);
+            Some((fields.next()?.parse().ok()?, device))
         };
         let maps = fs::read(process.join("maps")).unwrap_or_default();
         String::from_utf8_lossy(&maps)

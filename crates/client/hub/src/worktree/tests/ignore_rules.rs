@@ -23,7 +23,8 @@ fn rename(tree: &mut Fixture, from: &str, to: &str) -> Frontier {
 }
 
 fn relaxations(tree: &Fixture) -> Vec<String> {
-    let relaxations = tree.worktree.relaxations(&tree.index()).unwrap();
+    let index = tree.index();
+    let relaxations = tree.worktree.scan(&index).unwrap().relaxations();
     relaxations
         .iter()
         .map(|relaxation| relaxation.name().to_owned())
@@ -31,10 +32,9 @@ fn relaxations(tree: &Fixture) -> Vec<String> {
 }
 
 pub(super) fn accept_all(tree: &Fixture) {
-    let relaxations = tree.worktree.relaxations(&tree.index()).unwrap();
     let index = tree.index();
     let scan = tree.worktree.scan(&index).unwrap();
-    scan.unignore(&relaxations, &[]).unwrap();
+    scan.unignore_all().unwrap();
 }
 
 #[track_caller]
@@ -124,18 +124,13 @@ fn rules_follow_a_renamed_directory() {
     for (rules, to, expected) in [
         ("/app/conf/*.key", "shop", "/shop/conf/*.key"),
         ("a*/**/*.key", "shop", "/shop/**/*.key"),
-        ("*.key\n!/test/**/*.key", "test/app", "/test/app/**/*.key"),
+        ("*.key\n!/test/**/*.key", "test/app", "!/test/app/**/*.key"),
     ] {
         let later = format!("{to}/conf/later.key=secret");
         let setup = || with_rules(rules, "app/conf/readme=1 test/");
         let change = |tree: &mut Fixture| rename(tree, "app", to);
         let files = ["app/conf/old.key=secret", &later];
-        if to == "shop" {
-            assert_held_until_accepted(setup, change, files, &[expected]);
-        } else {
-            // The negation could also match a default rule.
-            assert_held_until_accepted(setup, change, files, &["/test/app/", expected]);
-        }
+        assert_held_until_accepted(setup, change, files, &[expected]);
     }
 }
 
@@ -208,16 +203,17 @@ fn a_file_that_another_device_puts_at_an_ignored_path_is_not_recorded() {
 }
 
 #[test]
-fn a_local_edit_ends_no_rule() {
+fn a_local_edit_ends_a_rule_only_for_new_paths() {
     let mut tree = with_rules(".env\n*.log", "");
     tree.write(".env=secret a.log=secret .hubignore=other");
     assert_no_secret_is_recorded(&mut tree);
-    assert_eq!(relaxations(&tree), ["*.log", ".env"]);
+    assert_eq!(relaxations(&tree), ["/.env", "/a.log"]);
 
-    tree.write(".hubignore=.env");
-    assert_eq!(relaxations(&tree), ["*.log", "other"]);
+    tree.write(".hubignore=.env later.log=1");
+    assert_eq!(relaxations(&tree), ["/a.log"]);
+    assert_eq!(tree.status(), "*.hubignore +later.log");
     accept_all(&tree);
-    assert_eq!(tree.status(), "*.hubignore +a.log");
+    assert_eq!(tree.status(), "*.hubignore +a.log +later.log");
 }
 
 #[test]
@@ -274,14 +270,16 @@ fn a_scan_is_due_until_it_has_seen_a_new_rule_or_a_new_inode() {
     assert!(!is_settled(&tree, "a.o"));
     tree.record();
     tree.write("b.o=1 .env=2 next=3");
-    assert!(is_settled(&tree, "b.o") && is_settled(&tree, ".env"));
+    assert!(is_settled(&tree, "a.o") && is_settled(&tree, ".env"));
+    // Its rotation is recognized only once a scan has seen it.
+    assert!(!is_settled(&tree, "b.o"));
     tree.rename("next", ".env");
     let has_birth_times = tree.path(".env").metadata().unwrap().created().is_ok();
     assert_eq!(is_settled(&tree, ".env"), !has_birth_times);
 }
 
 #[test]
-fn an_empty_or_missing_file_ends_no_rule() {
+fn an_empty_or_missing_file_releases_no_path() {
     let mut tree = Fixture::new(".hubignore=.env .env=secret");
     tree.write(".hubignore=");
     assert_eq!(tree.status(), "*.hubignore");
@@ -382,4 +380,23 @@ fn a_held_back_file_stays_held_back_when_another_device_gives_it_the_name_of_a_r
     let renamed = rename(&mut tree, ".env", ".hubignore~1");
     tree.receive(&renamed);
     assert_no_secret_is_recorded(&mut tree);
+}
+
+#[test]
+fn the_kept_rules_grow_linearly() {
+    let rules = (0..1000).map(|count| format!("*.r{count}\n!keep.r{count}\n"));
+    let rules: String = rules.collect();
+    let mut tree = Fixture::new("app/.gitignore= app/main=1");
+    let node = tree.node("app/.gitignore");
+    for text in [&rules, "", &rules, ""] {
+        let version = tree.remote(|draft, blobs| draft.set_content(node, blobs.add(text)).unwrap());
+        tree.receive(&version);
+    }
+    let size = |tree: &Fixture| tree.path(".hub/ignore-rules").metadata().unwrap().len();
+    assert!(size(&tree) < 2 * rules.len() as u64);
+
+    tree.write("app/a.r7=secret app/keep.r7=1");
+    assert_eq!(tree.status(), "+app/keep.r7");
+    accept_all(&tree);
+    assert!(size(&tree) < 200);
 }

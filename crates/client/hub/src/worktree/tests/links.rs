@@ -108,7 +108,7 @@ fn a_path_that_is_tracked_only_elsewhere_is_no_target() {
         }
     });
     tree.receive(&version);
-    assert_eq!(tree.links(), "out>/");
+    assert_eq!(tree.links(), ".gitignore>x out>/");
 }
 
 #[test]

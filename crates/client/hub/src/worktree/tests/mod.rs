@@ -4,6 +4,7 @@ mod checkout;
 mod ignore_rules;
 mod links;
 mod properties;
+mod replaced;
 mod scan;
 mod scope;
 mod times;
@@ -11,12 +12,13 @@ mod times;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use hub_core::{BlobId, Draft, Frontier, History, Kind, NodeId, Op, Projection, ROOT, ReplicaId};
 
 use super::names::Folding;
 use super::*;
+use crate::file_time::FileTime;
 
 /// Contents by path. A directory has `None`.
 type Files = BTreeMap<String, Option<String>>;
@@ -46,6 +48,8 @@ impl Blobs {
         blob
     }
 }
+
+impl Authorship for Blobs {}
 
 impl BlobSource for Blobs {
     fn read_target(&mut self, blob: BlobId) -> Result<Vec<u8>, Reason> {
@@ -262,7 +266,7 @@ impl Fixture {
         };
         let index = self.index();
         let projection = self.projection(version);
-        let wanted = plan::wanted_index(
+        let wanted = super::checkout::wanted_index(
             self.worktree.root(),
             &target,
             &projection,

@@ -108,9 +108,9 @@ proptest! {
             edits.into_iter().for_each(|change| edit(&tree, change));
             // A forced checkout keeps new paths.
             let index = tree.index();
-            let listing = tree.worktree.scan(&index).unwrap().listing;
-            for item in listing.items.iter().rev().filter(|item| item.tracked.is_none()) {
-                tree.remove(&item.path);
+            let scan = tree.worktree.scan(&index).unwrap();
+            for path in scan.untracked_paths().rev() {
+                tree.remove(path);
             }
             let local_changes = if force { LocalChanges::Discard } else { LocalChanges::Refuse };
             if tree.interrupt(&version, local_changes, point) {

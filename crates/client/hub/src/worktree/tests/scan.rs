@@ -268,11 +268,11 @@ fn unreadable_paths_are_not_deletions() {
     };
     tree.rename("d", "moved");
     tree.write("new=4");
-    set_modes(&tree, [0, 0, 0, 0o400]);
+    set_modes(&tree, [0o044, 0o044, 0o055, 0o455]);
     let (ops, skipped) = tree.record_with(|_| ()).unwrap();
     assert_eq!((ops.len(), skipped.len()), (1, 4));
     assert_eq!(tree.recorded(), files("a=1 moved/s/x=2 e/y=3"));
-    set_modes(&tree, [0o600, 0o600, 0o700, 0o500]);
+    set_modes(&tree, [0o644, 0o644, 0o755, 0o555]);
     assert_eq!(tree.status(), "+new");
 
     // A read-only directory holds back only its own files.

@@ -22,8 +22,7 @@ struct Recorded {
     ops: Vec<Op>,
     index: Index,
     skipped: Vec<SkippedPath>,
-    still_ignored: Vec<String>,
-    followed: Vec<String>,
+    waiting: Vec<String>,
 }
 
 impl Watched {
@@ -54,7 +53,7 @@ impl Watched {
     /// Drafts the recording of `scan`, and returns it with the next scope.
     fn draft(&self, scan: &Scan<'_>) -> (Recorded, Scope) {
         let history = &self.tree.history;
-        let base = history.tree(scan.index.base()).unwrap();
+        let base = history.tree(self.tree.index().base()).unwrap();
         let replica = ReplicaId::from_bytes([self.tree.drafts + 1; 16]);
         let mut draft = Draft::new(&base, replica, history.max_counter());
         let store = |file: &mut dyn std::io::Read, _| {
@@ -62,15 +61,11 @@ impl Watched {
         };
         let outcome = scan.record(&mut draft, store).unwrap();
 
-        let followed = scan.listing.followed.iter();
-        let mut followed: Vec<String> = followed.map(|(_, path)| path.clone()).collect();
-        followed.sort();
         let recorded = Recorded {
             ops: draft.finish(),
             index: outcome.index,
             skipped: outcome.skipped,
-            still_ignored: scan.formerly_ignored().map(str::to_owned).collect(),
-            followed,
+            waiting: scan.waiting().map(|(path, _)| path.to_owned()).collect(),
         };
         (recorded, outcome.next_scope)
     }

@@ -8,6 +8,8 @@ struct DatedBlobs<'a> {
     time: FileTime,
 }
 
+impl Authorship for DatedBlobs<'_> {}
+
 impl BlobSource for DatedBlobs<'_> {
     fn read_target(&mut self, _: BlobId) -> Result<Vec<u8>, Reason> {
         Err(Reason::NotDownloaded)

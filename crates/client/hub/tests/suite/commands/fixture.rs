@@ -52,6 +52,19 @@ impl Directory {
         (first, second)
     }
 
+    /// Like [`pair`](Self::pair), but the clone belongs to another account. The two exchange changes
+    /// through a mirror, so only a sync passes them on.
+    pub fn members(files: &[&str]) -> (Directory, Directory) {
+        let first = Directory::with_files(files);
+        first.run(&["sync", "--mirror", "../drive"]);
+        let invite = first.run(&["invite"]);
+        let second = first.sibling("second");
+        let options = ["--mirror", "../drive", "--folder", "../member"];
+        second.run(&[&["clone", invite.trim(), "."], &options[..]].concat());
+        first.sync();
+        (first, second)
+    }
+
     /// A command that cannot find the real home directory.
     pub fn program(&self, program: &str) -> Command {
         let mut command = Command::new(program);

@@ -111,24 +111,21 @@ fn rules_that_ignore_everything_fail_the_sync_until_they_are_overridden() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_rule_that_vanishes_stays_in_force_and_leaves_the_sync_complete() {
+fn a_rule_that_another_account_removes_stays_in_force_and_makes_the_sync_partial() {
     for change in ["rm app/.gitignore", "echo other > app/.gitignore"] {
-        let directory = Directory::with_files(&["app/main.c"]);
-        directory.shell(
-            "echo '*.key' > app/.gitignore && touch app/a.key && hub sync --mirror ../drive",
-        );
-        directory.shell(&format!("{change} && touch app/b.key"));
-        assert_eq!(directory.json(&["sync"])["synced"], true);
-        directory.shell("mv app shop && touch shop/c.key");
-        assert_eq!(directory.json(&["sync"])["synced"], true);
-        assert!(!directory.run(&["ls"]).contains(".key"));
+        let (alice, bob) = Directory::members(&["app/main.c"]);
+        alice.shell("echo '*.key' > app/.gitignore && hub sync");
+        bob.shell(&format!("hub sync && {change} && hub sync"));
+        assert_contains(&alice.shell("hub sync 2>&1"), "stays in force");
+        alice.shell("touch app/a.key && ! hub sync && mv app shop && ! hub sync");
+        alice.shell("echo mine > shop/.gitignore && touch shop/b.key && ! hub sync");
+        assert!(!alice.run(&["ls"]).contains(".key"));
 
-        let status = directory.run(&["status"]);
-        assert_contains(&status, "At head");
-        assert_contains(&status, "no longer in a .gitignore");
-        directory.shell(quoted_command(&status, "hub unignore '"));
-        directory.sync();
-        assert_eq!(directory.run(&["ls"]).matches(".key").count(), 3);
+        let status = alice.run(&["status"]);
+        assert_contains(&status, "Partly synced");
+        alice.shell(quoted_command(&status, "hub unignore '"));
+        alice.sync();
+        assert_eq!(alice.run(&["ls"]).matches(".key").count(), 2);
     }
 }
 
@@ -139,8 +136,8 @@ fn a_negation_in_hubignore_overrides_a_rule_that_has_applied_once_it_is_accepted
     directory
         .shell("echo dist/ > app/.gitignore && mkdir app/dist && touch app/dist/site && hub sync");
     directory.write(".hubignore", "!dist/\n");
-    let error = directory.error(&["sync"]);
-    directory.shell(quoted_command(&error, "hub unignore '!"));
+    assert_contains(&directory.error(&["sync"]), "`hub unignore /app/dist`");
+    directory.run(&["unignore", "!dist/"]);
     directory.sync();
     assert_contains(&directory.run(&["ls"]), "app/dist/site");
 }
@@ -170,7 +167,7 @@ fn the_exclude_file_of_each_repository_applies_and_is_named_as_local() {
         "b.key linked/ linked/token nested/ nested/local token\n"
     );
 
-    directory.shell("rm -r nested/.git && hub sync");
+    directory.shell("rm -r nested/.git && ! hub sync");
     assert!(!directory.run(&["ls"]).contains("nested/token"));
 }
 
@@ -204,12 +201,40 @@ fn the_sync_that_brings_a_rule_records_no_new_file_that_it_matches() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_vanished_rule_is_named_once_for_each_path_that_it_leaves_out() {
-    let directory = Directory::with_files(&["readme"]);
-    directory.shell("echo '*.md' > .gitignore && hub sync && echo other > .gitignore && hub sync");
-    for file in ["a.md", "b.md"] {
-        let output = directory.shell(&format!("touch {file} && hub sync 2>&1"));
-        assert_contains(&output, &format!("leaves out {file}."));
-        assert!(!directory.shell("hub sync 2>&1").contains("leaves out"));
-    }
+fn the_global_excludes_apply_inside_repositories_and_are_named() {
+    let directory = Directory::with_files(&[]);
+    directory.shell(
+        r"set -e; echo .envrc > ~/excludes; printf '[core]\nexcludesFile = ~/excludes\n' > ~/.gitconfig
+        mkdir -p project/{.git,sub} plain; touch {project,project/sub,plain}/.envrc; hub sync",
+    );
+    assert_eq!(
+        directory.shell("hub ls | xargs"),
+        "plain/ plain/.envrc project/ project/sub/\n"
+    );
+    let file = directory.home.path().join("excludes");
+    assert_contains(&directory.run(&["status"]), file.to_str().unwrap());
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_gitignore_can_be_a_symlink() {
+    let (alice, bob) = Directory::members(&["app/main.c"]);
+    alice.shell(
+        "echo .env > rules && ln -s ../rules app/.gitignore && touch app/{.env,new} && hub sync",
+    );
+    bob.shell("hub sync && touch app/.env && hub sync && echo other > rules && ! hub sync");
+    alice.shell("rm app/.env && hub sync && mkdir app/sub && touch app/sub/.env && ! hub sync");
+    assert_eq!(
+        alice.shell("hub ls | xargs"),
+        "app/ app/.gitignore app/main.c app/new app/sub/ rules\n"
+    );
+}
+
+#[test]
+fn a_rule_that_matches_a_tracked_file_is_named_once() {
+    let directory = Directory::with_files(&["app/.env"]);
+    let warning = directory.shell("echo .env > app/.gitignore && hub sync 2>&1");
+    assert_contains(&warning, "\".env\" in app/.gitignore matches tracked paths");
+    assert_contains(&warning, "`hub rm --cached app/.env`");
+    assert!(!directory.shell("hub sync 2>&1").contains("tracked paths"));
 }

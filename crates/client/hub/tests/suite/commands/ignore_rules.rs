@@ -1,9 +1,9 @@
-//! Another device cannot make this one upload an ignored file.
+//! Another account cannot make this one upload an ignored file.
 
 use super::fixture::{Directory, assert_contains, quoted_command, text};
 
 fn pair_with_a_secret() -> (Directory, Directory) {
-    let (alice, bob) = Directory::pair(&["readme"]);
+    let (alice, bob) = Directory::members(&["readme"]);
     alice.shell("echo .env > .hubignore && echo secret > .env && hub sync");
     bob.sync();
     (alice, bob)
@@ -47,7 +47,7 @@ fn a_sync_names_a_changed_file_that_another_device_added_at_an_ignored_path() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn damaged_former_rules_stop_the_recording_until_the_user_discards_them() {
+fn damaged_kept_rules_stop_the_recording_until_the_user_discards_them() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("rm .hubignore && hub sync");
     alice.shell("! hub sync && echo garbage > .hub/ignore-rules");
@@ -73,7 +73,7 @@ fn looking_at_an_old_version_leaves_the_rules_as_they_are() {
 #[test]
 #[ignore = "slow: ./test core"]
 fn every_sync_names_the_files_that_wait_and_one_command_releases_them() {
-    let (alice, bob) = Directory::pair(&["readme"]);
+    let (alice, bob) = Directory::members(&["readme"]);
     alice.shell("echo '*.md' > .hubignore && hub sync");
     bob.shell("hub sync && echo other > .hubignore && echo bob > theirs.md");
     bob.shell("hub unignore '*.md' && hub sync");
@@ -114,7 +114,7 @@ fn no_pattern_hides_the_rules() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is_back() {
+fn a_file_that_a_kept_rule_holds_back_makes_the_sync_partial_until_the_rule_is_back() {
     let (alice, bob) = pair_with_a_secret();
     bob.shell("echo other > .hubignore && hub sync");
     // The first sync removes the rule only after it has recorded.
@@ -135,8 +135,8 @@ fn a_file_that_a_former_rule_holds_back_makes_the_sync_partial_until_the_rule_is
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_former_rule_holds_back_no_file_that_a_current_rule_ignores() {
-    let (alice, bob) = Directory::pair(&[]);
+fn a_kept_rule_holds_back_no_file_that_a_current_rule_ignores() {
+    let (alice, bob) = Directory::members(&[]);
     alice.shell("printf 'drafts/\\n*.o\\n' > .hubignore && hub sync");
     bob.sync();
     alice.shell("echo '*.o' > .hubignore && hub unignore drafts/ && mkdir drafts && hub sync");
@@ -180,8 +180,8 @@ fn a_rule_follows_its_renamed_directory() {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_rename_adds_no_former_rule_and_no_rule_that_does_not_fit() {
-    let (alice, bob) = Directory::pair(&["app/main.c"]);
+fn a_rename_adds_no_kept_rule_and_no_rule_that_does_not_fit() {
+    let (alice, bob) = Directory::members(&["app/main.c"]);
     alice.shell("echo /app/private > .hubignore && touch app/private && hub sync");
     bob.shell("hub sync && echo other > .hubignore && hub sync");
     alice.shell("! hub sync && mv app shop && ! hub sync");

@@ -50,13 +50,10 @@ fn a_clone_leaves_out_what_either_version_of_a_gitignore_ignores() {
         let old = alice.sibling("old");
         old.write(".gitignore", own_rules);
         old.shell("touch .env a.log note");
-        old.run(&[
-            "clone",
-            alice.status()["space"].as_str().unwrap(),
-            ".",
-            "--merge",
-        ]);
-        old.sync();
+        // Only one of the versions stays visible, so the clone is incomplete.
+        let space = alice.status()["space"].as_str().unwrap().to_owned();
+        old.shell(&format!("! hub clone {space} . --merge"));
+        assert_contains(&old.error(&["sync"]), "hub unignore");
         assert_eq!(old.shell("hub ls | grep -v gitignore"), "note\nreadme\n");
     }
 }

@@ -41,10 +41,10 @@ fn a_link_to_the_outside_is_recorded_but_neither_followed_nor_written() {
     a.shell(
         "mkdir ../outside && echo secret > ../outside/key && ln -s ../../outside d/out && hub sync",
     );
-    assert_contains(
-        &b.run(&["sync"]),
-        "\"d/out\" is not updated: hub writes a symlink only if",
-    );
+    assert_eq!(b.json(&["sync", "--mirror", "../drive"])["synced"], true);
+    let status = b.run(&["status"]);
+    assert_contains(&status, "At head");
+    assert_contains(&status, "d/out: hub writes a symlink only if");
     assert_eq!(b.run(&["ls"]), "d/\nd/file\nd/out\n");
     assert_eq!(b.run(&["cat", "d/out"]), "../../outside");
     assert_eq!(
@@ -53,10 +53,24 @@ fn a_link_to_the_outside_is_recorded_but_neither_followed_nor_written() {
     );
 
     b.shell("rm -r d && hub sync");
-    a.shell("hub sync && hub checkout --force");
+    a.sync();
+    assert_eq!(a.shell("ls; cat ../outside/key"), "secret\n");
+    a.run(&["restore", "d"]);
     assert_eq!(links(&a), "d/out>../../outside");
-    a.shell("rm d/out && hub sync");
-    assert_eq!(b.json(&["sync"])["skipped"], 0);
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn another_account_neither_deletes_nor_renames_a_link_to_something_private() {
+    for change in ["hub rm todo", "hub mv todo todo~12-3fa9c1d0.txt"] {
+        let (alice, bob) = Directory::members(&["todo.txt"]);
+        alice.shell("echo secret > ../outside && ln -s ../outside todo && hub sync");
+        bob.shell(&format!("hub sync && {change} && hub sync"));
+        for _ in 0..2 {
+            assert_contains(&alice.run(&["sync"]), "remove that link yourself");
+            assert_eq!(links(&alice), "todo>../outside");
+        }
+    }
 }
 
 #[test]
@@ -173,8 +187,8 @@ fn a_named_link_of_this_account_is_restored_wherever_it_leads() {
     assert_eq!(a.json(&["sync"])["skipped"], 0);
     assert_eq!(links(&a), both);
 
-    // On another device, a link needs no deletion, but its exact path.
-    b.shell("hub sync && rm -r d && hub restore d && hub restore abs && hub sync");
-    assert_eq!(links(&b), "abs>/opt/one");
-    assert_eq!(column(&b.status()["unmaterialized"], "path"), ["d/none"]);
+    // On another device, a link needs no deletion.
+    b.shell("hub sync && hub restore d && hub sync");
+    assert_eq!(links(&b), "d/none>missing");
+    assert_eq!(column(&b.status()["unmaterialized"], "path"), ["abs"]);
 }

@@ -21,8 +21,11 @@ mod omissions;
 #[cfg(target_os = "linux")]
 mod open_files;
 mod ownership;
+mod permissions;
+mod privacy;
 #[cfg(target_os = "linux")]
 mod progress;
+mod random_privacy;
 mod removals;
 mod siblings;
 #[cfg(target_os = "linux")]

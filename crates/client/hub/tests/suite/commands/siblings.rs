@@ -46,10 +46,10 @@ fn the_losing_side_becomes_a_sibling_and_the_rest_merges() {
 #[ignore = "slow: ./test core"]
 fn a_sibling_has_the_permissions_of_its_file_on_each_device() {
     let (a, b) = Directory::pair(&["key"]);
-    a.shell("chmod 600 key && echo a > key && hub record");
+    a.shell("chmod 660 key && echo a > key && hub record");
     b.shell("chmod 640 key && echo b > key");
     converge(&[&b, &a]);
-    for (directory, mode) in [(&a, 0o600), (&b, 0o640)] {
+    for (directory, mode) in [(&a, 0o660), (&b, 0o640)] {
         let names = directory.shell("ls");
         let modes: Vec<_> = names.lines().map(|name| directory.mode(name)).collect();
         assert_eq!(modes, [mode; 2]);

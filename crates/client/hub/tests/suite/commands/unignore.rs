@@ -6,7 +6,7 @@ use super::fixture::{Directory, assert_contains, quoted_command};
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_rule_that_an_editor_or_git_removes_stays_in_force() {
+fn an_untracked_path_stays_local_if_an_editor_or_git_removes_its_rule() {
     let directory = Directory::with_files(&["app/.env", "app/main.c"]);
     directory
         .shell("echo '*.o' > .hubignore && cp .hubignore ../stale && hub rm --cached app/.env");
@@ -56,7 +56,7 @@ fn a_name_means_the_file_unless_the_rule_is_asked_for() {
     );
     directory.shell("hub unignore .env --rule && hub sync");
     assert_contains(&directory.run(&["ls"]), "app/.env");
-    for name in ["app/main.c", "missing", "*.c", ".hub/index"] {
+    for name in ["app/main.c", "missing", ".hub/index"] {
         assert_contains(&directory.error(&["unignore", name]), "not an ignored path");
     }
 }

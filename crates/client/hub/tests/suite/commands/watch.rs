@@ -1,6 +1,8 @@
 //! `watch`, beside other commands and editors.
 
 use std::fs::{self, File};
+#[cfg(target_os = "linux")]
+use std::os::unix::fs::MetadataExt;
 use std::process::Child;
 
 use serde_json::Value;
@@ -337,4 +339,69 @@ async fn a_write_through_a_memory_map_is_recorded_when_the_file_is_closed() {
     directory.shell(&format!("sleep 1 && python3 -c \"{script}\""));
     eventually_eq!(watcher.count("recorded"), 2);
     assert_eq!(directory.run(&["cat", "mapped"]), "new");
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_new_directory_waits_until_it_is_quiet_and_delays_no_other_save() {
+    let directory = Directory::with_files(&["note"]);
+    directory.run(&["sync", "--mirror", "../drive"]);
+    let watcher = Watcher::start(&directory).await;
+    eventually_eq!(watcher.last_event(), "synced");
+
+    // As `tar` would, this writes the rules last. Until then, only an ignored path keeps changing.
+    let unpack = "mkdir -p project/.git; echo secret > project/.env
+        until test -e ../finish; do date > project/.git/pack; sleep 0.1; done
+        echo .env > project/.gitignore";
+    let mut tar = directory
+        .program("bash")
+        .args(["-c", unpack])
+        .spawn()
+        .unwrap();
+    eventually_eq!(watcher.last_event(), "deferred");
+    directory.write("note", "saved");
+    eventually_eq!(watcher.count("recorded"), 1);
+    eventually_eq!(watcher.last_event(), "deferred");
+
+    directory.write("../finish", "");
+    assert!(tar.wait().unwrap().success());
+    eventually_eq!(watcher.last_event(), "synced");
+    assert_eq!(
+        directory.run(&["ls"]),
+        "note\nproject/\nproject/.gitignore\n"
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn exactly_the_scanned_directories_are_watched_even_after_lost_events() {
+    let directory = Directory::with_files(&["app/main.c", "busy/file"]);
+    directory.shell("echo modules/ > .gitignore && mkdir -p app/modules/{1..50} && hub sync");
+    let watcher = Watcher::start(&directory).await;
+    let process = watcher.process.id();
+    let watched_inodes = || {
+        let lines = directory.shell(&format!("cat /proc/{process}/fdinfo/* 2>&1 || true"));
+        let inodes = lines.lines().filter(|line| line.starts_with("inotify"));
+        let inodes = inodes.filter_map(|line| line.split_once(" ino:")?.1.split(' ').next());
+        let inodes = inodes.map(|inode| u64::from_str_radix(inode, 16).unwrap());
+        inodes.collect::<Vec<u64>>()
+    };
+    let is_watched = |path: &str| watched_inodes().contains(&directory.metadata(path).ino());
+    eventually!(is_watched("busy") && is_watched("app"));
+    assert!(!is_watched("app/modules") && !is_watched("app/modules/1"));
+
+    // The kernel's queue overflows while the process is stopped.
+    directory.shell(&format!("kill -STOP {process}"));
+    let capacity = fs::read_to_string("/proc/sys/fs/inotify/max_queued_events").unwrap();
+    for count in 0..=capacity.trim().parse::<u32>().unwrap() {
+        directory.write(["busy/a.swp", "busy/b.swp"][count as usize % 2], "");
+    }
+    directory.shell(&format!(
+        "mkdir -p new/deep && mv app shop && kill -CONT {process}"
+    ));
+    eventually!(is_watched("new/deep") && is_watched("shop"));
+
+    directory.shell("echo 1 | tee new/deep/saved shop/saved");
+    eventually_eq!(directory.run(&["ls"]).matches("saved").count(), 2);
 }

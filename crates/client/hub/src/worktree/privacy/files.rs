@@ -1,0 +1,273 @@
+//! Finds and reads the ignore files.
+//!
+//! A file is named by its path from the root, which starts with `../` for a parent's file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::{fmt, fs, io};
+
+use ignore::Match;
+use ignore::gitignore::gitconfig_excludes_path;
+
+use super::RuleName;
+use super::lines::{lines_below, without_catch_alls};
+use super::patterns::Patterns;
+use crate::worktree::files::read_regular;
+use crate::worktree::names::{IGNORE_FILE, ancestors, split};
+
+/// The name of git's ignore files.
+pub(super) const GIT_FILE_NAME: &str = ".gitignore";
+/// The name of a repository's own ignore file, even if git keeps that file elsewhere.
+const EXCLUDE_FILE_NAME: &str = ".git/info/exclude";
+/// Stands for the user's global excludes, which apply from the top of each repository.
+const GLOBAL_FILE_NAME: &str = ".git/global";
+/// git's ignore files for one directory, weakest first.
+pub(super) const GIT_FILE_NAMES: [&str; 3] = [GLOBAL_FILE_NAME, EXCLUDE_FILE_NAME, GIT_FILE_NAME];
+/// The size limit of `.hubignore`, in bytes.
+pub const MAX_RULES: u64 = 64 * 1024;
+/// The size limit of a `.gitignore`, in bytes.
+pub const MAX_GIT_RULES: u64 = 1024 * 1024;
+
+/// The lines of each ignore file that has any. The files of one directory sort by precedence.
+pub(super) type Texts = BTreeMap<String, String>;
+
+/// Why an ignore file cannot be read as it was meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// It is no regular file, or the system refused to read it.
+    Unreadable,
+    /// It exceeds this number of bytes.
+    TooLarge(u64),
+    /// Its patterns cannot be compiled.
+    TooComplex,
+    /// It has a NUL byte, as UTF-16 does.
+    NulByte,
+    /// It has carriage returns and no line feed.
+    CarriageReturns,
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable => formatter.write_str("it is not a readable, regular file"),
+            Self::TooLarge(limit) => write!(formatter, "it has over {limit} bytes"),
+            Self::TooComplex => formatter.write_str("its patterns are too complex"),
+            Self::NulByte => formatter.write_str("it has a NUL byte (save it as UTF-8)"),
+            Self::CarriageReturns => {
+                formatter.write_str("its lines end with CR (save it with LF or CRLF)")
+            }
+        }
+    }
+}
+
+/// Returns whether the file at `path` supplies hub's own rules: `.hubignore` or a file whose name
+/// has collided with it.
+pub fn has_rules(path: &str) -> bool {
+    // `.hubignore~` itself is an editor's backup.
+    let is_collision =
+        |suffix: &str| suffix.len() > 1 && suffix.starts_with('~') && !suffix.contains('/');
+    let suffix = path.strip_prefix(IGNORE_FILE);
+    suffix.is_some_and(|suffix| suffix.is_empty() || is_collision(suffix))
+}
+
+/// Returns whether the file at `path` supplies hub's rules or git's.
+pub fn is_ignore_file(path: &str) -> bool {
+    has_rules(path) || split(path).1 == GIT_FILE_NAME
+}
+
+/// Returns whether `file` is of a kind that hub never syncs.
+pub fn is_local_ignore_file(file: &str) -> bool {
+    file.starts_with("../") || file.ends_with(EXCLUDE_FILE_NAME) || file.ends_with(GLOBAL_FILE_NAME)
+}
+
+impl RuleName {
+    /// Returns the path of the line's file, as the user would look for it.
+    pub fn source(&self) -> String {
+        let global = self
+            .file
+            .ends_with(GLOBAL_FILE_NAME)
+            .then(global_file)
+            .flatten();
+        global.map_or_else(|| self.file.clone(), |file| file.display().to_string())
+    }
+}
+
+fn global_file() -> Option<&'static Path> {
+    static FILE: OnceLock<Option<PathBuf>> = OnceLock::new();
+    FILE.get_or_init(gitconfig_excludes_path).as_deref()
+}
+
+/// Returns the directory to which the lines of `file` are relative, once they are read.
+pub(super) fn directory_of(file: &str) -> &str {
+    if file.starts_with("../") {
+        return "";
+    }
+    let top = file.strip_suffix(EXCLUDE_FILE_NAME);
+    match top.or(file.strip_suffix(GLOBAL_FILE_NAME)) {
+        Some(directory) => directory.trim_end_matches('/'),
+        None => split(file).0,
+    }
+}
+
+/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. The file may
+/// be a symlink, as it often is among dotfiles.
+pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
+    let file = match name {
+        GLOBAL_FILE_NAME => {
+            (global_file().map(Path::to_owned)).filter(|_| directory.join(".git").exists())
+        }
+        EXCLUDE_FILE_NAME => exclude_file(directory),
+        _ => Some(directory.join(name)),
+    };
+    // `/dev/null` is a common way to turn the global excludes off.
+    let file = file.filter(|file| file.metadata().is_ok_and(|found| found.len() > 0));
+    let file = file.and_then(|file| file.canonicalize().ok());
+    let text = file.map_or(Ok(String::new()), |file| read(&file, MAX_GIT_RULES))?;
+    Ok(with_literal_braces(&text))
+}
+
+/// Finds `info/exclude` of the repository whose top is `directory`. In a submodule or a linked
+/// worktree, `.git` is a file that names the real directory.
+fn exclude_file(directory: &Path) -> Option<PathBuf> {
+    let read_path = |file: &Path| read(file, MAX_RULES).ok();
+    let mut git = directory.join(".git");
+    if git.metadata().ok()?.is_file() {
+        git = directory.join(read_path(&git)?.strip_prefix("gitdir:")?.trim());
+        git.push(read_path(&git.join("commondir"))?.trim());
+    }
+    Some(git.join("info/exclude"))
+}
+
+/// Escapes the braces in `text`, which the matcher would take for alternatives, and git does not.
+pub(super) fn with_literal_braces(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    let mut is_in_class = false;
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '[' => is_in_class = true,
+            ']' | '\n' => is_in_class = false,
+            '{' | '}' if !is_in_class => escaped.push('\\'),
+            _ => {}
+        }
+        escaped.push(character);
+        if character == '\\' {
+            escaped.extend(characters.next());
+        }
+    }
+    escaped
+}
+
+/// Returns the text of an ignore file, which is empty if the file is missing.
+fn read(file: &Path, limit: u64) -> Result<String, Flaw> {
+    let bytes = match read_regular(file, limit) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            return Err(Flaw::TooLarge(limit));
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(_) if file.symlink_metadata().is_ok_and(|found| !found.is_dir()) => {
+            return Err(Flaw::Unreadable);
+        }
+        Err(_) => Vec::new(),
+    };
+
+    if bytes.contains(&0) {
+        Err(Flaw::NulByte)
+    } else if bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
+        Err(Flaw::CarriageReturns)
+    } else {
+        Ok(text_of(&bytes))
+    }
+}
+
+pub(super) fn text_of(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    text.trim_start_matches('\u{feff}').to_owned()
+}
+
+/// Reads `.hubignore`, followed by the files named `.hubignore~SUFFIX` without their negations.
+/// Such a file appears when two synced files are both named `.hubignore`, and one of them gets a
+/// suffix. The error names the file that has a flaw.
+pub(super) fn read_own(root: &Path) -> Result<String, (String, Flaw)> {
+    let read = |name: &str| read(&root.join(name), MAX_RULES).map_err(|flaw| (name.into(), flaw));
+    let children = fs::read_dir(root).into_iter().flatten().flatten();
+    let names = children.filter_map(|child| child.file_name().into_string().ok());
+    let colliding: BTreeSet<String> = names
+        .filter(|name| name != IGNORE_FILE && has_rules(name))
+        .collect();
+
+    let mut text = read(IGNORE_FILE)?;
+    for name in colliding {
+        let other = read(&name)?;
+        let lines = other.lines().filter(|line| !line.starts_with('!'));
+        text.extend(lines.flat_map(|line| ["\n", line]));
+    }
+    Ok(without_leading_dots(&text))
+}
+
+/// Replaces `./name` by `/name` in each line of `text`. In git, such a line matches nothing.
+pub(super) fn without_leading_dots(text: &str) -> String {
+    let lines = text.split_inclusive('\n').flat_map(|line| {
+        let (sign, pattern) = line.split_at(usize::from(line.starts_with('!')));
+        let is_dotted = pattern.starts_with("./");
+        [sign, &pattern[usize::from(is_dotted)..]]
+    });
+    lines.collect()
+}
+
+/// Reads git's ignore files above `root`, up to the top of its repository, and makes their lines
+/// relative to `root`. If they ignore `root` itself, the user has chosen to sync it all the same,
+/// so the lines that would ignore all of it are dropped.
+pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result<String, Flaw>)> {
+    let top = root.ancestors().position(|at| at.join(".git").exists());
+    let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
+
+    let mut files = Vec::new();
+    // For `root` and each directory above it, whether the nearest file that matches it ignores it.
+    let mut is_ignored = BTreeMap::new();
+    for (height, parent) in parents.skip(1) {
+        let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
+        for name in GIT_FILE_NAMES.into_iter().rev() {
+            let text = read_git(parent, name).and_then(|text| {
+                let patterns = Patterns::compile(false, text.lines(), folds_case);
+                let patterns = patterns.ok_or(Flaw::TooComplex)?;
+                for (level, directory) in ancestors(&below).enumerate() {
+                    let matched = patterns.matched(directory, true);
+                    if !matches!(matched, Match::None) {
+                        is_ignored.entry(level).or_insert(matched.is_ignore());
+                    }
+                }
+                Ok(text)
+            });
+            files.push(("../".repeat(height) + name, below.clone(), text));
+        }
+    }
+
+    let is_root_ignored = is_ignored.into_values().any(|is_ignored| is_ignored);
+    let files = files.into_iter().map(|(file, below, text)| {
+        let text = text.map(|mut text| {
+            if is_root_ignored {
+                text = without_lines_for(&text, &below, folds_case);
+            }
+            lines_below(&text, &below, folds_case)
+        });
+        (file, text)
+    });
+    files.collect()
+}
+
+/// Returns the rules of `text`, except those that ignore `directory`, one of its parents, or every
+/// name in it.
+fn without_lines_for(text: &str, directory: &str, folds_case: bool) -> String {
+    let ignores_directory = |line: &str| {
+        Patterns::compile(false, line.lines(), folds_case).is_some_and(|patterns| {
+            ancestors(directory).any(|at| patterns.matched(at, true).is_ignore())
+        })
+    };
+    without_catch_alls(text, directory, folds_case)
+        .split_inclusive('\n')
+        .filter(|line| !ignores_directory(line))
+        .collect()
+}

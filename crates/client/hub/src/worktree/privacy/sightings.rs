@@ -1,0 +1,331 @@
+//! Judges the paths that a scan finds, and remembers the ignored ones for the next scan.
+//!
+//! A renamed path is recognized by its inode and birth time. It is held, unless only a wildcard had
+//! matched it, because programs write new files under names such as `*.part`. If its new name
+//! extends the old one, as in a log's rotation, the old name's rule still applies.
+
+use std::collections::HashSet;
+
+use clock::UnixTime;
+
+use super::holds::{Hold, Kind};
+use super::lines::{is_catch_all, rules_in};
+use super::matcher::Verdict;
+use super::{Privacy, Rule, RuleName};
+use crate::worktree::names::{ancestors, join, relocate, split};
+use crate::worktree::stat::Identity;
+use crate::worktree::{Error, Index};
+
+/// The number of inodes that are followed although a scan has not found them. Such a path may have
+/// been in the middle of a move, or outside the folder for a while.
+const MAX_ABSENT: usize = 1000;
+
+/// A path on disk.
+pub(in crate::worktree) struct Found<'p> {
+    pub(in crate::worktree) path: &'p str,
+    pub(in crate::worktree) is_directory: bool,
+    pub(in crate::worktree) is_tracked: bool,
+    /// `None` if the disk has no birth times.
+    pub(in crate::worktree) identity: Option<Identity>,
+    /// The path before the user renamed a directory above it.
+    pub(in crate::worktree) old_path: Option<&'p str>,
+    /// The rule of its directory.
+    pub(in crate::worktree) inherited: Option<Rule>,
+}
+
+/// What to remember about a private path.
+#[derive(Clone, Debug)]
+pub(in crate::worktree) struct Sighting {
+    hold: Option<Hold>,
+    /// The inode, and the path by which its renames are judged.
+    followed: Option<(Identity, String)>,
+}
+
+impl Sighting {
+    /// A tracked file whose edits stay on this device.
+    pub(in crate::worktree) fn of_held_file(path: &str, identity: Identity) -> Sighting {
+        Sighting {
+            hold: Some(Hold::new(path.to_owned(), Kind::Edits)),
+            followed: (identity.has_birth_time()).then(|| (identity, path.to_owned())),
+        }
+    }
+}
+
+fn is_rotation(old: &str, new: &str) -> bool {
+    let suffix = split(new).1.strip_prefix(split(old).1);
+    suffix.is_some_and(|suffix| !suffix.is_empty())
+}
+
+impl Privacy<'_> {
+    /// Returns the kind of rule that ignores `found`.
+    pub(in crate::worktree) fn judge(&self, found: &Found<'_>) -> Option<Rule> {
+        if self.is_included(found.path) {
+            return self.holds_edits(found.path).then_some(Rule::Held);
+        }
+        let inherited = found.inherited.filter(|rule| *rule != Rule::Unusable);
+        let is_unusable = || found.inherited.is_some() || self.awaits_usable_rules(found.path);
+        // A visible rule outranks the others, because it leaves the sync complete.
+        let own_rule = || match self.rule(found.path, found.is_directory) {
+            Some(Rule::Held) => self.rule_before_rename(found).or(Some(Rule::Held)),
+            rule => rule,
+        };
+        (inherited.filter(|rule| !rule.is_invisible()))
+            .or_else(own_rule)
+            .or(inherited)
+            .or_else(|| self.rule_before_rename(found))
+            .or_else(|| is_unusable().then_some(Rule::Unusable))
+    }
+
+    fn rule_before_rename(&self, found: &Found<'_>) -> Option<Rule> {
+        let is_directory = found.is_directory;
+        // A file that replaces a tracked one is a save through a temporary name.
+        let origin = self.origin(found);
+        let origin = origin.filter(|_| is_directory || !found.is_tracked);
+        if let Some(origin) = origin.filter(|origin| is_rotation(origin, found.path)) {
+            let verdict = self.verdict_before_rotation(origin, found.path, is_directory);
+            return Some(verdict.map_or(Rule::Held, |verdict| verdict.rule));
+        }
+
+        let old_path = found.old_path.filter(|_| !found.is_tracked);
+        let is_held = old_path.is_some_and(|old| self.matches(old, is_directory))
+            || origin.is_some_and(|origin| {
+                split(origin).1 == split(found.path).1 || self.survives_rename(origin, is_directory)
+            });
+        is_held.then_some(Rule::Held)
+    }
+
+    /// Returns the line that ignores `origin`, or its name in the directory of `path`.
+    fn verdict_before_rotation(
+        &self,
+        origin: &str,
+        path: &str,
+        is_directory: bool,
+    ) -> Option<Verdict> {
+        let beside = || self.verdict(&join(split(path).0, split(origin).1), is_directory);
+        self.verdict(origin, is_directory).or_else(beside)
+    }
+
+    /// Returns the ignored path of which the held `path` is a rotated name.
+    pub(super) fn rotated_from(&self, path: &str) -> Option<&str> {
+        let origin = self.followed.get(&self.identity(path)?)?;
+        is_rotation(origin, path).then_some(origin)
+    }
+
+    /// Returns the other path at which `found` was ignored.
+    fn origin(&self, found: &Found<'_>) -> Option<&str> {
+        let origin = self.followed.get(&found.identity?)?;
+        (origin != found.path).then_some(origin.as_str())
+    }
+
+    /// Whether what is private at `path` stays so under any name.
+    fn survives_rename(&self, path: &str, is_directory: bool) -> bool {
+        self.holds_edits(path)
+            || !self.has_verdict(path, is_directory)
+            || self.matcher.names(path, is_directory)
+    }
+
+    /// Returns what to remember about `found`, which is untracked and which `rule` ignores.
+    pub(in crate::worktree) fn sighting(&self, found: &Found<'_>, rule: Rule) -> Sighting {
+        let path = found.path;
+        let is_directory = found.is_directory;
+        let origin = self.origin(found);
+        let verdict = self.verdict(path, is_directory);
+        let rotated_from = origin.filter(|origin| verdict.is_none() && is_rotation(origin, path));
+
+        // Moving a file out of an ignored directory shares it.
+        let is_followed = rule == Rule::Held
+            || verdict.is_some_and(|verdict| match verdict.rule {
+                Rule::Default => self.matcher.names(path, is_directory),
+                _ => !is_catch_all(&verdict.line),
+            });
+        let outlasts = |origin: &&str| {
+            !is_followed
+                || (self.survives_rename(origin, is_directory)
+                    && !self.survives_rename(path, is_directory))
+        };
+        let followed_as = rotated_from
+            .or(origin.filter(outlasts))
+            .or(is_followed.then_some(path));
+
+        let is_remembered = !matches!(rule, Rule::Default | Rule::Unusable);
+        Sighting {
+            hold: is_remembered.then(|| Hold::new(path.to_owned(), Kind::Ignored)),
+            followed: found.identity.zip(followed_as.map(str::to_owned)),
+        }
+    }
+
+    /// Whether the untracked `path` is ignored, and a scan would learn nothing about it.
+    pub(in crate::worktree) fn is_noted(&self, path: &str, is_directory: bool) -> bool {
+        let found = Found {
+            path,
+            is_directory,
+            is_tracked: false,
+            identity: self.identity(path),
+            old_path: None,
+            inherited: (self.verdicts(split(path).0, true).next()).map(|verdict| verdict.rule),
+        };
+        self.judge(&found).is_some_and(|rule| {
+            let Sighting { hold, followed } = self.sighting(&found, rule);
+            rule != Rule::Unusable
+                && !self.leads_to_inclusion(path)
+                && (self.line_for(path, is_directory)).is_none_or(|name| self.is_announced(&name))
+                && hold.is_none_or(|_| self.is_present_hold(path))
+                && followed.is_none_or(|(inode, origin)| self.followed.get(&inode) == Some(&origin))
+        })
+    }
+
+    fn is_present_hold(&self, path: &str) -> bool {
+        let hold = self.holds.get(path);
+        hold.is_some_and(|hold| hold.absent_since.is_none())
+    }
+
+    /// Whether the last scan has found `path`, and has reported that it waits for `hub unignore`.
+    pub(in crate::worktree) fn was_waiting(&self, path: &str) -> bool {
+        let is_invisible = |is_directory| {
+            self.rule(path, is_directory)
+                .is_some_and(Rule::is_invisible)
+        };
+        self.is_present_hold(path) && (is_invisible(false) || is_invisible(true))
+    }
+
+    /// Whether a full scan must apply the previous rules before they can be forgotten.
+    pub(in crate::worktree) fn awaits_scan(&self) -> bool {
+        self.previous.is_some() || self.state.is_unused
+    }
+
+    /// Remembers the `sightings` of a scan, after which the current rules count as the previous
+    /// ones. `index` has the tracked paths, and `is_full` says that the scan has covered them all.
+    pub(in crate::worktree) fn settle(
+        &mut self,
+        sightings: &[Sighting],
+        is_full: bool,
+        index: &Index,
+    ) {
+        let holds = || sightings.iter().filter_map(|found| found.hold.as_ref());
+        holds().for_each(|hold| self.holds.insert(hold.clone()));
+        self.holds.adapt_to(index);
+        if is_full {
+            let found: HashSet<&str> = holds().map(|hold| hold.path.as_str()).collect();
+            let root = self.worktree.root();
+            let exists =
+                |path: &str| found.contains(path) || root.join(path).symlink_metadata().is_ok();
+            self.holds.expire(exists, UnixTime::now().seconds());
+        }
+        self.follow(sightings, is_full, index);
+        self.adopt_current_rules();
+    }
+
+    /// Makes the current rules the previous ones. That needs a [scan](Self::awaits_scan) first.
+    pub(in crate::worktree) fn adopt_current_rules(&mut self) {
+        self.state.is_unused = false;
+        self.previous = None;
+        if self.state.seen != self.sources.texts {
+            self.state.seen.clone_from(&self.sources.texts);
+            // A rule that has ended is new if it returns.
+            let lines = self.sources.texts.iter().flat_map(|(file, text)| {
+                rules_in(text).map(move |(_, pattern)| (file.as_str(), pattern))
+            });
+            let lines: HashSet<(&str, &str)> = lines.collect();
+            for names in [&mut self.state.announced, &mut self.state.warned] {
+                names.retain(|name| lines.contains(&(&*name.file, &*name.line)));
+            }
+        }
+    }
+
+    /// Follows the inodes of `sightings`, and stops following those that `index` tracks.
+    fn follow(&mut self, sightings: &[Sighting], is_full: bool, index: &Index) {
+        let found = sightings.iter().filter_map(|found| found.followed.as_ref());
+        let mut known: HashSet<Identity> = self.state.followed.iter().map(|old| old.0).collect();
+        let mut present = HashSet::new();
+        for (identity, origin) in found {
+            present.insert(*identity);
+            if known.insert(*identity) {
+                self.state.followed.push((*identity, origin.clone()));
+            }
+            self.followed.insert(*identity, origin.clone());
+        }
+        for entry in &index.entries {
+            known.remove(&entry.stat.identity);
+        }
+
+        let followed = &mut self.state.followed;
+        followed.retain_mut(|(identity, origin)| {
+            if let Some(latest) = self.followed.get(identity) {
+                origin.clone_from(latest);
+            }
+            known.remove(identity)
+        });
+        if is_full {
+            followed.sort_by_key(|(identity, _)| present.contains(identity));
+            let absent = followed.partition_point(|(identity, _)| !present.contains(identity));
+            followed.drain(..absent.saturating_sub(MAX_ABSENT));
+        }
+    }
+
+    /// Follows the `sightings` of a tree in which no rule has applied yet. The user can still change
+    /// the rules freely.
+    pub(in crate::worktree) fn start_following(
+        mut self,
+        sightings: &[Sighting],
+        index: &Index,
+    ) -> Result<(), Error> {
+        if !self.state.is_unused {
+            return Ok(());
+        }
+        self.follow(sightings, true, index);
+        self.save()
+    }
+
+    /// Carries the kept rules, the holds and the inclusions along with the directories that the
+    /// user has `renamed`. A checkout moves no inclusion, because another device could move it to
+    /// a path where the user then puts a secret.
+    pub(in crate::worktree) fn follow_own_renames(&mut self, renamed: &[(String, String)]) {
+        for (from, to) in renamed {
+            self.state.kept.copy(from, to, self.folds_case);
+            self.holds.copy(from, to);
+        }
+        let included = self.state.included.iter().map(|path| {
+            let moved = ancestors(path).find_map(|at| {
+                let (from, to) = renamed.iter().find(|(from, _)| from == at)?;
+                relocate(path, from, to)
+            });
+            moved.unwrap_or_else(|| path.clone())
+        });
+        self.state.included = included.collect();
+    }
+
+    /// Returns the line of an ignore file that ignores `path`, an ancestor, or the name from which
+    /// `path` was rotated.
+    pub(in crate::worktree) fn line_for(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+        let visible = self
+            .verdicts(path, is_directory)
+            .filter(|verdict| verdict.rule != Rule::Kept);
+        let rotated = || self.verdict_before_rotation(self.rotated_from(path)?, path, is_directory);
+        let verdict = visible.last().or_else(rotated)?;
+        matches!(verdict.rule, Rule::User | Rule::Git).then_some(RuleName {
+            file: verdict.file,
+            line: verdict.line,
+        })
+    }
+
+    /// Whether the user has heard that this line leaves paths out.
+    pub(in crate::worktree) fn is_announced(&self, name: &RuleName) -> bool {
+        self.state.announced.contains(name)
+    }
+
+    /// Returns the line that matches the tracked `path` in vain, unless the user has heard of that.
+    pub(in crate::worktree) fn unwarned(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+        let name = self.line_for(path, is_directory);
+        name.filter(|name| !self.state.warned.contains(name))
+    }
+
+    /// Notes that the user has heard of these lines.
+    pub(in crate::worktree) fn note_named(
+        &mut self,
+        announced: impl Iterator<Item = RuleName>,
+        warned: impl Iterator<Item = RuleName>,
+    ) {
+        self.state.announced.extend(announced);
+        self.state.warned.extend(warned);
+    }
+}

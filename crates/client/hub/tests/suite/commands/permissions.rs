@@ -1,0 +1,104 @@
+//! A path that only its owner could read stays so, and a checkout widens no access.
+
+use super::fixture::Directory;
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_private_path_arrives_private_and_is_never_widened() {
+    let (a, b) = Directory::pair(&[]);
+    let modes = |directory: &Directory| {
+        ["ssh", "ssh/key", "ssh/run", "later", "public"].map(|path| directory.mode(path))
+    };
+    a.shell(
+        "set -e; umask 022; mkdir -m 700 ssh; echo 1 | tee ssh/key ssh/run later public
+        chmod 600 ssh/key; chmod 700 ssh/run; hub sync",
+    );
+    b.shell("umask 022 && hub sync");
+    assert_eq!(modes(&b), [0o700, 0o600, 0o700, 0o644, 0o644]);
+
+    a.shell("chmod 600 later && chmod 644 ssh/key && echo 2 > ssh/key && hub sync");
+    b.shell("umask 022 && hub sync");
+    assert_eq!(modes(&b), [0o700, 0o600, 0o700, 0o600, 0o644]);
+    assert_eq!(a.sync(), b.sync());
+
+    a.shell("rm -r ssh && hub sync && hub restore ssh && hub prune --yes");
+    let c = a.sibling("third");
+    let space = a.status()["space"].as_str().unwrap().to_owned();
+    c.shell(&format!("umask 022 && hub clone {space} ."));
+    assert_eq!(modes(&c), [0o700, 0o644, 0o700, 0o600, 0o644]);
+}
+
+#[cfg(target_os = "linux")]
+mod acls {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+
+    use super::Directory;
+
+    const ACCESS: &str = "system.posix_acl_access";
+
+    /// An ACL that lets one other user read and write, and denies the group everything.
+    fn acl() -> Vec<u8> {
+        let entries: [(u16, u16, u32); 5] = [
+            (1, 6, !0),
+            (2, 6, 4321),
+            (4, 0, !0),
+            (16, 6, !0),
+            (32, 0, !0),
+        ];
+        let mut bytes = 2u32.to_le_bytes().to_vec();
+        for (tag, permissions, id) in entries {
+            bytes.extend(
+                tag.to_le_bytes()
+                    .into_iter()
+                    .chain(permissions.to_le_bytes()),
+            );
+            bytes.extend(id.to_le_bytes());
+        }
+        bytes
+    }
+
+    fn set(directory: &Directory, path: &str, name: &str, value: &[u8]) {
+        setxattr(directory.root.join(path), name, value, XattrFlags::empty()).unwrap();
+    }
+
+    fn get(directory: &Directory, path: &str, name: &str) -> Option<Vec<u8>> {
+        let mut value = [0; 256];
+        let length = getxattr(directory.root.join(path), name, &mut value[..]).ok()?;
+        Some(value[..length].to_vec())
+    }
+
+    #[test]
+    #[ignore = "slow: ./test core"]
+    fn an_edit_keeps_the_acl_and_a_new_file_inherits_the_default_one() {
+        let (alice, bob) = Directory::members(&["edited", "team/plain"]);
+        set(&alice, "edited", ACCESS, &acl());
+        set(&alice, "edited", "user.comment", b"mine");
+        set(&alice, "team", "system.posix_acl_default", &acl());
+        alice.sync();
+
+        bob.shell(
+            "set -e; mkdir team/sub; echo 2 | tee edited team/{plain,new,sub/new,key} key
+            chmod 600 key team/key; hub sync",
+        );
+        alice.sync();
+        assert_eq!(alice.read("edited").unwrap(), "2\n");
+        assert_eq!(get(&alice, "edited", "user.comment").unwrap(), b"mine");
+        for path in ["edited", "team/new", "team/sub/new", "team/key"] {
+            assert_eq!(get(&alice, path, ACCESS), Some(acl()), "{path}");
+        }
+        assert_eq!(get(&alice, "team/plain", ACCESS), None);
+        assert_eq!(alice.mode("key"), 0o600);
+        assert_eq!(alice.status()["changes"], serde_json::json!([]));
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_new_file_gets_the_group_of_a_setgid_directory_as_root() {
+        let (a, b) = Directory::pair(&["team/old"]);
+        b.shell("chgrp 4321 team && chmod g+s team");
+        a.shell("mkdir team/sub && touch outside team/new team/sub/new && hub sync");
+        b.sync();
+        let groups = b.shell("stat -c %g team/new team/sub/new outside | xargs");
+        assert_eq!(groups, "4321 4321 0\n");
+    }
+}
