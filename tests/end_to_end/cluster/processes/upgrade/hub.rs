@@ -136,3 +136,59 @@ fn the_previous_hub_shares_a_folder_with_this_release_and_is_upgraded() {
 
     assert!(host.stop());
 }
+
+#[test]
+fn an_upgraded_working_directory_shares_nothing_that_was_private() {
+    let root = tempfile::tempdir().unwrap();
+    let host = RunningHost::start(&root.path().join("host"), &[]);
+    let old_hub = previous_release().with_file_name("hub");
+    let new_hub = Path::new(BINARY).with_file_name("hub");
+    let owner = Device::new(old_hub.clone(), root.path().join("owner"));
+    let member = Device::new(old_hub, root.path().join("member"));
+
+    owner.run(&format!("init . --host http://{}", host.address));
+    owner.write(".gitignore", "*.key\n.env\n");
+    owner.write(".hubignore", "*.log\ndiary\n");
+    owner.write("untracked.txt", "shared\n");
+    for name in ["old.key", "old.log", "diary"] {
+        owner.write(name, "private\n");
+    }
+    owner.run("sync");
+    member.run(&format!("clone {} .", owner.run("invite").trim()));
+
+    // The rules are removed by each account and overridden, and a file arrives at an ignored path.
+    owner.run("rm --cached untracked.txt");
+    owner.write(".hubignore", "*.log\n!*.log\n");
+    owner.run("sync");
+    member.write(".gitignore", "");
+    member.run("unignore --all");
+    member.write(".env", "planted\n");
+    member.run("sync");
+    owner.run("sync");
+    fs::rename(owner.tree().join("diary"), owner.tree().join("renamed")).unwrap();
+    owner.command("sync").output().unwrap();
+
+    let owner = Device::new(new_hub, owner.home);
+    for name in ["new.key", "new.log", ".env", "untracked.txt", "diary"] {
+        owner.write(name, "private\n");
+    }
+    owner.write("public.txt", "public\n");
+    let sync = owner.command("sync").output().unwrap();
+    assert!(!sync.status.success(), "{sync:?}");
+    member.run("sync");
+    let files = member.files();
+    assert_eq!(files["public.txt"], "public\n");
+    assert!(files.values().all(|text| text != "private\n"), "{files:?}");
+
+    owner.run("unignore --rule *.key");
+    owner.command("sync").output().unwrap();
+    member.run("sync");
+    let mut shared = member.files();
+    shared.retain(|_, text| text == "private\n");
+    assert_eq!(shared.keys().collect::<Vec<_>>(), ["new.key", "old.key"]);
+
+    owner.run("unignore --all");
+    owner.run("sync");
+    assert!(owner.run("ls").contains("renamed"));
+    assert!(host.stop());
+}
