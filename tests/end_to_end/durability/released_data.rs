@@ -177,6 +177,7 @@ impl Site {
         self.populate_replaced_edit();
         self.populate_hub_state();
         self.populate_git_rules();
+        self.populate_kept_rule();
         self.populate_links();
 
         self.run(
@@ -402,6 +403,9 @@ impl Site {
         }
         if self.root.join("project").exists() {
             self.check_git_rules();
+        }
+        if self.root.join("kept").exists() {
+            self.check_kept_rule();
         }
         if self.root.join("linked").exists() {
             self.check_links();

@@ -1,10 +1,12 @@
 //! What a hub folder keeps in `.hub` and cannot rebuild: exclusions, private labels, and the
 //! journals of an interrupted adoption, checkout and prune.
 
-use std::os::unix::fs::symlink;
+use std::fs::Permissions;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
 use super::Site;
+use crate::support::expect_failure;
 
 impl Site {
     pub(super) fn populate_hub_state(&self) {
@@ -44,14 +46,46 @@ impl Site {
         nora("-C project sync");
         nora("-C project unignore dist");
         self.write("project/.gitignore", "dist/\n");
-        nora("-C project sync");
+        self.sync_partly("project");
     }
 
     pub(super) fn check_git_rules(&self) {
         let nora = |line: &str| self.run("nora", &format!("hub {line}"));
         self.write("project/dist/site.txt", "site\n");
-        nora("-C project sync");
+        self.sync_partly("project");
         assert_eq!(nora("-C project ls"), ".gitignore\ndist/\ndist/site.txt\n");
+    }
+
+    fn sync_partly(&self, folder: &str) {
+        let output = expect_failure(&mut self.command("nora", &format!("hub -C {folder} sync")));
+        assert!(output.contains("Partly synced"), "{output}");
+    }
+
+    /// A rule that another account has removed, a replaced file, and a batch with a private file.
+    pub(super) fn populate_kept_rule(&self) {
+        self.run("nora", &format!("hub init kept --host {}", self.url()));
+        self.write("kept/.hubignore", "secret\n");
+        self.write("kept/key", "key\n");
+        std::fs::set_permissions(self.root.join("kept/key"), Permissions::from_mode(0o600))
+            .unwrap();
+        self.share("nora", "kept", "otto", "kept-copy");
+        self.write("kept-copy/.hubignore", "other\n");
+        self.run("otto", "hub -C kept-copy sync");
+        self.run("nora", "hub -C kept sync");
+    }
+
+    pub(super) fn check_kept_rule(&self) {
+        self.write("kept/secret", "secret\n");
+        let replaced = testkit::files_below(&self.root.join("kept/.hub/replaced"));
+        let old = replaced.iter().find(|file| !file.ends_with("list"));
+        std::fs::write(old.unwrap(), "secret\nlate\n").unwrap();
+        self.sync_partly("kept");
+        assert_eq!(self.read("kept/.hubignore.unrecorded-1"), "secret\nlate\n");
+
+        self.run("nora", "hub clone kept kept-clone");
+        assert!(!self.root.join("kept-clone/secret").exists());
+        let key = self.root.join("kept-clone/key").metadata().unwrap();
+        assert_eq!(key.permissions().mode() & 0o777, 0o600);
     }
 
     /// A batch with symlinks, an index with the user's links, and one with a written link.
