@@ -66,7 +66,7 @@ pub use erasure::{ErasureRequest, ErasureView};
 pub use export::OpenReader;
 pub use ledger::{CreditRequest, LedgerEntryView, StatementView};
 pub use operators::{OperatorRequest, OperatorView};
-pub use payers::{PayerView, Ranking, SignUpsView, TopView};
+pub use payers::{PayerView, Ranking, SignUpsRequest, SignUpsView, TopView};
 pub use proof::{Challenge, LocalAddress, PROOF_PATH, Proof};
 pub use search::SearchView;
 pub use space_state::{ReferenceView, SharedSpaceView, SpaceDataView, SpaceView, StalledView};

@@ -1,5 +1,4 @@
-//! The routes that list the payers with the highest usage, and that read and set the cap on new
-//! free accounts.
+//! The routes that list the payers with the highest usage, and that limit or close sign-ups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +6,8 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::{Extension, Json};
 use control_plane::web::FormatNumber;
-use serde::{Deserialize, Serialize};
-use store::{DecisionContent, Resource};
+use serde::{Deserialize, Deserializer, Serialize};
+use store::{DecisionKey, Resource, SignUps};
 use utoipa::{IntoParams, ToSchema};
 
 use super::audit_writer::AuditEvent;
@@ -44,12 +43,45 @@ pub struct PayerView {
     pub amount: u64,
 }
 
-/// The cap on new free accounts.
+/// Who may become a customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignUpsView {
-    /// New free accounts per day, across the cluster. 0 pauses sign-ups, and null removes the cap.
+    /// New free accounts per day, across the cluster. 0 pauses them, and null means no cap.
     #[serde(deserialize_with = "Option::deserialize")]
     pub per_day: Option<u32>,
+    /// Whether newcomers can neither sign up nor pay, whatever the cap.
+    #[serde(default)]
+    pub closed: bool,
+}
+
+/// A change to who may become a customer. What it omits stays as it is.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SignUpsRequest {
+    /// New free accounts per day, across the cluster. 0 pauses them, and null removes the cap.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Option<u32>)]
+    pub per_day: Option<Option<u32>>,
+    /// Whether newcomers can neither sign up nor pay, whatever the cap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closed: Option<bool>,
+}
+
+/// Tells a null from a missing member.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<u32>>, D::Error> {
+    Option::deserialize(from).map(Some)
+}
+
+impl From<SignUps> for SignUpsView {
+    fn from(sign_ups: SignUps) -> SignUpsView {
+        SignUpsView {
+            per_day: sign_ups.per_day,
+            closed: sign_ups.is_closed,
+        }
+    }
 }
 
 /// A resource by which payers are ranked, and how to show it.
@@ -143,37 +175,46 @@ pub(super) async fn get_top(
     }))
 }
 
-/// Returns the cap on new free accounts.
+/// Returns the cap on new free accounts, and whether sign-ups are closed.
 #[utoipa::path(get, path = "/admin/sign-ups", responses((status = OK, body = SignUpsView), AdminError))]
 pub(super) async fn get_sign_ups(
     Extension(admin): Extension<Arc<Admin>>,
 ) -> Result<Json<SignUpsView>, AdminError> {
     admin.service()?;
-    let per_day = admin.store.free_sign_ups_per_day().await?;
-    Ok(Json(SignUpsView { per_day }))
+    Ok(Json(admin.store.sign_ups().await?.into()))
 }
 
-/// Caps or pauses new free accounts. Existing and paying accounts are unaffected.
+/// Caps or pauses new free accounts, or closes or opens all sign-ups. Subscribers are unaffected.
 #[utoipa::path(put, path = "/admin/sign-ups", responses((status = OK, body = SignUpsView), AdminError))]
 pub(super) async fn set_sign_ups(
     Extension(admin): Extension<Arc<Admin>>,
-    Json(cap): Json<SignUpsView>,
+    Json(request): Json<SignUpsRequest>,
 ) -> Result<Json<SignUpsView>, AdminError> {
-    admin.service()?;
-    let detail = cap
+    let service = Arc::clone(admin.service()?);
+    let state = request
+        .closed
+        .map(|is_closed| if is_closed { "closed" } else { "open" }.to_owned());
+    let cap = request
         .per_day
-        .map_or("unlimited".to_owned(), |count| format!("{count} a day"));
+        .map(|cap| cap.map_or("unlimited".to_owned(), |count| format!("{count} a day")));
+    let details: Vec<_> = state.into_iter().chain(cap).collect();
+    if details.is_empty() {
+        return Err(AdminError::invalid("expected `per_day` or `closed`"));
+    }
+
     let caller = Arc::clone(&admin);
-    let event = AuditEvent::new("sign-ups").detail(detail);
-    let content = DecisionContent::SignUpCap(cap.per_day.unwrap_or(0));
-    let update = admin.audited_decision(event, content.key(), async move {
-        match cap.per_day {
-            Some(_) => caller.decide(&content).await?,
-            None => drop(caller.store.withdraw(&content).await?),
-        }
-        Ok(())
+    let event = AuditEvent::new("sign-ups").detail(details.join(", "));
+    let update = admin.audited_decision(event, DecisionKey::sign_up_cap(), async move {
+        let change = |sign_ups: &mut SignUps| {
+            sign_ups.per_day = request.per_day.unwrap_or(sign_ups.per_day);
+            sign_ups.is_closed = request.closed.unwrap_or(sign_ups.is_closed);
+        };
+        let (by, at) = (&caller.operator.name, (caller.clock)());
+        caller.store.change_sign_ups(change, by, at).await?;
+        Ok(service.refresh_policy().await?)
     });
-    update.await.map(|()| Json(cap))
+    update.await?;
+    get_sign_ups(Extension(admin)).await
 }
 
 impl Admin {

@@ -21,6 +21,21 @@ async fn suspensions(operator: &Operator, line: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_closes_and_opens_sign_ups() {
+    let SubscribedHost { kit, .. } = priced_host().await;
+    let operator = Operator::new(&kit);
+    for (argument, expected) in [
+        ("closed", "Sign-ups are closed"),
+        ("5", "Sign-ups are closed"),
+        ("open", "Free sign-ups are limited to 5 a day"),
+    ] {
+        let output = operator.run(&["sign-ups", argument]).await.unwrap();
+        assert!(output.starts_with(expected), "{output}");
+    }
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     let SubscribedHost { kit, waiting, .. } = subscribed_host().await;
     let operator = Operator::new(&kit);

@@ -1,7 +1,7 @@
 //! The home page, which presents the host's offer.
 //!
-//! It is built from the host's settings alone and reads no stored data. It therefore needs no rate
-//! limit, and it is harmless that the front-end's CORS headers let any site read it.
+//! It is built from the settings and the policy in memory, and reads no stored data. It therefore
+//! needs no rate limit, and it is harmless that the front-end's CORS headers let any site read it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::any;
 use instrumentation::RouteLabel;
-use minca_hosting::policy::Policy;
+use minca_hosting::policy::{Policy, SharedPolicy};
 
 use super::{FormatNumber, PriceList, assets, page};
 use crate::hosting::{Settings, detect_remote_request};
@@ -27,6 +27,8 @@ pub struct Site {
     pub settings: Settings,
     /// The allowlist, prices and free tier.
     pub policy: Policy,
+    /// What the whole host has decided.
+    pub in_force: SharedPolicy,
     /// Whether subscribers can pay in their app.
     pub takes_payments: bool,
     /// The page on which payers cancel a monthly payment.

@@ -66,10 +66,12 @@ impl FrontRole {
 
         let service = services.subscriptions.as_deref();
         let provider = service.and_then(|service| service.provider());
-        let pages = config.hosting().ok().flatten().map(|policy| {
+        let policies = config.hosting().ok().flatten().zip(services.policy.clone());
+        let pages = policies.map(|(policy, in_force)| {
             public_routes(Site {
                 settings: api.clone(),
                 policy,
+                in_force,
                 takes_payments: service.is_some_and(|service| service.takes_payments()),
                 manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
                 sends_reminders: service.is_some_and(|service| service.sends_reminders()),

@@ -245,6 +245,10 @@ impl Reporter {
     }
 
     async fn apply_policy(&mut self) -> Result<(), StoreError> {
+        if let Some(shared) = &self.policy {
+            self.store.refresh_policy(shared).await?;
+        }
+
         let others = self.others.iter().map(|(settings, _)| settings);
         let mut wanted = self.own.policy_with(others.clone());
         // A free tier also brings limits, so it starts only when all processes have it.

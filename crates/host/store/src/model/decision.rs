@@ -40,6 +40,16 @@ pub enum DecisionContent {
     SignUpCap(u32),
 }
 
+/// Who may become a customer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SignUps {
+    /// The cap on new free accounts per day, across the cluster.
+    pub per_day: Option<u32>,
+    /// Whether newcomers can neither sign up nor pay, whatever the cap.
+    pub is_closed: bool,
+}
+
 /// The target of a suspension. Its data is kept, and is served again when the suspension ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

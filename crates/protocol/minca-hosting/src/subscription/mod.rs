@@ -278,6 +278,13 @@ impl Subscription {
         true
     }
 
+    /// Whether it was never paid for and has nothing attached, as after an abandoned checkout.
+    pub fn is_unused(&self) -> bool {
+        self.referrer_id().is_none()
+            && self.paid_until == 0
+            && self.ledger.balance().lapses_at() == 0
+    }
+
     /// The pass of a self-funded space, if a valid one is stored.
     pub fn self_funded_pass(&self) -> Option<Pass> {
         let SubscriptionId::Space(space) = self.id else {

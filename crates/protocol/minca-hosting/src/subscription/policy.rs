@@ -1,7 +1,7 @@
 //! The operator's hosting policy: allowlist, prices, free tier, grace period and default quota.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::billing::{Money, Tariff, Terms};
 use minca_record::did::Did;
@@ -230,23 +230,50 @@ impl Policy {
 
 /// The policy in force, which can change while the host runs. Clones share it.
 #[derive(Clone, Debug)]
-pub struct SharedPolicy(Arc<RwLock<Arc<Policy>>>);
+pub struct SharedPolicy(Arc<RwLock<Shared>>);
+
+#[derive(Debug)]
+struct Shared {
+    in_force: Arc<Policy>,
+    is_closed: bool,
+}
 
 impl SharedPolicy {
     /// The policy at this moment.
     pub fn get(&self) -> Arc<Policy> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.read().in_force)
     }
 
     /// Replaces the policy for all clones.
     pub fn set(&self, policy: Policy) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(policy);
+        self.write().in_force = Arc::new(policy);
+    }
+
+    /// Whether sign-ups were closed when this process last looked. Only pages may rely on it.
+    pub fn is_closed(&self) -> bool {
+        self.read().is_closed
+    }
+
+    /// Sets the result of [`SharedPolicy::is_closed`].
+    pub fn set_closed(&self, is_closed: bool) {
+        self.write().is_closed = is_closed;
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Shared> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Shared> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl From<Policy> for SharedPolicy {
     fn from(policy: Policy) -> SharedPolicy {
-        SharedPolicy(Arc::new(RwLock::new(Arc::new(policy))))
+        SharedPolicy(Arc::new(RwLock::new(Shared {
+            in_force: Arc::new(policy),
+            is_closed: false,
+        })))
     }
 }
 

@@ -107,13 +107,10 @@ impl ServiceState {
                 && !matches!(notice.cause, Cause::Idle | Cause::PassDeleted)
                 && !kept_by_others.contains(&notice)
         };
-        let is_unused = subscription.referrer_id().is_none()
-            && subscription.paid_until == 0
-            && subscription.ledger.balance().lapses_at() == 0;
         match (lifecycle.ending(), subscription.state(policy, now)) {
             _ if lifecycle.is_on_hold() => ServiceState::Suspended,
             _ if subscription.data_deleted_at().is_some() => ServiceState::Deleted,
-            _ if is_unused => ServiceState::Unused,
+            _ if subscription.is_unused() => ServiceState::Unused,
             (Some(ending), _) if ending.cause == Cause::Left => ServiceState::Left,
             (_, State::Lapsed | State::None) => ServiceState::Lapsed,
             (Some(_), _) => ServiceState::Stopped,

@@ -12,6 +12,9 @@ pub const SUSPENSION: &str = "The subscription or its account is suspended, and 
     not change that. Nothing is deleted or charged to the balance meanwhile, but any monthly \
     payment continues.";
 
+/// What closed sign-ups mean.
+pub const CLOSED: &str = "This host takes no new customers. Its subscribers can still pay.";
+
 const GRACE: &str = "The paid time has run out. Hosting continues for a while, on credit that the \
     next payment settles.";
 
@@ -24,6 +27,18 @@ pub fn describe_deletion(at: u64, date: impl Fn(u64) -> String) -> String {
         "The host's copy of the data was deleted on {}, and a payment does not bring it back. A \
          device that has the data can upload it again: add this host in the app.",
         date(at)
+    )
+}
+
+/// Refuses a newcomer while sign-ups are closed. `contact` is the operator's address, or empty.
+pub fn describe_closure(id: &SubscriptionId, contact: &str) -> String {
+    let action = match contact {
+        "" => "contact them".to_owned(),
+        contact => format!("write to {contact}"),
+    };
+    format!(
+        "this host takes no new customers, but its staff can still credit a subscription: {action} \
+         and give {id} as yours"
     )
 }
 

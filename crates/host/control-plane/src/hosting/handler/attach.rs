@@ -113,14 +113,21 @@ impl Handler {
             // not paid.
             let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
             let has_free_tier = self.service.policy().free_tier.is_some();
+            let mut sign_ups = None;
+            if is_unpaid {
+                sign_ups = Some(self.service.store.sign_ups().await?);
+            }
+            if sign_ups.is_some_and(|sign_ups| sign_ups.is_closed) {
+                return Err(self.closed(&id));
+            }
             if expected_revision.is_none() || (is_unpaid && has_free_tier) {
                 self.limits.charge_creation(client).await?;
             }
             if expected_revision.is_none() {
                 self.limits.charge_change(&id).await?;
             }
-            if is_unpaid {
-                self.limits.charge_free_sign_up().await?;
+            if let Some(sign_ups) = sign_ups {
+                self.limits.charge_free_sign_up(sign_ups.per_day).await?;
             }
 
             // Check whether the subscription's service has already ended with a notice. If so, the
@@ -191,6 +198,10 @@ impl Handler {
         attaching: Option<&ContentId>,
         now: u64,
     ) -> ApiError {
+        if matches!(self.is_closed_to(subscription).await, Ok(true)) {
+            return self.closed(&subscription.id);
+        }
+
         let quote = Box::pin(self.service.offline().quote(subscription, attaching, now)).await;
         let mut message = match quote.ok().and_then(|quote| quote.amount_due) {
             Some(amount) => format!(

@@ -212,8 +212,8 @@ impl RateLimits {
 
     /// Counts a new free account against the operator's daily cap on sign-ups, if the operator has
     /// set a cap.
-    pub(super) async fn charge_free_sign_up(&self) -> Result<(), ApiError> {
-        match self.service.store.free_sign_ups_per_day().await? {
+    pub(super) async fn charge_free_sign_up(&self, per_day: Option<u32>) -> Result<(), ApiError> {
+        match per_day {
             None => Ok(()),
             Some(0) => Err(ApiError::new(
                 StatusCode::FORBIDDEN,

@@ -7,6 +7,7 @@ use minca_hosting::offline::Quote;
 use minca_hosting::payment::{PayError, PayRequest, PaymentMethod};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_hosting::wallet::{AmountPool, Invoice, Payee, WalletRequest};
+use minca_hosting::wording::describe_closure;
 use serde_json::json;
 use store::{StoreError, SubscriptionChange, SuspensionTarget};
 
@@ -248,6 +249,10 @@ impl Handler {
                 .clone()
                 .unwrap_or_else(|| Subscription::new(id, now))
         };
+        if self.is_closed_to(&payer).await? {
+            return Err(self.closed(&id).into());
+        }
+
         let offline = self.service.offline();
         let mut quote = Box::pin(offline.quote(&payer, None, now)).await?;
 
@@ -274,6 +279,26 @@ impl Handler {
             quote,
             now,
         })
+    }
+
+    /// Whether sign-ups are closed, and `payer` has neither an earlier deposit nor stored data.
+    pub(super) async fn is_closed_to(&self, payer: &Subscription) -> Result<bool, StoreError> {
+        let store = &self.service.store;
+        if !payer.is_unused() || !store.sign_ups().await?.is_closed {
+            return Ok(false);
+        }
+
+        // A ledger outlives its subscription.
+        let has_paid = store.ledger_state(&payer.id).await?.deposited_at() > 0;
+        Ok(match payer.id {
+            SubscriptionId::Space(space) if !has_paid => store.stored_size(&space).await? == 0,
+            _ => !has_paid,
+        })
+    }
+
+    pub(super) fn closed(&self, id: &SubscriptionId) -> ApiError {
+        let message = describe_closure(id, &self.settings.contact);
+        ApiError::new(StatusCode::FORBIDDEN, message)
     }
 
     /// Whether the host is private and has not yet learned the account behind `payer`. Apps pay

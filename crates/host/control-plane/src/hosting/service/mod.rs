@@ -348,6 +348,11 @@ impl SubscriptionService {
         self.policy.get()
     }
 
+    /// Makes this process follow the host's latest decisions now, instead of within seconds.
+    pub async fn refresh_policy(&self) -> Result<(), StoreError> {
+        self.store.refresh_policy(&self.policy).await
+    }
+
     /// Waits until shard owners have applied all changes to the subscription's spaces.
     pub async fn wait_applied(&self, id: &SubscriptionId) -> Result<(), ControlError> {
         self.control.wait_applied(Scope::Subscription(*id)).await

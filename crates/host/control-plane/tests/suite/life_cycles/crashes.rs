@@ -17,6 +17,7 @@ use testkit::stripe_server::SECRET_KEY;
 
 use super::inbox::quoted_dollars;
 use super::money::monthly_customer;
+use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
 use super::world::{DAY, HOUR, MB, World, checkout_on, free_tier, priced};
 
@@ -383,4 +384,24 @@ async fn a_repeated_decision_survives_a_restore() {
         )
         .await;
     }
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_repeated_closure_of_sign_ups_survives_a_restore() {
+    crash_at_each_write(
+        customer,
+        async |world, _| {
+            _ = world
+                .try_admin("PUT", "sign-ups", json!({ "closed": true }))
+                .await
+        },
+        async |world, user| {
+            set_closed(world, true).await;
+            world.restore().await;
+            assert_closed(world, &User::new(2), true).await;
+            user.pay(world, 5).await;
+        },
+    )
+    .await;
 }

@@ -28,6 +28,8 @@ async fn a_decision_fails_until_it_is_backed_up_and_has_its_effects_meanwhile() 
         ("PUT", &admission, Value::Null, true),
         ("DELETE", &admission, Value::Null, true),
         ("PUT", "sign-ups", json!({ "per_day": 0 }), true),
+        ("PUT", "sign-ups", json!({ "closed": true }), true),
+        ("PUT", "sign-ups", json!({ "closed": false }), true),
         ("PUT", "sign-ups", json!({ "per_day": null }), true),
         ("POST", "operators", operator, true),
         ("DELETE", "operators/ann", Value::Null, true),

@@ -17,6 +17,7 @@ mod paying;
 mod payment_page;
 mod returning;
 mod rollback;
+mod sign_ups;
 mod standing;
 mod statements;
 mod strangers;

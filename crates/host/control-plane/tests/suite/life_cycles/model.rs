@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use testkit::stripe_server::{MONTH, Payment};
 
+use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
 use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, payload, priced};
 
@@ -82,6 +83,8 @@ struct Simulation {
     mail_outage: (u64, u64),
     /// Whether the outage shows as bounces.
     is_bouncing: bool,
+    /// Whether the operator has closed sign-ups.
+    is_closed: bool,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -179,7 +182,7 @@ impl Simulation {
         let dollars = status["amountDue"].as_u64()? / 1_000_000;
         let checkout = life.user.checkout(&self.world, dollars, false).await;
         assert!(
-            checkout != Err(400),
+            checkout != Err(400) && (checkout != Err(403) || life.is_suspended),
             "the quoted amount was refused: seed {}",
             self.seed
         );
@@ -575,6 +578,11 @@ impl Simulation {
                 world.reconcile().await;
                 "reconciliation"
             }
+            13..=14 => {
+                self.is_closed = !self.is_closed;
+                set_closed(world, self.is_closed).await;
+                "sign-ups"
+            }
             _ => return None,
         })
     }
@@ -623,7 +631,8 @@ impl Simulation {
 
             if let Some(fault) = self.disturb().await {
                 self.count(fault);
-                let is_harmless = ["reconciliation", "bounces", "mail outage"].contains(&fault);
+                let is_harmless =
+                    ["reconciliation", "bounces", "mail outage", "sign-ups"].contains(&fault);
                 for life in &mut lives {
                     life.note(fault);
                     life.has_collection_ended &= fault != "reconciliation";
@@ -646,6 +655,7 @@ impl Simulation {
     }
 
     async fn check(&mut self, lives: &mut [Life]) {
+        assert_closed(&self.world, &User::new(USERS_PER_HOST), self.is_closed).await;
         for life in lives {
             self.read_mail(life).await;
             self.check_deletions(life).await;
@@ -692,6 +702,7 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
             seed,
             mail_outage: (0, 0),
             is_bouncing: false,
+            is_closed: false,
             counts,
         };
         Box::pin(simulation.run()).await;

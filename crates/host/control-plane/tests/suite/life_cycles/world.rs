@@ -19,11 +19,12 @@ use control_plane::hosting::{
 };
 use control_plane::payments::{Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
+use control_plane::web::{Site, public_routes};
 use futures::TryStreamExt;
 use limits::AddressKey;
 use minca_hosting::billing::{Entry, Money};
 use minca_hosting::pass::pass_key;
-use minca_hosting::policy::{FreeTier, Policy, Pricing};
+use minca_hosting::policy::{FreeTier, Policy, Pricing, SharedPolicy};
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;
 use minca_record::constitution::Constitution;
@@ -135,6 +136,8 @@ pub(super) struct World {
     smtp: SmtpClient,
     origin: String,
     routes: Router,
+    /// The home page, whose path the console has too.
+    home: Router,
     requests: Cell<u32>,
 }
 
@@ -229,6 +232,7 @@ impl World {
             passes: BTreeMap::new(),
             origin: settings().url,
             routes: Router::new(),
+            home: Router::new(),
             requests: Cell::new(0),
             policy,
             stripe,
@@ -265,8 +269,21 @@ impl World {
         };
         let bucket = self.bucket.clone();
         let policy = self.policy.clone();
+        let in_force = SharedPolicy::from(policy.clone());
+        self.store().refresh_policy(&in_force).await.unwrap();
+        self.home = public_routes(Site {
+            settings: settings.clone(),
+            policy: policy.clone(),
+            in_force: in_force.clone(),
+            takes_payments: true,
+            manage_url: None,
+            sends_reminders: true,
+            has_tls: false,
+            non_html_response: front::upgrade_required,
+        });
         let service =
             SubscriptionService::new(Arc::clone(&store), bucket, secret(), policy, host_time)
+                .with_shared_policy(in_force)
                 .with_payments(
                     self.provider.clone().map(|stripe| stripe as _),
                     key("host").did(),
@@ -406,6 +423,16 @@ impl World {
     /// The text of a public page.
     pub(super) async fn page(&self, link: &str) -> String {
         self.request(("GET", link), &[], String::new()).await.1
+    }
+
+    pub(super) async fn home_page(&self) -> String {
+        let request = Request::get("/").header("accept", "text/html");
+        let response = self
+            .home
+            .clone()
+            .oneshot(request.body(Body::empty()).unwrap());
+        let body = to_bytes(response.await.unwrap().into_body(), usize::MAX);
+        String::from_utf8(body.await.unwrap().to_vec()).unwrap()
     }
 
     /// The page to which the payer of `checkout` returns.
@@ -683,6 +710,7 @@ impl World {
             .await
             .unwrap();
         assert_eq!(self.restore_records().await.unreadable, 0);
+        self.service.refresh_policy().await.unwrap();
         // The leader is running before the spaces are complete.
         self.service.heartbeat().await.unwrap();
         self.review().await;

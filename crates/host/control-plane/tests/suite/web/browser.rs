@@ -174,6 +174,7 @@ async fn the_pages_work_in_chromium() {
             ..settings()
         },
         policy: with_free_tier(),
+        in_force: with_free_tier().into(),
         takes_payments: true,
         manage_url: None,
         sends_reminders: true,

@@ -11,6 +11,7 @@ use crate::settings;
 fn site(policy: Policy) -> Site {
     Site {
         settings: settings(),
+        in_force: policy.clone().into(),
         policy,
         takes_payments: true,
         manage_url: None,

@@ -9,8 +9,8 @@ mod support;
 mod transfers;
 
 use admin::{
-    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsView, SpaceView,
-    SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
+    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsRequest, SignUpsView,
+    SpaceView, SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
 };
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
@@ -142,11 +142,12 @@ enum AdminCommand {
         #[command(flatten)]
         config: ConfigArgs,
     },
-    /// Show or set the cap on new free accounts
+    /// Show or set the cap on new free accounts, or stop selling to newcomers
     SignUps {
-        /// A number per day, `paused` or `unlimited`
+        /// Free accounts per day, `paused` or `unlimited`. `closed` also refuses newcomers' payments,
+        /// until `open`
         #[arg(value_name = "CAP", value_parser = payers::parse_cap)]
-        cap: Option<SignUpsView>,
+        cap: Option<SignUpsRequest>,
         #[command(flatten)]
         config: ConfigArgs,
     },

@@ -2,23 +2,24 @@
 
 use std::fmt::Write;
 
-use admin::{Ranking, SignUpsView, SubscriptionDetails, TopView};
+use admin::{Ranking, SignUpsRequest, SignUpsView, SubscriptionDetails, TopView};
 use serde::{Deserialize, Serialize};
 
 use super::render::Render;
 
 /// Parses the argument of `sign-ups`.
-pub(super) fn parse_cap(text: &str) -> Result<SignUpsView, String> {
-    let per_day = match text {
-        "unlimited" => None,
-        "paused" => Some(0),
-        count => Some(
-            count
-                .parse()
-                .map_err(|_| "expected a number, `paused` or `unlimited`")?,
-        ),
-    };
-    Ok(SignUpsView { per_day })
+pub(super) fn parse_cap(text: &str) -> Result<SignUpsRequest, String> {
+    let mut request = SignUpsRequest::default();
+    match text {
+        "closed" | "open" => request.closed = Some(text == "closed"),
+        "unlimited" => request.per_day = Some(None),
+        "paused" => request.per_day = Some(Some(0)),
+        count => {
+            let expected = "expected a number, `paused`, `unlimited`, `closed` or `open`";
+            request.per_day = Some(Some(count.parse().map_err(|_| expected)?));
+        }
+    }
+    Ok(request)
 }
 
 /// A subscription in the list of those that a limit affects.
@@ -36,11 +37,18 @@ impl Render for Limited {
 
 impl Render for SignUpsView {
     fn render(&self) -> String {
-        match self.per_day {
-            None => "Free sign-ups are limited only per address.".to_owned(),
-            Some(0) => "Free sign-ups are paused.".to_owned(),
-            Some(count) => format!("Free sign-ups are limited to {count} a day."),
+        let cap = match self.per_day {
+            None => "limited only per address".to_owned(),
+            Some(0) => "paused".to_owned(),
+            Some(count) => format!("limited to {count} a day"),
+        };
+        if !self.closed {
+            return format!("Free sign-ups are {cap}.");
         }
+        format!(
+            "Sign-ups are closed: newcomers can neither sign up nor pay. After `holdfast admin \
+             sign-ups open`, free sign-ups are {cap}."
+        )
     }
 }
 

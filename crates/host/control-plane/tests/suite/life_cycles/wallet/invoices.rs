@@ -233,3 +233,14 @@ async fn an_amount_is_reused_only_after_a_month_and_never_for_an_earlier_transfe
     assert_eq!(payments(&world, User::new(99).id()).await, [units]);
     assert_eq!(unmatched(&world).await[0].likely_payers, []);
 }
+
+#[tokio::test]
+#[ignore = "needs Anvil"]
+async fn a_closed_host_gives_a_newcomer_no_invoice() {
+    let (world, _node) = wallet_host().await;
+    crate::life_cycles::sign_ups::set_closed(&world, true).await;
+    let user = User::new(1);
+    let refusal = user.call(&world, "POST", "/pay", pay_body(5)).await;
+    assert_eq!(units_in(refusal), Err(403));
+    assert_eq!(space_invoice(&world, user.space, 5).await, Err(403));
+}

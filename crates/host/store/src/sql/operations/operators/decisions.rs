@@ -33,7 +33,7 @@ macro_rules! select_decisions {
     };
 }
 
-const BY_ID: &str = select_decisions!(where "id = $1");
+pub(super) const BY_ID: &str = select_decisions!(where "id = $1");
 
 const REVISION: &str = "SELECT revision FROM decisions WHERE id = $1";
 
@@ -247,16 +247,6 @@ impl Store {
         self.run(operation("decisions"), async move {
             self.read_intact(PAGE, &[&after.kind, &after.name, &last_kind, &limit])
                 .await
-        })
-    }
-
-    /// Returns the cap on new free accounts per day, across the cluster. Returns `None` if there is
-    /// none.
-    pub async fn free_sign_ups_per_day(&self) -> StoreResult<Option<u32>> {
-        let found = self.decision(&DecisionKey::sign_up_cap().id()).await?;
-        Ok(match found.map(|decision| decision.content) {
-            Some(DecisionContent::SignUpCap(count)) => Some(count),
-            _ => None,
         })
     }
 
@@ -526,6 +516,6 @@ impl FromRow for Decision {
     }
 }
 
-fn operation(name: &'static str) -> Operation {
+pub(super) fn operation(name: &'static str) -> Operation {
     Operation::new(name, "subscriptions")
 }

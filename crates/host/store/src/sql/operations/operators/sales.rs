@@ -1,0 +1,85 @@
+//! The decisions on what the host sells, and to whom.
+//!
+//! The previous release takes an unknown kind of decision for a damaged one, but keeps any note.
+//! These decisions are therefore JSON in the notes of kinds that it knows.
+
+use minca_hosting::policy::SharedPolicy;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::decisions::{self, operation};
+use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
+use crate::model::{Decision, DecisionContent, DecisionKey, SignUps};
+use crate::sql::Store;
+use crate::sql::backend::TransactionKind;
+use crate::sql::row::{FromRow, Row};
+
+impl Store {
+    /// Returns who may become a customer.
+    pub async fn sign_ups(&self) -> StoreResult<SignUps> {
+        decode_sign_ups(self.decision(&DecisionKey::sign_up_cap().id()).await?)
+    }
+
+    /// Atomically changes who may become a customer, as the operator `by` at the time `at`.
+    /// The previous release takes closed sign-ups for paused ones.
+    pub fn change_sign_ups<'a>(
+        &'a self,
+        change: impl FnOnce(&mut SignUps) + Send + 'a,
+        by: &'a str,
+        at: u64,
+    ) -> StoreFuture<'a, ()> {
+        self.run(operation("change_sign_ups"), async move {
+            let mut tx = self.begin(TransactionKind::ChangeAllReferences).await?;
+            let id = DecisionKey::sign_up_cap().id();
+            let row = tx.fetch_optional::<Row>(decisions::BY_ID, &[&id]).await?;
+            let stored = row.map(Decision::from_row).transpose();
+            // A damaged decision is replaced.
+            let before = stored.and_then(decode_sign_ups).ok();
+            let mut after = before.unwrap_or_default();
+            change(&mut after);
+
+            let paused = DecisionContent::SignUpCap(0);
+            match after.per_day {
+                _ if Some(after) == before => {}
+                _ if after.is_closed => {
+                    decisions::make(&mut tx, paused, Some(&encode(&after)?), by, at).await?;
+                }
+                Some(count) => {
+                    let cap = DecisionContent::SignUpCap(count);
+                    decisions::make(&mut tx, cap, None, by, at).await?;
+                }
+                None => drop(decisions::withdraw(&mut tx, &paused, None).await?),
+            }
+            tx.commit().await
+        })
+    }
+
+    /// Brings `policy` up to date with the decisions. A damaged decision changes nothing, and is
+    /// left to the scrub.
+    pub async fn refresh_policy(&self, policy: &SharedPolicy) -> StoreResult<()> {
+        match self.sign_ups().await {
+            Err(StoreError::Corrupt(_)) => {}
+            sign_ups => policy.set_closed(sign_ups?.is_closed),
+        }
+        Ok(())
+    }
+}
+
+fn decode_sign_ups(decision: Option<Decision>) -> StoreResult<SignUps> {
+    match decision.map(|decision| (decision.content, decision.note)) {
+        Some((_, Some(note))) => decode(&note),
+        Some((DecisionContent::SignUpCap(count), None)) => Ok(SignUps {
+            per_day: Some(count),
+            is_closed: false,
+        }),
+        _ => Ok(SignUps::default()),
+    }
+}
+
+fn encode(value: &impl Serialize) -> StoreResult<String> {
+    serde_json::to_string(value).map_err(|_| corrupt("a decision cannot be serialized as JSON"))
+}
+
+fn decode<T: DeserializeOwned>(note: &str) -> StoreResult<T> {
+    serde_json::from_str(note).map_err(|_| corrupt("a decision's note is damaged"))
+}
