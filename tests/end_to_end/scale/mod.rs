@@ -231,6 +231,7 @@ fn run_commands(host: &LargeHost, account: &Account) {
         admin credit {id} 5 --note=test
         admin ledger {id}
         admin usage
+        admin books --from=2020-01-01 --to=2100-01-01
         admin top
         admin sign-ups
         admin suspend subscription:{id}

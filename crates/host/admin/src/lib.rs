@@ -11,6 +11,7 @@ mod addresses;
 mod admission;
 mod audit;
 mod audit_writer;
+mod books;
 mod bucket;
 mod cluster;
 mod console;
@@ -224,6 +225,7 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Support, routes!(transfers::dismiss_transfer)),
         (Role::Admin, routes!(transfers::rescan)),
         (Role::Viewer, routes!(usage_export::export_usage)),
+        (Role::Viewer, routes!(books::export_books)),
         (
             Role::Admin,
             routes!(address_export::export_reminder_addresses),

@@ -36,6 +36,23 @@ async fn an_operator_closes_and_opens_sign_ups() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_exports_the_books() {
+    let SubscribedHost { kit, .. } = priced_host().await;
+    let operator = Operator::new(&kit);
+    operator.run(&["credit", SUBSCRIPTION, "5"]).await.unwrap();
+
+    let books = ["books", "--from", "2020-01-01", "--to", "2100-01-01"];
+    let output = operator.run(&books).await.unwrap();
+    assert!(
+        output.contains(&format!("\n{SUBSCRIPTION},0,0,0,0,0,0,5000000,")),
+        "{output}"
+    );
+    let error = operator.run(&["books", "--from=March", "--to=April"]).await;
+    assert!(error.unwrap_err().contains("`from`: expected a date"));
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     let SubscribedHost { kit, waiting, .. } = subscribed_host().await;
     let operator = Operator::new(&kit);

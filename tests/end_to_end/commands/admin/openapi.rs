@@ -37,6 +37,7 @@ fn example_arguments(
         ),
         "revoke_operator" => ("ann".to_owned(), Value::Null),
         "search" => (format!("?q={ACCOUNT}"), Value::Null),
+        "export_books" => ("?from=2026-01-01&to=2027-01-01".to_owned(), Value::Null),
         "set_allowances" => (SUBSCRIPTION.to_owned(), json!({ "bytes": 5 })),
         "get_cluster" | "drain_worker" | "undrain_worker" => (worker.to_owned(), Value::Null),
         "get_space" | "explain_space" => (hosted.space.to_string(), Value::Null),
@@ -171,7 +172,7 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
                 Some((before, after)) => {
                     format!("{before}{parameter}{}", after.split_once('}').unwrap().1)
                 }
-                None if id == "search" => format!("{path}{parameter}"),
+                None if parameter.starts_with('?') => format!("{path}{parameter}"),
                 None => path.clone(),
             };
             let before = audit_count().await;

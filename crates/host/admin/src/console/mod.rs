@@ -37,7 +37,7 @@ use store::Role;
 
 use super::access::{Authenticator, with_role};
 use super::error::AdminError;
-use super::{Admin, Severity, address_export, export, usage_export};
+use super::{Admin, Severity, address_export, books, export, usage_export};
 use form::{Submissions, submit};
 use overview::TotalsCache;
 use report::{Banner, Report};
@@ -165,6 +165,7 @@ fn pages() -> Vec<(Role, &'static str, MethodRouter<Authenticator>)> {
         ),
         (Role::Viewer, "/audit", get(audit::show)),
         (Role::Viewer, "/usage.csv", get(usage_export::export_usage)),
+        (Role::Viewer, "/books.csv", get(books::export_books)),
         (
             Role::Admin,
             "/reminder-addresses.csv",

@@ -109,6 +109,7 @@ fn statements() -> Vec<Sql> {
         files::STORED_FILE,
         files::UPLOAD,
         ledger::ENTRIES,
+        ledger::PAGE,
         ledger::BY_NAME,
         ledger::HAS_KEY,
         records::LEDGER_ENTRY_IDS,

@@ -135,6 +135,12 @@ impl Event {
     }
 }
 
+impl Entry {
+    pub(super) fn is_dispute(&self) -> bool {
+        self.key.starts_with("dispute:")
+    }
+}
+
 impl Default for LedgerState {
     fn default() -> LedgerState {
         LedgerState {
@@ -233,11 +239,11 @@ impl LedgerState {
     }
 
     /// Returns the charge since the previous entry.
-    fn apply(&mut self, entry: &Entry) -> Money {
+    pub(super) fn apply(&mut self, entry: &Entry) -> Money {
         self.last_at = self.last_at.max(entry.at);
         self.last_sequence = self.last_sequence.max(entry.sequence);
         let amount = entry.event.amount();
-        let is_dispute = entry.key.starts_with("dispute:");
+        let is_dispute = entry.is_dispute();
         match entry.event {
             event if event.is_deposit() => self.deposited_at = entry.at,
             Event::Reversal(_) if is_dispute => {
@@ -282,6 +288,6 @@ pub fn statement(mut entries: Vec<Entry>) -> Vec<StatementLine> {
     entries.into_iter().map(explain).collect()
 }
 
-fn sort(entries: &mut [Entry]) {
+pub(super) fn sort(entries: &mut [Entry]) {
     entries.sort_by(|a, b| (a.at, a.sequence, &a.key).cmp(&(b.at, b.sequence, &b.key)));
 }

@@ -5,12 +5,14 @@
 //! are Unix seconds, supplied by the caller.
 
 mod balance;
+mod books;
 mod ledger;
 mod money;
 mod tariff;
 mod typed;
 
 pub use balance::{Balance, Change, MONTH_SECONDS, Opening, State};
+pub use books::Turnover;
 pub use ledger::{Entry, Event, LedgerState, Posting, StatementLine, Terms, statement};
 pub use money::{AmountError, Money};
 pub use tariff::Tariff;

@@ -3,6 +3,7 @@
 //! The handlers, the leader's jobs, the store, the Stripe client and the SMTP client are the
 //! production code. The tests stand in for the worker, which applies passes and deletes orphans.
 
+mod books;
 mod browser;
 mod crashes;
 mod decisions;

@@ -13,6 +13,7 @@ use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use testkit::stripe_server::{MONTH, Payment};
 
+use super::books::books_split_at;
 use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
 use super::world::{DAY, HOUR, MB, START, World, day, free_tier, now, payload, priced};
@@ -644,7 +645,26 @@ impl Simulation {
         }
 
         self.world.reconcile().await;
+        let split = self.rng.random_range(START..now());
+        let books = books_split_at(&self.world, split).await;
         for life in &lives {
+            let row = books
+                .get(&life.user.id().to_string())
+                .copied()
+                .unwrap_or_default();
+            let ledger = self
+                .world
+                .store()
+                .ledger_state(&life.user.id())
+                .await
+                .unwrap();
+            assert_eq!(
+                (row[1..6].iter().sum::<i64>(), row[10]),
+                (life.cents * 10_000, ledger.balance().amount(now()).micros()),
+                "the books differ from Stripe or the balance: seed {}",
+                self.seed
+            );
+
             let paid = life.user.paid_cents(&self.world).await;
             assert_eq!(
                 paid, life.cents,

@@ -129,6 +129,17 @@ enum AdminCommand {
     },
     /// Print every subscription's usage and balance as CSV
     Usage(ConfigArgs),
+    /// Print each ledger's movements in a period, and the totals, as CSV in millionths of a dollar
+    Books {
+        /// The first day in UTC, such as 2027-03-01
+        #[arg(long, value_name = "DATE")]
+        from: String,
+        /// The first day after the period, such as 2027-04-01
+        #[arg(long, value_name = "DATE")]
+        to: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
     /// Print the confirmed reminder addresses as CSV
     ReminderAddresses(ConfigArgs),
     /// Show the tenants that use the most storage, memory, sockets, CPU, bucket writes and egress
@@ -302,6 +313,12 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
                 .client
                 .download(Method::GET, "/admin/usage.csv", Stdout)
                 .await?)
+        }
+        AdminCommand::Books { from, to, .. } => {
+            ensure!(!args.json, "the books are CSV");
+            let [from, to] = [from, to].map(|date| url_encode(date));
+            let path = format!("/admin/books.csv?from={from}&to={to}");
+            Ok(runner.client.download(Method::GET, &path, Stdout).await?)
         }
         AdminCommand::Top { by, count, .. } => {
             let filter = by.as_ref().map_or(String::new(), |by| format!("&by={by}"));

@@ -3,6 +3,7 @@
 use control_plane::hosting::ALERT_AMOUNT;
 
 use super::*;
+use crate::life_cycles::books::books_split_at;
 use crate::life_cycles::world::{DAY, HOUR};
 
 #[tokio::test]
@@ -48,6 +49,11 @@ async fn wrong_and_late_transfers_wait_for_an_operator() {
     assert_eq!(dismiss(&short.id).await, 200);
     assert_eq!(alerts().await, 0);
     assert_eq!(payments(&world, ada.id()).await, [units]);
+
+    let books = books_split_at(&world, now()).await;
+    let wallet_column = ["total", "uncredited_transfers", "dismissed_transfers"]
+        .map(|name| books[name][2].unsigned_abs());
+    assert_eq!(wallet_column, [units, 999_999, units - 1_000_000]);
 
     let statuses = tokio::join!(
         assign(&world, &short.id, &ada),

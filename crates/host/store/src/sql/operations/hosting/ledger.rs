@@ -11,7 +11,7 @@ use super::subscription_row::decode_ledger;
 use super::{reviews, subscriptions};
 use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
 use crate::middleware::Operation;
-use crate::model::{BackupState, Milestone, RecordKey};
+use crate::model::{BackupState, LedgerPosition, ListedEntry, Milestone, RecordKey};
 use crate::sql::Store;
 use crate::sql::dialect::Sql;
 use crate::sql::operations::backup::records;
@@ -58,6 +58,9 @@ pub(crate) const HAS_KEY: &str =
     "SELECT EXISTS (SELECT 1 FROM ledger_entries WHERE id = $1 AND key = $2)";
 
 pub(crate) const ENTRIES: &str = "SELECT entry FROM ledger_entries WHERE id = $1";
+
+pub(crate) const PAGE: &str = "SELECT entry, id, name FROM ledger_entries
+    WHERE (id, name) > ($1, $2) ORDER BY id, name LIMIT $3";
 
 pub(crate) const BY_NAME: &str = "SELECT entry FROM ledger_entries WHERE id = $1 AND name = $2";
 
@@ -141,6 +144,19 @@ impl Store {
     pub fn ledger_entries<'a>(&'a self, id: &'a SubscriptionId) -> StoreFuture<'a, Vec<Entry>> {
         let op = Operation::new("ledger_entries", "subscriptions");
         self.run(op, async move { self.read_all(ENTRIES, &[id]).await })
+    }
+
+    /// Returns at most `limit` entries of all ledgers. The entries of one ledger are adjacent, in no
+    /// order. The next page begins after the last entry's `position`.
+    pub fn all_ledger_entries<'a>(
+        &'a self,
+        after: &'a LedgerPosition,
+        limit: usize,
+    ) -> StoreFuture<'a, Vec<ListedEntry>> {
+        let op = Operation::new("all_ledger_entries", "maintenance");
+        self.run(op, async move {
+            self.read_all(PAGE, &[&after.id, &after.name, &limit]).await
+        })
     }
 
     /// Returns the stored state that a ledger's entries add up to, or the default state if the
@@ -326,6 +342,19 @@ fn encode(value: &impl Serialize) -> StoreResult<Vec<u8>> {
 impl FromRow for Entry {
     fn from_row(row: Row) -> StoreResult<Entry> {
         decode_ledger(row.get(0)?)
+    }
+}
+
+impl FromRow for ListedEntry {
+    fn from_row(row: Row) -> StoreResult<ListedEntry> {
+        Ok(ListedEntry {
+            subscription: row.get(1)?,
+            position: LedgerPosition {
+                id: row.get(1)?,
+                name: row.get(2)?,
+            },
+            entry: Entry::from_row(row)?,
+        })
     }
 }
 

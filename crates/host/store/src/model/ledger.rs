@@ -1,0 +1,22 @@
+//! The listing of all ledgers' entries.
+
+use minca_hosting::billing::Entry;
+use minca_hosting::subscription::SubscriptionId;
+
+/// An entry of any ledger.
+#[derive(Clone, Debug)]
+pub struct ListedEntry {
+    /// The ledger's subscription, which need not exist.
+    pub subscription: SubscriptionId,
+    /// The entry.
+    pub entry: Entry,
+    /// Its place in the listing.
+    pub position: LedgerPosition,
+}
+
+/// A place in the listing. The default precedes all entries.
+#[derive(Clone, Debug, Default)]
+pub struct LedgerPosition {
+    pub(crate) id: String,
+    pub(crate) name: String,
+}
