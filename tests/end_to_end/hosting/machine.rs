@@ -28,7 +28,7 @@ pub(super) fn days_from_now(days: i64) -> i64 {
 pub(super) struct Machine {
     folder: tempfile::TempDir,
     port: ReservedPort,
-    flags: &'static [&'static str],
+    pub(super) flags: &'static [&'static str],
 }
 
 impl Machine {

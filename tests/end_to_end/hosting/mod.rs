@@ -8,6 +8,7 @@ mod invite_links;
 mod local;
 mod machine;
 mod migration;
+mod price;
 mod quota;
 mod replicas;
 mod retention;

@@ -1,4 +1,4 @@
-//! Exports the confirmed reminder addresses as CSV, for announcements such as a new price.
+//! Exports the confirmed reminder addresses as CSV, for announcements.
 
 use std::sync::Arc;
 

@@ -7,6 +7,7 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use control_plane::hosting::approval_code;
+use control_plane::web::APPROVAL_DELAYED;
 use minca_hosting::lifecycle::applicant_key;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
@@ -74,6 +75,23 @@ pub(super) struct ListAccountsQuery {
     pub(super) after: Option<String>,
 }
 
+/// A page of the paying accounts that are not admitted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PayingAccountsView {
+    /// Their DIDs. An account with several subscriptions may be repeated.
+    pub accounts: Vec<String>,
+    /// The `after` of the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct PayingAccountsQuery {
+    /// The `next` of the previous page.
+    #[serde(default)]
+    after: Option<String>,
+}
+
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct AllowQuery {
@@ -94,7 +112,7 @@ pub(super) async fn list_accounts(
     Extension(admin): Extension<Arc<Admin>>,
     Query(query): Query<ListAccountsQuery>,
 ) -> Result<Json<Vec<AccountView>>, AdminError> {
-    admin.require_private_host()?;
+    admin.service()?;
     let (mut accounts, after) = match query.after.as_deref().map(Did::parse) {
         Some(after) => (Vec::new(), after.map_err(AdminError::invalid)?.to_string()),
         None => (admin.pending_accounts().await?, String::new()),
@@ -105,7 +123,29 @@ pub(super) async fn list_accounts(
     Ok(Json(accounts))
 }
 
-/// Admits an account, given by its DID or by the code of its pending request.
+/// Lists the accounts that have paid and have data here, and that approval would exclude. A page
+/// covers 500 subscriptions, so it may be empty although more follow.
+#[utoipa::path(
+    get,
+    path = "/admin/paying-accounts",
+    params(PayingAccountsQuery),
+    responses((status = OK, body = PayingAccountsView), AdminError)
+)]
+pub(super) async fn list_paying_accounts(
+    Extension(admin): Extension<Arc<Admin>>,
+    Query(query): Query<PayingAccountsQuery>,
+) -> Result<Json<PayingAccountsView>, AdminError> {
+    let after = query.after.as_deref().map(SubscriptionId::parse);
+    let after = after.transpose().map_err(AdminError::invalid)?;
+    let (accounts, next) = admin.service()?.unadmitted_payers(after.as_ref()).await?;
+    Ok(Json(PayingAccountsView {
+        accounts: accounts.iter().map(Did::to_string).collect(),
+        next: next.map(|id| id.to_string()),
+    }))
+}
+
+/// Admits an account, given by its DID or by the code of its pending request. The host need not be
+/// private yet.
 #[utoipa::path(
     put,
     path = "/admin/accounts/{account}",
@@ -152,6 +192,7 @@ pub(super) async fn deny_account(
     Extension(admin): Extension<Arc<Admin>>,
     Path(text): Path<String>,
 ) -> Result<StatusCode, AdminError> {
+    admin.require_private_host()?;
     let account = admin.parse_account(&text).await?;
     if admin.service()?.policy().allows_account(&account) {
         return Err(AdminError::conflict(
@@ -202,9 +243,6 @@ impl Admin {
 
     /// Finds a pending or admitted account by its DID, or a pending account by its approval code.
     pub(super) async fn find_account(&self, text: &str) -> Result<Option<AccountView>, AdminError> {
-        if !self.is_private_host() {
-            return Ok(None);
-        }
         if let Ok(account) = Did::parse(text)
             && let Some(found) = self
                 .store
@@ -240,7 +278,7 @@ impl Admin {
         };
         let mut found = Vec::new();
         let mut after = String::new();
-        while self.is_private_host() && found.len() < limit {
+        while found.len() < limit {
             let page = self.store.admissions(&after, PAGE_SIZE).await?;
             let page: Vec<_> = page.into_iter().filter_map(AccountView::admitted).collect();
             let Some(last) = page.last() else { break };
@@ -260,6 +298,9 @@ impl Admin {
 
     /// The accounts that await approval, newest first.
     pub(super) async fn pending_accounts(&self) -> Result<Vec<AccountView>, AdminError> {
+        if !self.is_private_host() {
+            return Ok(Vec::new());
+        }
         let pending = self.store.pending_accounts((self.clock)()).await?;
         let view = |(account, at): (Did, u64)| AccountView {
             account: account.to_string(),
@@ -305,16 +346,18 @@ impl Admin {
     }
 
     fn require_private_host(&self) -> Result<(), AdminError> {
-        self.service()?;
+        let is_delayed = self.service()?.settings().allowlist.is_some();
         self.is_private_host().then_some(()).ok_or_else(|| {
-            AdminError::conflict(
-                "this host admits every account; set `hosting.approval` to make it private",
-            )
+            AdminError::conflict(if is_delayed {
+                APPROVAL_DELAYED
+            } else {
+                "this host admits every account; set `hosting.approval` to make it private"
+            })
         })
     }
 
     pub(super) async fn parse_account(&self, text: &str) -> Result<Did, AdminError> {
-        self.require_private_host()?;
+        self.service()?;
         let found = self.find_account(text.trim()).await?;
         Did::parse(found.as_ref().map_or(text.trim(), |view| &view.account)).map_err(|_| {
             AdminError::not_found("expected an account's DID, or the code of a pending account")

@@ -59,7 +59,7 @@ use error::AdminError;
 pub use self::bucket::RepairProgress;
 pub use access::AdminToken;
 pub use addresses::AddressList;
-pub use admission::AccountView;
+pub use admission::{AccountView, PayingAccountsView};
 pub use audit::AuditView;
 pub use cluster::{ClusterView, LeaseView, WorkerView};
 pub use diagnosis::{DiagnosisView, FindingView, Severity, SpaceStateView};
@@ -195,6 +195,7 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
         (Role::Support, routes!(erasure::erase)),
         (Role::Support, routes!(export::export_account)),
         (Role::Viewer, routes!(admission::list_accounts)),
+        (Role::Viewer, routes!(admission::list_paying_accounts)),
         (Role::Support, routes!(admission::allow_account)),
         (Role::Support, routes!(admission::deny_account)),
         (Role::Admin, routes!(operators::list_operators)),

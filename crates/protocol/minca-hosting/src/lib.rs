@@ -15,6 +15,7 @@
 //!   deletion date.
 //! - [`shared_space_limit`] decides when a shared space on the free tier must pay for itself.
 //! - [`description`] serializes the host's public description, and [`device`] parses it.
+//! - [`commitments`] delays the changes of settings that take something from subscribers.
 //! - [`payment`] validates a request to pay into a balance.
 //! - [`wallet`] has the invoices for payments from a wallet, and matches transfers with them.
 //! - [`offline`] prices the time that retained spaces were offline.
@@ -54,5 +55,6 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    document, lifecycle, policy, references, retention, self_funded, standing, status, wording,
+    commitments, document, lifecycle, policy, references, retention, self_funded, standing, status,
+    wording,
 };

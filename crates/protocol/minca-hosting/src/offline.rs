@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use minca_record::content_id::ContentId;
 
 use crate::allowances::ceiling_of;
-use crate::billing::{self, Entry, Event, Money, Posting};
+use crate::billing::{self, Change, Entry, Event, Money, Posting, Tariff};
 use crate::constants::DAY;
 use crate::policy::Policy;
 use crate::quota::{Limits, PassState};
 use crate::retention::{Ending, STATED_DAY_SECONDS};
 use crate::review::Usage;
-use crate::subscription::{State, Subscription};
+use crate::subscription::{State, Subscription, SubscriptionId};
 
 /// A smaller charge may use the overdraft. A space is offline for moments whenever an app replaces
 /// its carry space.
@@ -79,6 +79,9 @@ pub struct OfflineTariff<'a> {
     lasting_free_bytes: u64,
     /// The spaces of an account's passes.
     passes: BTreeSet<ContentId>,
+    /// The earliest end of service in the subscription's notices, or `now`. Unlike the time at which
+    /// a space went offline, it survives a restore.
+    ended_at: u64,
     now: u64,
 }
 
@@ -91,8 +94,15 @@ impl<'a> OfflineTariff<'a> {
         limits: &Limits,
     ) -> OfflineTariff<'a> {
         let now = limits.now;
+        let ends = subscription
+            .lifecycle
+            .retention
+            .notices()
+            .map(|notice| notice.ends_at);
+        let ended_at = ends.fold(now, u64::min);
         // The allowance is the same on both plans. Otherwise a payment would raise the charge.
-        let tier = policy.free_tier_for(&subscription.id);
+        let tier = policy.offline_price(ended_at).free_tier;
+        let tier = tier.filter(|_| matches!(subscription.id, SubscriptionId::Account(_)));
         let quota = tier.map(|tier| subscription.quota.unwrap_or(tier.account_bytes));
         let allowance = match quota {
             // Until its notice ends, the free plan stores more than its quota for nothing.
@@ -112,6 +122,7 @@ impl<'a> OfflineTariff<'a> {
             passes: (usage.passed.iter().filter(|_| subscription.carry.is_some()))
                 .map(|space| space.space)
                 .collect(),
+            ended_at,
             now,
         }
     }
@@ -201,7 +212,13 @@ impl<'a> OfflineTariff<'a> {
             free_bytes: self.lasting_free_bytes,
             ..self.clone()
         };
-        let minimum = self.policy.pricing.map(|pricing| pricing.min_payment);
+        let coming = self
+            .policy
+            .price_changes
+            .rises()
+            .map(|rise| rise.price.pricing);
+        let pricings = coming.chain([self.policy.pricing]).flatten();
+        let minimum = pricings.map(|pricing| pricing.min_payment).max();
         let round = |amount: Money| Some(amount.next_dollar().max(minimum?));
         let ends = spaces.iter().map(|space| self.end(space));
         let last = ends.fold(self.now, u64::max);
@@ -225,7 +242,21 @@ impl<'a> OfflineTariff<'a> {
         } else {
             charge < NEGLIGIBLE
         };
-        Some(charge - balance.amount(at)).filter(|missing| !is_free && *missing >= Money::ZERO)
+        Some(charge - self.balance_at(at)).filter(|missing| !is_free && *missing >= Money::ZERO)
+    }
+
+    /// The balance at `at`, which a coming rise lowers while other spaces are online.
+    fn balance_at(&self, at: u64) -> Money {
+        let subscription = self.subscription;
+        let mut balance = *subscription.ledger.balance();
+        for rise in self.policy.price_changes.rises() {
+            if rise.at < at && self.now < at && subscription.is_served() {
+                let bytes = subscription.ledger.terms().bytes;
+                let rate = rise.price.monthly_rate(&subscription.id, bytes);
+                balance.apply(Change::Rate(rate), rise.at);
+            }
+        }
+        balance.amount(at)
     }
 
     /// The charge for bringing `spaces` back at `at`.
@@ -234,7 +265,6 @@ impl<'a> OfflineTariff<'a> {
         if subscription.granted_until(self.policy) >= self.now {
             return Money::ZERO;
         }
-        let tariff = self.policy.tariff(&subscription.id);
         let mut spaces: Vec<_> = spaces.iter().collect();
         // The allowance goes to the spaces that have been offline the longest.
         spaces.sort_by_key(|space| space.since);
@@ -245,6 +275,13 @@ impl<'a> OfflineTariff<'a> {
             Money::from_cents(period.amount.cents() * COLLECTION_FACTOR)
         });
         for space in spaces {
+            let price = self
+                .policy
+                .offline_price(space.offline_at.min(self.ended_at));
+            let tariff = Tariff {
+                per_gb: price.pricing.map_or(Money::ZERO, |pricing| pricing.per_gb),
+                free_account_bytes: 0,
+            };
             let rate = tariff.rate(space.bytes.saturating_sub(free_bytes));
             let end = at.min(self.end(space));
             // The provider may give up at any time, so a quote does not count on it.

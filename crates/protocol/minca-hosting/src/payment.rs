@@ -5,7 +5,6 @@ use minca_record::json::{self, MAX_MESSAGE_DEPTH, Value};
 use thiserror::Error;
 
 use crate::policy::Policy;
-use crate::subscription::SubscriptionId;
 
 /// A way to pay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +49,7 @@ pub enum PayError {
     /// The host has no prices or no payment method.
     #[error("this host takes no payments")]
     NotOffered,
-    /// The host has an account allowlist, so it does not accept self-funded spaces.
+    /// The host has an account allowlist, so it accepts no new self-funded spaces.
     #[error("this host only carries spaces for accounts on its allowlist")]
     AllowlistOnly,
     /// The body is not a JSON object with a string `amount`.
@@ -93,15 +92,12 @@ impl PayError {
 }
 
 impl PayRequest {
-    /// Parses the body of a request for subscription `id`.
+    /// Parses the body of a request.
     ///
     /// # Errors
     /// Returns [`PayError`] if the body is invalid or `policy` allows no such payment.
-    pub fn parse(body: &[u8], id: &SubscriptionId, policy: &Policy) -> Result<Self, PayError> {
+    pub fn parse(body: &[u8], policy: &Policy) -> Result<Self, PayError> {
         let pricing = policy.pricing.ok_or(PayError::NotOffered)?;
-        if matches!(id, SubscriptionId::Space(_)) && !policy.allows_self_funded() {
-            return Err(PayError::AllowlistOnly);
-        }
         let body = json::from_slice(body, MAX_MESSAGE_DEPTH).ok();
         let body = body.and_then(Value::into_object).ok_or(PayError::Body)?;
         let text = |name| body.get(name).and_then(Value::as_str);

@@ -1,8 +1,9 @@
 //! Email reminders (08 §20): which addresses are accepted, and which mail is due.
 //!
 //! A mail is due when the balance reaches a new [`Stage`], when a notice opens or becomes more
-//! urgent, when a notice's end of service moves, when a notice has its outcome, and when the payer
-//! meets a limit. Every mail states all open notices. Times are in Unix seconds.
+//! urgent, when a notice's end of service moves, when a notice has its outcome, when the payer meets
+//! a limit, and when a rise in price is announced. Every mail states all open notices. Times are in
+//! Unix seconds.
 
 use std::fmt;
 
@@ -11,6 +12,7 @@ use thiserror::Error;
 
 use crate::allowances::LimitHits;
 use crate::billing::Money;
+use crate::commitments::Rise;
 use crate::constants::DAY;
 use crate::lifecycle::Renewal;
 use crate::policy::Policy;
@@ -163,6 +165,8 @@ pub struct Reminder {
     pub is_slowed: bool,
     /// Whether one of the payer's writes did not fit.
     pub is_full: bool,
+    /// A rise in price that affects the subscription, and that the address was not told of.
+    pub rise: Option<Rise>,
 }
 
 /// How close a notice is to its dates.
@@ -201,6 +205,9 @@ pub struct Progress {
     /// When the last failed payment that was mailed became known.
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_at: Option<u64>,
+    /// The date of the last rise in price that was mailed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rise_at: Option<u64>,
 }
 
 /// The next action for one address.
@@ -259,15 +266,20 @@ impl Progress {
         (self.bounces).is_some_and(|(first, last)| last.saturating_sub(first) >= MAX_BOUNCE_SECONDS)
     }
 
-    /// The next action at `now`. If several mails are due, they become one.
+    /// The next action at `now`, for a subscription that stores `bytes`. If several mails are due,
+    /// they become one.
     pub fn next_step(
         &self,
         subscription: Option<&Subscription>,
+        bytes: u64,
         hits: LimitHits,
         policy: &Policy,
         now: u64,
     ) -> Step {
-        match (self.due_step(subscription, hits, policy, now), self.bounces) {
+        match (
+            self.due_step(subscription, bytes, hits, policy, now),
+            self.bounces,
+        ) {
             (Step::Send(_, next), _) if self.is_unreachable() && subscription.is_none() => {
                 Step::Record(next)
             }
@@ -286,6 +298,7 @@ impl Progress {
     fn due_step(
         &self,
         subscription: Option<&Subscription>,
+        bytes: u64,
         hits: LimitHits,
         policy: &Policy,
         now: u64,
@@ -337,7 +350,11 @@ impl Progress {
         let failure = subscription
             .failed_payment(now)
             .filter(|failure| Some(failure.at) > self.failed_at);
+        let rise = (policy.price_changes.announced).filter(|rise| {
+            self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
+        });
         let mut reminder = Reminder {
+            rise,
             failed_payment: failure.map(|failure| failure.amount),
             is_renewal_paused: lifecycle.renewals.iter().any(is_paused)
                 && lifecycle.left_at.is_none(),
@@ -374,6 +391,7 @@ impl Progress {
             || (reminder.is_renewal_paused && !self.is_renewal_paused)
             || reminder.is_payment_short
             || failure.is_some()
+            || rise.is_some()
             || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
         let is_due = is_stage_due || has_news || is_limited || reminder.notice.is_some();
@@ -401,6 +419,7 @@ impl Progress {
             },
             orphaned_at: is_orphan.then(|| self.orphaned_at.unwrap_or(now)),
             failed_at: failure.map(|failure| failure.at).or(self.failed_at),
+            rise_at: rise.map(|rise| rise.at).or(self.rise_at),
         };
 
         if is_due {

@@ -53,6 +53,23 @@ async fn an_operator_exports_the_books() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_previews_and_admits_the_paying_accounts() {
+    let SubscribedHost { kit, .. } = priced_host().await;
+    let operator = Operator::new(&kit);
+    let preview = operator.run(&["allow", "--paying"]).await.unwrap_err();
+    assert!(
+        preview.contains(ACCOUNT) && preview.contains("nothing was changed"),
+        "{preview}"
+    );
+
+    let allow = ["allow", "--paying", "--yes"];
+    assert_eq!(operator.run_json(&allow).await[0]["account"], ACCOUNT);
+    assert!(operator.run_json(&allow).await.is_empty());
+    assert_eq!(operator.run_json(&["accounts"]).await.len(), 1);
+    kit.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_sets_the_quota_and_paid_until_date_of_a_subscription() {
     let SubscribedHost { kit, waiting, .. } = subscribed_host().await;
     let operator = Operator::new(&kit);

@@ -76,6 +76,7 @@ fn example_arguments(
         | "get_top"
         | "get_sign_ups"
         | "list_accounts"
+        | "list_paying_accounts"
         | "list_operators"
         | "list_stalled"
         | "list_limited"
@@ -185,9 +186,7 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
             // The only worker cannot be drained, and this host is not private and takes no
             // payments.
             let expected = match id {
-                "drain_worker" | "erase" | "list_accounts" | "allow_account" | "deny_account" => {
-                    409..410
-                }
+                "drain_worker" | "erase" | "deny_account" => 409..410,
                 "reconcile"
                 | "assign_transfer"
                 | "dismiss_transfer"
@@ -196,7 +195,10 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
                 _ => 200..300,
             };
             assert!(expected.contains(&response.status), "{id}: {text}");
-            let may_be_empty = matches!(id, "list_stalled" | "list_limited" | "list_transfers");
+            let may_be_empty = matches!(
+                id,
+                "list_accounts" | "list_stalled" | "list_limited" | "list_transfers"
+            );
             assert!(may_be_empty || text != "[]", "{id} returned an empty list");
             assert_documented(&document, operation, &response);
             let added = audit_count().await - before;

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
 use control_plane::hosting::ALERT_AMOUNT;
-use control_plane::web::{FormatNumber, page};
+use control_plane::web::{APPROVAL_DELAYED, FormatNumber, describe_rises_for_staff, page};
 use minca_hosting::policy::Policy;
 use minca_hosting::standing::ServiceState;
 use parking_lot::Mutex;
@@ -47,6 +47,8 @@ struct OverviewPage {
     status: HostStatus,
     cluster: ClusterView,
     findings: Vec<FindingView>,
+    /// The changes of settings that are not in force yet.
+    coming_changes: Vec<String>,
     lag: BackupLag,
     is_bucket_failing: bool,
     is_backup_late: bool,
@@ -74,8 +76,18 @@ pub(super) async fn show(
     let pending = store
         .pending_backups(Some(&after), 1, store::BackupFilter::WithoutDeletions)
         .await?;
+
+    let mut coming_changes = Vec::new();
+    if let Some(service) = &admin.service {
+        coming_changes = describe_rises_for_staff(&service.policy());
+        if service.settings().allowlist.is_some() && !admin.is_private_host() {
+            coming_changes.push(APPROVAL_DELAYED.to_owned());
+        }
+    }
+
     let overview = OverviewPage {
         layout,
+        coming_changes,
         has_subscriptions: admin.service.is_some(),
         charges: (admin.service.as_ref()).is_some_and(|service| !service.policy().is_free),
         is_cluster: !matches!(&cluster.workers[..], [only] if only.address.is_none()),

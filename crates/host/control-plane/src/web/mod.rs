@@ -6,6 +6,7 @@
 mod format;
 mod prices;
 mod public;
+mod rises;
 
 use askama::Template;
 use axum::Router;
@@ -17,6 +18,8 @@ pub use format::{FormatMoney, FormatNumber};
 pub(crate) use format::{name_spaces, short_id};
 pub(crate) use prices::{PriceList, describe_paid_time};
 pub use public::{Site, public_routes};
+pub use rises::{APPROVAL_DELAYED, describe_rises_for_staff};
+pub(crate) use rises::{describe_announced_rise, describe_own_rise};
 
 /// The content security policy of every page, which allows only the host's own stylesheet, images
 /// and forms.

@@ -7,7 +7,7 @@ use minca_hosting::billing::{Balance, Change, MONTH_SECONDS, Money, Tariff};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;
 
-use super::FormatNumber;
+use super::{FormatNumber, describe_announced_rise};
 
 const GB: u64 = 1_000_000_000;
 const DAY_SECONDS: u64 = 86_400;
@@ -29,6 +29,8 @@ pub(crate) struct PriceList {
     tariff: Tariff,
     /// The most bytes that a paying subscription may store by default. `None` means unlimited.
     quota: Option<u64>,
+    /// The sentence about the announced rise.
+    rise: Option<String>,
 }
 
 impl PriceList {
@@ -38,6 +40,7 @@ impl PriceList {
             payer: Payer::Account,
             tariff: policy.account_tariff(),
             quota: policy.quota.filter(|_| policy.free_tier.is_none()),
+            rise: describe_announced_rise(policy),
         })
     }
 
@@ -47,6 +50,7 @@ impl PriceList {
             payer: Payer::Space,
             tariff: policy.space_tariff(),
             quota: policy.quota,
+            rise: describe_announced_rise(policy),
         })
     }
 
@@ -58,7 +62,7 @@ impl PriceList {
         }
     }
 
-    /// States the price, with the free allowance or the minimum size.
+    /// States the price, with the free allowance or the minimum size, and any announced rise.
     pub(crate) fn summary(&self) -> String {
         let condition = match (self.payer, self.tariff.free_account_bytes) {
             (Payer::Space, _) => {
@@ -67,10 +71,12 @@ impl PriceList {
             (Payer::Account, 0) => String::new(),
             (Payer::Account, bytes) => format!(" An account stores {} for free.", bytes.size()),
         };
+        let rise = self.rise.as_ref().map(|rise| format!(" {rise}"));
         format!(
             "Storage costs ${} per GB for 30 days, charged by the second from a prepaid \
-             balance.{condition}",
-            self.tariff.per_gb
+             balance.{condition}{}",
+            self.tariff.per_gb,
+            rise.unwrap_or_default()
         )
     }
 
@@ -89,9 +95,14 @@ impl PriceList {
                 balance.apply(Change::Rate(self.monthly_rate(bytes)), 0);
                 balance.apply(Change::Payment(amount), 0);
                 format!(
-                    "With {} stored, a balance of ${amount} lasts {}.",
+                    "With {} stored, a balance of ${amount} lasts {}{}.",
                     bytes.size(),
-                    describe_paid_time(balance.paid_until(0))
+                    describe_paid_time(balance.paid_until(0)),
+                    if self.rise.is_some() {
+                        " at today's price"
+                    } else {
+                        ""
+                    }
                 )
             })
             .collect()

@@ -18,14 +18,14 @@ use axum::routing::any;
 use instrumentation::RouteLabel;
 use minca_hosting::policy::{Policy, SharedPolicy};
 
-use super::{FormatNumber, PriceList, assets, page};
+use super::{FormatNumber, PriceList, assets, describe_announced_rise, page};
 use crate::hosting::{Settings, detect_remote_request};
 
 /// The facts that the public pages present.
 pub struct Site {
     /// The host's name, address, advertised price and terms.
     pub settings: Settings,
-    /// The allowlist, prices and free tier.
+    /// The allowlist, prices and free tier in this process's settings.
     pub policy: Policy,
     /// What the whole host has decided.
     pub in_force: SharedPolicy,
@@ -46,9 +46,12 @@ pub struct Site {
 struct Home<'a> {
     host_name: &'a str,
     site: &'a Site,
+    /// The offer to newcomers.
+    policy: &'a Policy,
     address: Option<String>,
     /// How long the smallest payment lasts.
     example: Option<String>,
+    rise: Option<String>,
 }
 
 /// The route `/`, and the assets of all pages on the public port.
@@ -71,11 +74,14 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
         .map(HeaderValue::to_str);
     let wants_html = matches!(accept, Some(Ok(accept)) if accept.contains("text/html"));
     let mut response = if wants_html && matches!(*request.method(), Method::GET | Method::HEAD) {
+        let policy = &site.in_force.offer(&site.policy);
         let home = Home {
             host_name: &site.settings.name,
             site: &site,
             address: site.address(&request),
-            example: site.example(),
+            policy,
+            example: example(policy),
+            rise: describe_announced_rise(policy),
         };
         page(StatusCode::OK, &home)
     } else {
@@ -86,17 +92,19 @@ async fn home(State(site): State<Arc<Site>>, request: Request) -> Response {
     response
 }
 
-impl Site {
+fn example(policy: &Policy) -> Option<String> {
+    let minimum = policy.pricing?.min_payment;
+    let examples = PriceList::for_accounts(policy)?.examples(minimum);
+    Some(examples.first()?.trim_end_matches('.').to_owned())
+}
+
+impl Home<'_> {
     fn grace(&self) -> String {
         units::describe_duration(Duration::from_secs(self.policy.grace_seconds))
     }
+}
 
-    fn example(&self) -> Option<String> {
-        let minimum = self.policy.pricing?.min_payment;
-        let examples = PriceList::for_accounts(&self.policy)?.examples(minimum);
-        Some(examples.first()?.trim_end_matches('.').to_owned())
-    }
-
+impl Site {
     /// Returns the URL that users enter in an app to add this host: the configured URL, or else one
     /// built from the request's `Host` header. Apps accept plain HTTP only on loopback. Any other
     /// host name therefore gets `https`, even if this process has no TLS, since a proxy may

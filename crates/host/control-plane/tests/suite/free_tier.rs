@@ -416,15 +416,15 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     fixture.pay(id("subscription"), 1).await;
     fixture.subscribe("subscription", &[3 * GB]).await;
     assert_eq!(daily(&fixture).await, 100_000);
-    // A small change is charged from the next day, and a new price at once.
+    // A small change is charged from the next day, and a lower price at once.
     fixture.resize(numbered(0), 3 * GB + 3 * GB / 100).await;
     assert_eq!(daily(&fixture).await, 100_000);
     fixture.run_for(1).await;
     assert_eq!(daily(&fixture).await, 101_000);
-    let mut doubled = policy(None);
-    doubled.pricing.as_mut().unwrap().per_gb = Money::from_cents(200);
-    fixture.restart(doubled).await;
-    assert_eq!(daily(&fixture).await, 202_000);
+    let mut halved = policy(None);
+    halved.pricing.as_mut().unwrap().per_gb = Money::from_cents(50);
+    fixture.restart(halved).await;
+    assert_eq!(daily(&fixture).await, 50_500);
 
     assert_eq!(fixture.sweep().await, 0);
     assert_eq!(fixture.hosted().await, [0; 0]);
@@ -432,7 +432,7 @@ async fn without_a_free_tier_an_account_is_metered_lapses_and_returns() {
     fixture.round().await;
     assert_eq!(
         (fixture.hosted().await, daily(&fixture).await),
-        (vec![0], json!(202_000))
+        (vec![0], json!(50_500))
     );
     fixture.carry("DELETE", "subscription").await;
     assert_eq!(daily(&fixture).await, 0);
@@ -461,6 +461,8 @@ async fn accounts_get_a_grace_period_if_the_free_tier_is_off_after_a_restore() {
     backup::restore_records(&store, &bucket, &secret(), &policy(Some(TIER)), now)
         .await
         .unwrap();
+    // An earlier release's bucket has no price in force, which would keep the free tier on.
+    fixture.execute("DELETE FROM decisions".into()).await;
     let free_tier_ended_at = store.record_free_tier(false, now).await.unwrap();
     fixture
         .restart(Policy {

@@ -31,6 +31,8 @@ pub struct ListedRecipient {
     pub row: RecipientRow,
     /// The recipient's subscription, or `None` if the subscription does not exist.
     pub subscription: Option<Subscription>,
+    /// The size of the subscription's spaces at its last review.
+    pub bytes: u64,
 }
 
 /// How many addresses a subscription may have.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::policy::Policy;
 use super::retention::{Cause, Clocks, Ending, Notice, PaymentAttempt, Retention};
-use super::{INVOICE_TTL_SECONDS, State, Subscription};
+use super::{INVOICE_TTL_SECONDS, State, Subscription, SubscriptionId};
 use crate::billing::Money;
 use crate::constants::DAY;
 use crate::quota::MAX_SPACES;
@@ -329,10 +329,20 @@ impl Subscription {
 
     /// Whether the host admits the subscribing account or space.
     pub fn is_allowed(&self, policy: &Policy) -> bool {
-        match &self.carry {
-            Some(carry) => self.lifecycle.is_admitted || policy.allows_account(&carry.account),
-            None => policy.allows_self_funded(),
+        match (&self.carry, self.id) {
+            (Some(carry), _) => self.lifecycle.is_admitted || policy.allows_account(&carry.account),
+            (None, SubscriptionId::Space(_)) => policy.allows_space(Some(self)),
+            (None, SubscriptionId::Account(_)) => policy.allowlist.is_none(),
         }
+    }
+
+    /// Its account, if that has paid and has data here, and is neither admitted nor listed in
+    /// `settings`. No clock decides this, so a wrong one excludes nobody.
+    pub fn unadmitted_payer(&self, settings: &Policy) -> Option<Did> {
+        let account = self.carry.as_ref()?.account;
+        let is_listed = (settings.allowlist.iter()).any(|list| list.contains(&account));
+        let is_payer = self.was_paid() || !self.lifecycle.renewals.is_empty();
+        (is_payer && !is_listed && !self.lifecycle.is_admitted).then_some(account)
     }
 
     /// Ends the service at the account's request, and returns whether that changed anything. The

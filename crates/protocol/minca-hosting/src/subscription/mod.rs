@@ -1,6 +1,7 @@
 //! The subscription model and its lifecycle states (08 §4, §8). The submodules cover its policy,
 //! status reports, backups, end of service and retention.
 
+pub mod commitments;
 pub mod document;
 pub mod lifecycle;
 pub mod policy;
@@ -278,11 +279,14 @@ impl Subscription {
         true
     }
 
+    /// Whether it has ever had a balance, or time from the operator.
+    pub fn was_paid(&self) -> bool {
+        self.paid_until > 0 || self.ledger.balance().lapses_at() > 0
+    }
+
     /// Whether it was never paid for and has nothing attached, as after an abandoned checkout.
     pub fn is_unused(&self) -> bool {
-        self.referrer_id().is_none()
-            && self.paid_until == 0
-            && self.ledger.balance().lapses_at() == 0
+        self.referrer_id().is_none() && !self.was_paid()
     }
 
     /// The pass of a self-funded space, if a valid one is stored.

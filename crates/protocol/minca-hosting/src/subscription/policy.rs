@@ -8,8 +8,9 @@ use minca_record::did::Did;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::SubscriptionId;
+use super::commitments::{Commitments, Price, PriceChanges};
 use super::retention::deletion_date;
+use super::{Subscription, SubscriptionId};
 use crate::constants::DAY;
 
 /// Default grace period after the paid period ends.
@@ -46,6 +47,9 @@ pub struct Policy {
     pub pricing: Option<Pricing>,
     /// The free tier. Requires `pricing`.
     pub free_tier: Option<FreeTier>,
+    /// The former and the coming prices, which [`Commitments::apply`] adds.
+    #[serde(skip)]
+    pub price_changes: PriceChanges,
 }
 
 /// The prices of a host with prepaid balances (08 §18).
@@ -95,6 +99,7 @@ impl Policy {
             allowlist: None,
             pricing: None,
             free_tier: None,
+            price_changes: PriceChanges::default(),
         }
     }
 
@@ -151,6 +156,7 @@ impl Policy {
             allowlist: allowlists.map(|(a, b)| a | b),
             pricing: pricing.filter(|_| !is_free),
             free_tier: free_tier.filter(|_| !is_free),
+            price_changes: PriceChanges::default(),
         }
     }
 
@@ -192,7 +198,7 @@ impl Policy {
         }
     }
 
-    pub(crate) fn tariff(&self, id: &SubscriptionId) -> Tariff {
+    fn tariff(&self, id: &SubscriptionId) -> Tariff {
         match id {
             SubscriptionId::Account(_) => self.account_tariff(),
             SubscriptionId::Space(_) => self.space_tariff(),
@@ -221,10 +227,17 @@ impl Policy {
         allowlist.is_none_or(|allowlist| allowlist.contains(account))
     }
 
-    /// Whether the host accepts self-funded spaces. They have no account, so an allowlist excludes
-    /// them.
+    /// Whether the host accepts new self-funded spaces. They have no account, so an allowlist
+    /// excludes them.
     pub fn allows_self_funded(&self) -> bool {
         self.allowlist.is_none()
+    }
+
+    /// Whether a space may fund itself, given its `existing` subscription. On a paid host, that
+    /// continues under an allowlist.
+    pub fn allows_space(&self, existing: Option<&Subscription>) -> bool {
+        self.allows_self_funded()
+            || (!self.is_free && existing.is_some_and(|existing| !existing.is_unused()))
     }
 }
 
@@ -234,8 +247,19 @@ pub struct SharedPolicy(Arc<RwLock<Shared>>);
 
 #[derive(Debug)]
 struct Shared {
+    settings: Arc<Policy>,
+    commitments: Option<Commitments>,
     in_force: Arc<Policy>,
     is_closed: bool,
+}
+
+impl Shared {
+    fn update(&mut self) {
+        self.in_force = match &self.commitments {
+            Some(commitments) => Arc::new(commitments.apply(&self.settings)),
+            None => Arc::clone(&self.settings),
+        };
+    }
 }
 
 impl SharedPolicy {
@@ -244,9 +268,37 @@ impl SharedPolicy {
         Arc::clone(&self.read().in_force)
     }
 
-    /// Replaces the policy for all clones.
-    pub fn set(&self, policy: Policy) {
-        self.write().in_force = Arc::new(policy);
+    /// The settings on which the processes agree. Some may not be in force yet.
+    pub fn settings(&self) -> Arc<Policy> {
+        Arc::clone(&self.read().settings)
+    }
+
+    /// Replaces the settings for all clones.
+    pub fn set(&self, settings: Policy) {
+        let mut shared = self.write();
+        shared.settings = Arc::new(settings);
+        shared.update();
+    }
+
+    /// Replaces the commitments for all clones. Without any, the settings are in force.
+    pub fn set_commitments(&self, commitments: Option<Commitments>) {
+        let mut shared = self.write();
+        if shared.commitments != commitments {
+            shared.commitments = commitments;
+            shared.update();
+        }
+    }
+
+    /// What a process with the settings `own` offers newcomers: those settings, with the price in
+    /// force, and without an approval that is delayed.
+    pub fn offer(&self, own: &Policy) -> Policy {
+        let shared = self.read();
+        let mut offer =
+            (shared.commitments.as_ref()).map_or_else(|| own.clone(), |all| all.apply(own));
+        if offer.pricing.is_some() && shared.in_force.pricing.is_some() {
+            offer = Price::of(&shared.in_force).set_in(offer);
+        }
+        offer
     }
 
     /// Whether sign-ups were closed when this process last looked. Only pages may rely on it.
@@ -270,8 +322,11 @@ impl SharedPolicy {
 
 impl From<Policy> for SharedPolicy {
     fn from(policy: Policy) -> SharedPolicy {
+        let settings = Arc::new(policy);
         SharedPolicy(Arc::new(RwLock::new(Shared {
-            in_force: Arc::new(policy),
+            in_force: Arc::clone(&settings),
+            settings,
+            commitments: None,
             is_closed: false,
         })))
     }

@@ -69,7 +69,7 @@ pub fn accept_pass(
     context: &SubmitPassContext<'_>,
 ) -> Result<Option<AcceptedPass>, SubmitPassError> {
     let policy = context.policy;
-    if !policy.allows_self_funded() {
+    if !policy.allows_space(context.subscription) {
         return Err(SubmitPassError::AllowlistOnly);
     }
     let id = SubscriptionId::Space(context.space);

@@ -355,6 +355,9 @@ impl Reminder {
             (None, Some(LowBalance::FreePlan(_))) => {
                 format!("You are back on the free plan at {host}")
             }
+            (None, None) if let Some(rise) = self.rise => {
+                format!("Your hosting at {host} changes on {}", date(rise.at))
+            }
             (None, _) => format!("Your paid time at {host} has run out"),
         }
     }

@@ -115,7 +115,7 @@ fn each_kind_of_limit_is_mailed_once_a_month() {
             refused_at: if day >= 3 { NOW + 3 * DAY } else { 0 },
         };
         if let Step::Send(mail, next) =
-            progress.next_step(Some(&subscription), hits, &policy(GB), now)
+            progress.next_step(Some(&subscription), 0, hits, &policy(GB), now)
         {
             mails.push((day, mail.is_slowed, mail.is_full));
             progress = next;

@@ -61,7 +61,7 @@ impl Handler {
             let body = body.clone();
             let before = current.clone();
             let attached = self.run_blocking(move |handler| {
-                let mut policy = handler.service.configured_policy.clone();
+                let mut policy = handler.service.offer();
                 if let Some(allowlist) = &mut policy.allowlist {
                     allowlist.extend(admitted);
                 }
@@ -247,7 +247,8 @@ impl Handler {
         let service = &self.service;
         let store = &self.service.store;
         let body = body.clone();
-        if service.configured_policy.allowlist.is_none() {
+        let offer = service.offer();
+        if offer.allowlist.is_none() {
             return Ok(None);
         }
 
@@ -262,7 +263,7 @@ impl Handler {
         if store.is_decided(&DecisionKey::admission(&account)).await? {
             return Ok(Some(account));
         }
-        if service.configured_policy.allows_account(&account)
+        if offer.allows_account(&account)
             || store
                 .is_suspended(&SuspensionTarget::Account(account))
                 .await?

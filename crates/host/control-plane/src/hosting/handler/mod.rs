@@ -56,8 +56,6 @@ pub(super) struct Handler {
     limits: RateLimits,
     settings: Settings,
     key: SigningKey,
-    /// The host description, as JSON.
-    description: String,
     signatures: Semaphore,
     decoded_path_warning: Once,
 }
@@ -68,27 +66,7 @@ impl Handler {
         key: SigningKey,
         settings: &Settings,
     ) -> Handler {
-        let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
-        let provider = service.provider();
-        let description = Description {
-            did: key.did(),
-            name: settings.name.clone(),
-            is_free: service.configured_policy.is_free,
-            price: non_empty(&settings.price).or(service.configured_policy.pricing.map(advertise)),
-            terms: non_empty(&settings.terms),
-            sends_reminders: service.mailer.is_some(),
-            fund: service.configured_policy.pricing.map(|pricing| FundOffer {
-                pricing,
-                methods: service.payment_methods(),
-                is_recurring: provider.is_some(),
-                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
-            }),
-            limits: service.configured_policy.free_tier,
-        };
-
         Handler {
-            description: description.to_json(),
             limits: RateLimits::new(Arc::clone(&service), settings),
             service,
             settings: settings.clone(),
@@ -103,7 +81,28 @@ impl Handler {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return ApiError::from(RouteError::MethodNotAllowed).into_response();
         }
-        public_json(self.description.clone())
+
+        let (service, settings) = (&self.service, &self.settings);
+        let offer = service.offer();
+        let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);
+        let provider = service.provider();
+        let description = Description {
+            did: self.key.did(),
+            name: settings.name.clone(),
+            is_free: offer.is_free,
+            price: non_empty(&settings.price).or(offer.pricing.map(advertise)),
+            terms: non_empty(&settings.terms),
+            sends_reminders: service.mailer.is_some(),
+            fund: offer.pricing.map(|pricing| FundOffer {
+                pricing,
+                methods: service.payment_methods(),
+                is_recurring: provider.is_some(),
+                manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
+            }),
+            limits: offer.free_tier,
+        };
+        public_json(description.to_json())
     }
 
     /// Fails with 503 while the process is unverified, which means that its database may be older

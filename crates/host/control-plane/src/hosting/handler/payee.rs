@@ -151,13 +151,10 @@ impl Handler {
             .and_then(|status| status.limit?.report(space))
             .is_some();
 
+        let id = SubscriptionId::Space(space);
         Ok(is_over
-            && service.policy().allows_self_funded()
-            && service
-                .store
-                .deleted_at(&SubscriptionId::Space(space), now)
-                .await?
-                .is_none())
+            && (service.policy()).allows_space(service.store.subscription(&id).await?.as_ref())
+            && service.store.deleted_at(&id, now).await?.is_none())
     }
 
     /// Whether the holder of `link` is entitled to the balance and size of the subscription `id`.

@@ -115,7 +115,7 @@ impl Handler {
         {
             return Err(self.not_offered(&id));
         }
-        let request = PayRequest::parse(body, &id, &self.service.policy())?;
+        let request = PayRequest::parse(body, &self.service.policy())?;
         Ok(
             match self.start_payment(id, request, Source::App, client).await? {
                 NextStep::Checkout(url) => json!({ "checkout": url }).to_string(),
@@ -127,7 +127,7 @@ impl Handler {
     /// Tells a subscriber how to pay a host that charges, but takes no payments itself. Apps show
     /// the text of an error, and have no other place for this.
     pub(super) fn manual_payment_instructions(&self, id: &SubscriptionId) -> Option<String> {
-        if self.service.takes_payments() || self.service.configured_policy.is_free {
+        if self.service.takes_payments() || self.service.offer().is_free {
             return None;
         }
         let action = match self.settings.contact.as_str() {
@@ -213,6 +213,12 @@ impl Handler {
     ) -> Result<AcceptedPayment, StartError> {
         let store = &self.service.store;
         let current = store.subscription(&id).await?;
+        if matches!(id, SubscriptionId::Space(_))
+            && !self.service.policy().allows_space(current.as_ref())
+        {
+            return Err(PayError::AllowlistOnly.into());
+        }
+
         let carry = current.as_ref().and_then(|current| current.carry.as_ref());
         let payee = match id {
             SubscriptionId::Space(space) => Some(SuspensionTarget::Space(space)),
@@ -304,7 +310,7 @@ impl Handler {
     /// Whether the host is private and has not yet learned the account behind `payer`. Apps pay
     /// first, so the host cannot refuse the payment.
     pub(super) fn awaits_admission(&self, payer: &Subscription) -> bool {
-        payer.carry.is_none() && self.service.policy().allowlist.is_some()
+        payer.carry.is_none() && !payer.is_allowed(&self.service.policy())
     }
 
     async fn ensure_subscription(

@@ -72,10 +72,11 @@ impl Handler {
             let body = body.clone();
             let before = current.clone();
             let validated = self.run_blocking(move |handler| {
+                let offer = handler.service.offer();
                 let context = SubmitPassContext {
                     space,
                     subscription: current.as_ref(),
-                    policy: &handler.service.configured_policy,
+                    policy: &offer,
                     now,
                 };
                 accept_pass(&body, &context)

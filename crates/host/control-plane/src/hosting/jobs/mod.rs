@@ -7,6 +7,7 @@
 
 mod backstop;
 mod backup;
+mod commitments;
 mod outage;
 mod pending_payments;
 mod review;

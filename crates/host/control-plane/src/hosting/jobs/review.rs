@@ -64,6 +64,13 @@ impl SubscriptionService {
     /// If a database operation fails. Unfinished reviews stay queued.
     pub async fn billing_round(&self) -> Result<bool, StoreError> {
         let store = &self.store;
+        match self.update_commitments().await {
+            Err(error @ StoreError::Corrupt(_)) => {
+                tracing::warn!(%error, "a change of the price or of approval waits for a scrub");
+            }
+            updated => updated?,
+        }
+        self.refresh_policy().await?;
         self.reviewer().apply_settings().await?;
         let mut cursor = Some(0);
         while let Some(page) = cursor {
@@ -96,6 +103,8 @@ impl SubscriptionService {
                 return deferred.into_result().map(|()| true);
             }
 
+            // The leader may have requested these reviews for a price that it has just stored.
+            self.refresh_policy().await?;
             let clocks = self.time().read_clocks().await?;
             let reviews = stream::iter(due).map(|due| {
                 let lease = leases

@@ -31,7 +31,7 @@ use crate::hosting::service::{
 };
 use crate::payments::PaymentProvider;
 use crate::smtp::{Email, SmtpError};
-use crate::web::PriceList;
+use crate::web::{PriceList, describe_own_rise};
 use backup::Recipient;
 
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -146,15 +146,25 @@ impl Reminders<'_> {
 
         loop {
             let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
-            for ListedRecipient { row, subscription } in &page {
+            for ListedRecipient {
+                row,
+                subscription,
+                bytes,
+            } in &page
+            {
                 let hits = limited.get(&row.subscription).copied().unwrap_or_default();
                 // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
                 // recipient, which reports the damage to the operator.
                 let is_due =
                     Recipient::open(&row.id, &row.sealed, self.secret).is_none_or(|opened| {
                         let progress = &opened.progress;
-                        progress.next_step(subscription.as_ref(), hits, &self.policy.get(), now)
-                            != Step::Wait
+                        progress.next_step(
+                            subscription.as_ref(),
+                            *bytes,
+                            hits,
+                            &self.policy.get(),
+                            now,
+                        ) != Step::Wait
                     });
                 pending.extend(is_due.then_some(row.id));
             }
@@ -248,11 +258,13 @@ impl Reminders<'_> {
         };
 
         let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
+        let measured = self.store.subscription_with_size(&recipient.subscription);
+        let bytes = measured.await?.map_or(0, |found| found.bytes);
         // Read the time again. The review may have recorded that the service ended slightly after
         // `clocks.now`, and that end must not appear to be in the future.
         let now = self.time.billing_time().await?;
         let progress = &recipient.progress;
-        let step = progress.next_step(subscription.as_ref(), hits, &self.policy.get(), now);
+        let step = progress.next_step(subscription.as_ref(), bytes, hits, &self.policy.get(), now);
 
         match (step, subscription) {
             (Step::Wait, _) => return Ok(false),
@@ -269,7 +281,8 @@ impl Reminders<'_> {
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.backups.commit_to_dates(&subscription).await?;
-                let content = Box::pin(self.content(&id, reminder, &subscription, now)).await?;
+                let content =
+                    Box::pin(self.content(&id, reminder, &subscription, bytes, now)).await?;
 
                 let delivery = Delivery {
                     id,
@@ -296,6 +309,7 @@ impl Reminders<'_> {
         recipient: &ContentId,
         reminder: Reminder,
         subscription: &Subscription,
+        bytes: u64,
         now: u64,
     ) -> Result<ReminderContent<'_>, Error> {
         let lifecycle = &subscription.lifecycle;
@@ -325,7 +339,7 @@ impl Reminders<'_> {
                     amount = quote.await?;
                 }
                 space_amounts.extend(amount.map(|amount| (*space, amount)));
-                if self.takes_payments && policy.allows_self_funded() {
+                if self.takes_payments && own.is_allowed(&policy) {
                     space_queries.push((*space, mail_query(&id, recipient, now, self.secret)?));
                 }
             }
@@ -371,6 +385,8 @@ impl Reminders<'_> {
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider;
         Ok(ReminderContent {
+            rise: (reminder.rise)
+                .map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
             reminder,
             limits,
             standing,

@@ -69,8 +69,9 @@ pub(in crate::hosting) async fn request(
     client: AddressKey,
     body: &[u8],
 ) -> Result<(), ApiError> {
-    let is_offered =
-        matches!(subscription, SubscriptionId::Account(_)) || service.policy().allows_self_funded();
+    let stored = service.store.subscription(&subscription).await?;
+    let is_offered = matches!(subscription, SubscriptionId::Account(_))
+        || service.policy().allows_space(stored.as_ref());
     let Some(mailer) = service.mailer.as_ref().filter(|_| is_offered) else {
         return Err(ApiError::new(
             StatusCode::NOT_FOUND,
@@ -91,7 +92,7 @@ pub(in crate::hosting) async fn request(
     if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
         return Err(ApiError::too_many_requests(wait));
     }
-    let (total, per_day) = match service.store.subscription(&subscription).await? {
+    let (total, per_day) = match stored {
         // Accounts with an attached carry space have their own daily limits on confirmation mails.
         // Strangers cannot use up those limits, because a request for an account must be signed by
         // its subscriber.

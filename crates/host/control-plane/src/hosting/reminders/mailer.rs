@@ -77,6 +77,8 @@ struct ReminderBody<'a> {
 /// Everything that a reminder states.
 pub(super) struct ReminderContent<'a> {
     pub(super) reminder: Reminder,
+    /// The paragraph about a rise in price, if the mail announces one.
+    pub(super) rise: Option<String>,
     pub(super) limits: Vec<LimitWarning>,
     pub(super) standing: Standing,
     /// The current time, in seconds since 1970.

@@ -87,10 +87,10 @@ pub struct SubscriptionService {
     chain: Option<Arc<Chain>>,
     pub(super) secret: Arc<BucketSecret>,
     pub(super) policy: SharedPolicy,
-    /// The hosting policy from this process's own settings. It is used for the host's public
-    /// description and to admit new subscribers. Existing subscriptions instead follow the `policy`
-    /// field, on which all processes of the cluster agree.
-    pub(super) configured_policy: Policy,
+    /// The hosting policy from this process's own settings, on which its
+    /// [offer](SubscriptionService::offer) is based. Existing subscriptions instead follow the
+    /// `policy` field, on which all processes of the cluster agree.
+    configured_policy: Policy,
     pub(super) clock: fn() -> u64,
     pub(super) review_interval: Duration,
     pub(super) scrub_interval: Duration,
@@ -100,6 +100,8 @@ pub struct SubscriptionService {
     pub(super) scrub: Arc<Mutex<Option<ScrubState>>>,
     /// The backstop in progress, which may hold an open listing of the bucket.
     pub(super) backstop: Arc<Mutex<Option<RecordPass>>>,
+    /// Where the search for paying accounts without an admission continues.
+    pub(super) admission_cursor: Arc<Mutex<Option<SubscriptionId>>>,
     /// See [`SubscriptionService::with_shard_leases`].
     pub(super) shard_leases: Option<Arc<dyn Fn() -> Vec<Lease> + Send + Sync>>,
     pub(super) retention: Arc<RetentionClock>,
@@ -127,6 +129,7 @@ impl SubscriptionService {
             scrub_counter: None,
             scrub: Arc::default(),
             backstop: Arc::default(),
+            admission_cursor: Arc::default(),
             shard_leases: None,
             store,
             bulk_bucket: bucket.for_bulk_jobs(),
@@ -346,6 +349,16 @@ impl SubscriptionService {
     /// The policy in force for existing subscriptions.
     pub fn policy(&self) -> Arc<Policy> {
         self.policy.get()
+    }
+
+    /// The settings on which the processes agree. Some may not be in force yet.
+    pub fn settings(&self) -> Arc<Policy> {
+        self.policy.settings()
+    }
+
+    /// The policy for the host's public description and for new subscribers.
+    pub(super) fn offer(&self) -> Policy {
+        self.policy.offer(&self.configured_policy)
     }
 
     /// Makes this process follow the host's latest decisions now, instead of within seconds.

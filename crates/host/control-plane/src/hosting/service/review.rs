@@ -279,7 +279,7 @@ impl Reviewer<'_> {
         };
         if subscription.state(&policy, now) == State::Lapsed
             || subscription.lifecycle.is_on_hold()
-            || !policy.allows_self_funded()
+            || !subscription.is_allowed(&policy)
         {
             return Ok(false);
         }

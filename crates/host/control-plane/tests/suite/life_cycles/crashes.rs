@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use control_plane::hosting::{Period, Sweep};
-use minca_hosting::billing::Event;
+use minca_hosting::billing::{Event, Money};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -15,11 +15,13 @@ use sqlx::SqliteConnection;
 use store::{Middleware, Next, Operation, StoreError, StoreResult};
 use testkit::stripe_server::SECRET_KEY;
 
+use super::approval::{allow_paying, turn_on_approval};
 use super::inbox::quoted_dollars;
 use super::money::monthly_customer;
+use super::prices::{assert_price, skip_to};
 use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
-use super::world::{DAY, HOUR, MB, World, checkout_on, free_tier, priced};
+use super::world::{DAY, HOUR, MB, START, World, checkout_on, free_tier, now, priced};
 
 /// Numbers the database operations, and records those that write.
 struct WriteLog {
@@ -401,6 +403,69 @@ async fn a_repeated_closure_of_sign_ups_survives_a_restore() {
             world.restore().await;
             assert_closed(world, &User::new(2), true).await;
             user.pay(world, 5).await;
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn each_step_of_a_rise_survives_a_crash_and_a_restore() {
+    for crash_day in [0, 1, 31] {
+        let prepare = async || {
+            let mut world = World::start(priced()).await;
+            let user = User::customer(&mut world, 100).await;
+            world.policy.pricing.as_mut().unwrap().per_gb = Money::from_cents(1_500_000);
+            world.restart().await;
+            for day in [0, 1].into_iter().filter(|day| *day < crash_day) {
+                skip_to(&mut world, day).await;
+            }
+            world.advance(START + crash_day * DAY - now()).await;
+            (world, user)
+        };
+        crash_at_each_write(
+            prepare,
+            async |world, _| _ = world.service.billing_round().await,
+            async |world, user| {
+                world.run_jobs().await;
+                for day in [1, 30].into_iter().filter(|day| *day > crash_day) {
+                    skip_to(world, day).await;
+                    assert_price(world, user, 5).await;
+                }
+                skip_to(world, 31).await;
+                world.restore().await;
+                assert_price(world, user, 15).await;
+                assert_eq!(user.mails(world).len(), 1);
+            },
+        )
+        .await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn an_interrupted_admission_of_the_paying_accounts_excludes_none() {
+    let prepare = async || {
+        let (mut world, user) = customer().await;
+        turn_on_approval(&mut world).await;
+        (world, user)
+    };
+    crash_at_each_write(
+        prepare,
+        async |world, user| {
+            let path = format!("accounts/{}", user.account.did());
+            _ = world.try_admin("PUT", &path, Value::Null).await;
+            _ = world.service.billing_round().await;
+        },
+        async |world, user| {
+            world.run_jobs().await;
+            assert!(world.is_hosted(user.space).await);
+
+            allow_paying(world).await;
+            world.run_jobs().await;
+            world.restore().await;
+            assert!(world.is_hosted(user.space).await);
+            assert_eq!(User::new(2).attach(world).await, 403);
         },
     )
     .await;

@@ -17,6 +17,7 @@ async fn a_decision_fails_until_it_is_backed_up_and_has_its_effects_meanwhile() 
     let applicant = User::new(2).account.did();
     world.policy.allowlist = Some(BTreeSet::from([user.account.did()]));
     world.restart().await;
+    world.review().await;
 
     let suspension = format!("suspensions/{}", user.account.did());
     let admission = format!("accounts/{applicant}");
@@ -94,6 +95,7 @@ async fn money_for_an_accounts_did_is_refused_and_an_unknown_id_is_announced() {
         [2, 3, 4, 5].map(|number| User::new(number).account.did());
     world.policy.allowlist = Some(BTreeSet::from([owner.account.did(), listed]));
     world.restart().await;
+    world.review().await;
     world
         .admin("PUT", &format!("accounts/{admitted}"), Value::Null)
         .await;

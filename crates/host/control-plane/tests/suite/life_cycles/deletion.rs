@@ -292,8 +292,7 @@ async fn neither_leaving_nor_a_deleted_pass_shortens_a_stated_retention() {
 async fn removal_from_the_allowlist_is_announced_and_can_be_undone() {
     let mut world = World::start(priced()).await;
     let user = User::customer(&mut world, 60).await;
-    world.policy.allowlist = Some(BTreeSet::new());
-    world.restart().await;
+    world.exclude(user.account.did()).await;
     world.run_until(30).await;
     assert!(!world.is_hosted(user.space).await);
     assert_eq!(

@@ -4,15 +4,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use control_plane::web::FormatNumber;
 use minca_hosting::billing::Money;
+use minca_hosting::commitments::Price;
 use minca_hosting::quota::PassState;
+use minca_hosting::retention::Cause;
 use minca_record::content_id::ContentId;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
+use store::SubscriptionMatch;
 use testkit::stripe_server::{MONTH, Payment};
 
+use super::approval::{allow_paying, turn_on_approval};
 use super::books::books_split_at;
 use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
@@ -59,6 +64,8 @@ struct Life {
     /// When each final warning about a space arrived.
     warned: BTreeMap<ContentId, Vec<u64>>,
     checked: BTreeSet<ContentId>,
+    /// The dates of the rises in price that a mail has announced.
+    rises: BTreeSet<String>,
     /// What the subscriber did and was told, for a failure's message.
     history: Vec<(u64, String)>,
 }
@@ -86,6 +93,10 @@ struct Simulation {
     is_bouncing: bool,
     /// Whether the operator has closed sign-ups.
     is_closed: bool,
+    /// Whether any address has bounced, after which it may get only final warnings.
+    has_bounced: bool,
+    /// Each earlier price in the settings, and when it was replaced.
+    former_prices: Vec<(u64, Price)>,
     counts: BTreeMap<&'static str, u64>,
 }
 
@@ -117,6 +128,7 @@ impl Simulation {
             stated: BTreeMap::new(),
             warned: BTreeMap::new(),
             checked: BTreeSet::new(),
+            rises: BTreeSet::new(),
             history: Vec::new(),
         };
 
@@ -255,8 +267,9 @@ impl Simulation {
             (storage.online_at, storage.is_excused) = (now(), is_collecting);
             if let Some((first, last)) = offline {
                 let seconds = (last - first).min(policy.retention_days * DAY);
-                life.owed_cents +=
-                    self.cost(storage.offline_bytes.saturating_sub(free_bytes), seconds);
+                life.owed_cents += self
+                    .cost(storage.offline_bytes.saturating_sub(free_bytes), seconds)
+                    .0;
                 let charged = life.user.offline_cents(&self.world).await;
                 assert!(
                     charged as f64 + 1.0 >= life.owed_cents,
@@ -272,10 +285,81 @@ impl Simulation {
         }
     }
 
-    /// In cents, at the current price.
-    fn cost(&self, bytes: u64, seconds: u64) -> f64 {
-        let per_gb = self.world.policy.pricing.unwrap().per_gb.cents() as f64;
-        per_gb * (bytes as f64 / 1e9) * (seconds as f64 / MONTH as f64)
+    /// In cents, at the lowest and at the highest price so far.
+    fn cost(&self, bytes: u64, seconds: u64) -> (f64, f64) {
+        let prices = self.prices_since(0);
+        let per_gb = || {
+            prices
+                .iter()
+                .map(|price| price.pricing.unwrap().per_gb.cents())
+        };
+        let cost =
+            |cents: i64| cents as f64 * (bytes as f64 / 1e9) * (seconds as f64 / MONTH as f64);
+        (cost(per_gb().min().unwrap()), cost(per_gb().max().unwrap()))
+    }
+
+    /// The prices that the settings have had after `start`.
+    fn prices_since(&self, start: u64) -> Vec<Price> {
+        let former = self
+            .former_prices
+            .iter()
+            .filter(|(until, _)| *until > start);
+        let current = Price::of(&self.world.policy);
+        former.map(|(_, price)| *price).chain([current]).collect()
+    }
+
+    /// Checks that no setting of the last 31 days gives the subscriber more than the ledger does,
+    /// that a rise is mailed, and that approval has not excluded the subscriber.
+    async fn check_settings(&mut self, life: &Life) {
+        let id = life.user.id();
+        let found = self
+            .world
+            .store()
+            .subscription_with_size(&id)
+            .await
+            .unwrap();
+        let Some(SubscriptionMatch {
+            subscription,
+            bytes,
+        }) = found
+        else {
+            return;
+        };
+        let context = format!(
+            "seed {}, day {}, after {:?}",
+            self.seed,
+            day(now()),
+            life.history
+        );
+        let cause = subscription.lifecycle.stopped.map(|ending| ending.cause);
+        assert_ne!(cause, Some(Cause::NotAllowed), "{context}");
+
+        let terms = subscription.ledger.terms();
+        if subscription.ledger.balance().lapses_at() <= now() || terms.monthly_rate == Money::ZERO {
+            return;
+        }
+        for price in self.prices_since(now() - 31 * DAY) {
+            // A change of under 5% is recorded a day later.
+            let most = price.monthly_rate(&id, terms.bytes).micros() * 106 / 100;
+            assert!(
+                terms.monthly_rate.micros() <= most,
+                "charged more than {price:?}: {context}"
+            );
+            let has_grace = price.free_tier.is_some() || terms.grace_seconds >= price.grace_seconds;
+            assert!(has_grace, "less grace than {price:?}: {context}");
+        }
+
+        let policy = self.world.service.policy();
+        let can_mail = life.has_address && !self.has_bounced && now() >= self.mail_outage.0;
+        if let Some(rise) = policy.price_changes.announced.filter(|_| can_mail)
+            && rise.price.monthly_rate(&id, bytes) > policy.terms(&id, bytes).monthly_rate
+        {
+            assert!(
+                life.rises.contains(&rise.at.long_date()),
+                "not told of {rise:?}: {context}"
+            );
+            self.count("checked rise");
+        }
     }
 
     /// Stripe settles a debit and charges the monthly payment if they are due, and may decide a
@@ -435,6 +519,14 @@ impl Simulation {
     async fn read_mail(&mut self, life: &mut Life) {
         for mail in life.user.mails(&self.world) {
             self.count("mail");
+            if let Some((_, rest)) = mail.text.split_once("\n\nFrom ") {
+                let date = rest.split(',').next().unwrap().to_owned();
+                assert!(
+                    life.rises.insert(date),
+                    "told twice: seed {}, {mail:?}",
+                    self.seed
+                );
+            }
             for (date, paragraph) in mail.dates() {
                 let mut spaces = life.spaces.to_vec();
                 spaces.retain(|space| paragraph.contains(&space.to_string()[..8]));
@@ -514,7 +606,7 @@ impl Simulation {
             let costs = life
                 .storage
                 .iter()
-                .map(|storage| self.cost(storage.bytes, now() - storage.online_at));
+                .map(|storage| self.cost(storage.bytes, now() - storage.online_at).1);
             let balance = life.user.balance_cents(&self.world).await;
             assert!(
                 balance as f64 <= costs.sum(),
@@ -539,18 +631,35 @@ impl Simulation {
         let world = &mut self.world;
         let rng = &mut self.rng;
         Some(match rng.random_range(0..70) {
-            0 => {
+            0 | 15 => {
+                self.former_prices.push((now(), Price::of(&world.policy)));
                 let per_gb = Money::from_cents(rng.random_range(200_000..1_500_000));
                 world.policy.pricing.as_mut().unwrap().per_gb = per_gb;
                 world.policy.retention_days = *[3, 30, 45].choose(rng).unwrap();
+                world.policy.grace_seconds = *[10, 30, 40].choose(rng).unwrap() * DAY;
+                if let Some(tier) = &mut world.policy.free_tier {
+                    tier.account_bytes = rng.random_range(MB / 10..MB / 2);
+                }
                 world.restart().await;
+                world.run_jobs().await;
                 "new price and retention"
+            }
+            // With a free tier, approval rightly excludes those who never paid.
+            16 if world.policy.free_tier.is_none() => {
+                if world.policy.allowlist.is_some() {
+                    allow_paying(world).await;
+                } else {
+                    turn_on_approval(world).await;
+                }
+                world.run_jobs().await;
+                "approval"
             }
             1..=3 if now() >= self.mail_outage.1 => {
                 // Shorter than the time for which a deletion waits.
                 let end = now() + rng.random_range(1..=9) * DAY;
                 self.mail_outage = (end, end + 15 * DAY);
                 self.is_bouncing = rng.random();
+                self.has_bounced |= self.is_bouncing;
                 if self.is_bouncing {
                     "bounces"
                 } else {
@@ -632,8 +741,14 @@ impl Simulation {
 
             if let Some(fault) = self.disturb().await {
                 self.count(fault);
-                let is_harmless =
-                    ["reconciliation", "bounces", "mail outage", "sign-ups"].contains(&fault);
+                let is_harmless = [
+                    "reconciliation",
+                    "bounces",
+                    "mail outage",
+                    "sign-ups",
+                    "approval",
+                ]
+                .contains(&fault);
                 for life in &mut lives {
                     life.note(fault);
                     life.has_collection_ended &= fault != "reconciliation";
@@ -678,6 +793,7 @@ impl Simulation {
         assert_closed(&self.world, &User::new(USERS_PER_HOST), self.is_closed).await;
         for life in lives {
             self.read_mail(life).await;
+            self.check_settings(life).await;
             self.check_deletions(life).await;
             self.check_returns(life).await;
         }
@@ -723,6 +839,8 @@ async fn random_life_cycles_lose_neither_data_nor_money() {
             mail_outage: (0, 0),
             is_bouncing: false,
             is_closed: false,
+            has_bounced: false,
+            former_prices: Vec::new(),
             counts,
         };
         Box::pin(simulation.run()).await;

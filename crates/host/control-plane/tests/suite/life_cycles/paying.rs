@@ -3,8 +3,6 @@
 //! A customer who pays five dollars on day 0 lapses on day 60, and is told that the data is kept
 //! until day 91. That day has ended everywhere at noon on day 92.
 
-use std::collections::BTreeSet;
-
 use serde_json::json;
 
 use super::deletion::lapsed_customer;
@@ -136,8 +134,12 @@ async fn the_stated_day_lasts_until_it_has_ended_everywhere_and_the_deletion_is_
 async fn an_allowlist_pauses_the_monthly_payment_and_only_the_deletion_cancels_it() {
     let (mut world, user, checkout) = monthly_customer().await;
     let allow = async |world: &mut World, is_allowed: bool| {
-        world.policy.allowlist = (!is_allowed).then(BTreeSet::new);
-        world.restart().await;
+        if is_allowed {
+            world.policy.allowlist = None;
+            world.restart().await;
+        } else {
+            world.exclude(user.account.did()).await;
+        }
         world.run_jobs().await;
         assert!(world.stripe.is_renewing(&checkout));
         assert_eq!(world.stripe.is_paused(&checkout), !is_allowed);

@@ -561,7 +561,7 @@ async fn time_offline_that_the_operator_caused_is_not_charged() {
         let path = format!("suspensions/{}", user.account.did());
         match cause {
             "suspension" => drop(world.admin("PUT", &path, Value::Null).await),
-            "allowlist" => world.policy.allowlist = Some(BTreeSet::new()),
+            "allowlist" => world.exclude(user.account.did()).await,
             "outage" => world.stop_for(20 * DAY).await,
             _ => {
                 world.stop_for(10 * DAY).await;

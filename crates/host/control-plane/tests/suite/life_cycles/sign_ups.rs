@@ -26,7 +26,11 @@ pub(super) async fn assert_closed(world: &World, newcomer: &User, is_closed: boo
 
     if is_closed {
         let (status, text) = newcomer.try_attach(world).await;
-        assert!(status == 403 && text.contains(REFUSAL), "{text}");
+        let is_private = world.service.policy().allowlist.is_some();
+        assert!(
+            status == 403 && (is_private || text.contains(REFUSAL)),
+            "{text}"
+        );
     }
 }
 

@@ -300,6 +300,15 @@ impl World {
         self.routes = routes(Arc::clone(&self.service), key("host"), &settings).merge(api);
     }
 
+    /// Makes the host private, and then takes `account` off its list.
+    pub(super) async fn exclude(&mut self, account: minca_record::did::Did) {
+        self.policy.allowlist = Some([account].into());
+        self.restart().await;
+        self.review().await;
+        self.policy.allowlist = Some([].into());
+        self.restart().await;
+    }
+
     fn chain(&self) -> Option<Chain> {
         let (receiver, url) = self.wallet.as_ref()?;
         Some(Chain::new(*receiver, "Local".to_owned(), url.parse().unwrap()).unwrap())

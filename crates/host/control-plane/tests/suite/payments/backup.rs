@@ -280,12 +280,12 @@ async fn a_lower_rate_is_recorded_only_after_the_restore() {
 async fn a_lapsed_balance_reports_the_current_price() {
     let (mut host, _) = funded_host().await;
     advance(1_100 * DAY);
-    host.policy.pricing.as_mut().unwrap().per_gb = Money::from_cents(60);
+    host.policy.pricing.as_mut().unwrap().per_gb = Money::from_cents(15);
     host.restart();
     host.service().billing_round().await.unwrap();
     let status = host.status(space(1)).await;
     assert_eq!(status["state"], "lapsed");
-    assert_eq!(status["daily"], 20_000);
+    assert_eq!(status["daily"], 5_000);
 }
 
 #[tokio::test]

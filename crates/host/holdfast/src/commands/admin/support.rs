@@ -1,11 +1,12 @@
 //! The `holdfast admin` commands that answer users' requests and manage operators.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
 
 use admin::{
-    AccountView, ErasureRequest, ErasureView, OperatorRequest, OperatorView, SearchView, SpaceView,
-    StalledView, TakedownRequest,
+    AccountView, ErasureRequest, ErasureView, OperatorRequest, OperatorView, PayingAccountsView,
+    SearchView, SpaceView, StalledView, TakedownRequest,
 };
 use anyhow::{Result, bail, ensure};
 use backup::{AccountScanner, ExportGaps};
@@ -79,10 +80,17 @@ pub(super) enum SupportCommand {
     },
     /// List the accounts that wait for approval on a private host, and the admitted ones
     Accounts(ConfigArgs),
-    /// Admit an account to a private host
+    /// Admit an account to a host that is private, or will be
     Allow {
         /// The account's DID, or the code that its user's app showed
-        account: String,
+        #[arg(required_unless_present = "paying")]
+        account: Option<String>,
+        /// Admit every account that has paid and has data here, after a preview
+        #[arg(long, conflicts_with_all = ["account", "note"])]
+        paying: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
         /// Whose account it is, for other operators. Replaces the note of an admitted account
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
@@ -197,7 +205,14 @@ pub(super) async fn run(runner: &CommandRunner, command: &SupportCommand) -> Res
                 .await
         }
         SupportCommand::Accounts(_) => list_accounts(runner).await,
-        SupportCommand::Allow { account, note, .. } => {
+        SupportCommand::Allow {
+            account: None, yes, ..
+        } => allow_paying(runner, *yes).await,
+        SupportCommand::Allow {
+            account: Some(account),
+            note,
+            ..
+        } => {
             let mut path = format!("accounts/{}", url_encode(account));
             if let Some(note) = note {
                 path = format!("{path}?note={}", url_encode(note));
@@ -310,6 +325,38 @@ async fn download_account(runner: &CommandRunner, id: &str, out: impl Write) -> 
         downloaded => downloaded?,
     }
     Ok(scanner.gaps()?)
+}
+
+/// Admits exactly the accounts of the preview, one by one. A repeat continues with the rest.
+async fn allow_paying(runner: &CommandRunner, is_confirmed: bool) -> Result<()> {
+    let mut accounts = BTreeSet::new();
+    let mut query = Some(String::new());
+    while let Some(current) = query {
+        let path = format!("/admin/paying-accounts{current}");
+        let page: PayingAccountsView = runner.client.get(&path).await?;
+        accounts.extend(page.accounts);
+        query = page
+            .next
+            .map(|next| format!("?after={}", url_encode(&next)));
+    }
+    if accounts.is_empty() {
+        eprint_line("No paying account lacks an admission.");
+        return Ok(());
+    }
+
+    accounts.iter().for_each(eprint_line);
+    let count = plural(accounts.len(), "paying account");
+    let effects = format!(
+        "This admits {count}. Once the host is private, all other accounts go offline, with the \
+         usual notice."
+    );
+    confirm(&effects, is_confirmed)?;
+
+    for account in accounts {
+        let path = format!("accounts/{}", url_encode(&account));
+        runner.call::<AccountView>(Method::PUT, &path).await?;
+    }
+    Ok(())
 }
 
 async fn list_accounts(runner: &CommandRunner) -> Result<()> {

@@ -5,6 +5,7 @@
 
 mod backups;
 mod cluster;
+mod commitments;
 mod database;
 mod host;
 mod services;
@@ -253,6 +254,15 @@ async fn check_storage(
     let erasures = with_timeout(Arc::clone(&storage).erasures()).await;
     if let Some(finding) = erasures.transpose() {
         report.line("erasures", finding)?;
+    }
+
+    match with_timeout(Arc::clone(&storage).coming_changes()).await {
+        Ok(changes) => {
+            for (name, text) in changes {
+                report.line(name, Ok(Finding::Warn(text)))?;
+            }
+        }
+        Err(error) => report.line("price", Err(error))?,
     }
 
     match storage.config.payments() {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 use super::subscription_row::select_subscriptions;
@@ -10,6 +10,7 @@ use crate::error::{StoreFuture, StoreResult};
 use crate::middleware::Operation;
 use crate::model::{
     BackupState, Enrollment, ListedRecipient, RecipientLimits, RecipientRow, RecordKey,
+    SubscriptionMatch,
 };
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
@@ -168,12 +169,19 @@ impl Store {
             let Some(last) = page.last() else {
                 return Ok(Vec::new());
             };
-            let found: Vec<Subscription> =
+            let found: Vec<SubscriptionMatch> =
                 self.read_all(SUBSCRIPTIONS, &[&after, &last.id]).await?;
-            let by_id: HashMap<_, _> = found.into_iter().map(|found| (found.id, found)).collect();
-            let join = |row: RecipientRow| ListedRecipient {
-                subscription: by_id.get(&row.subscription).cloned(),
-                row,
+            let by_id: HashMap<_, _> = found
+                .iter()
+                .map(|found| (found.subscription.id, found))
+                .collect();
+            let join = |row: RecipientRow| {
+                let found = by_id.get(&row.subscription);
+                ListedRecipient {
+                    subscription: found.map(|found| found.subscription.clone()),
+                    bytes: found.map_or(0, |found| found.bytes),
+                    row,
+                }
             };
             Ok(page.into_iter().map(join).collect())
         })

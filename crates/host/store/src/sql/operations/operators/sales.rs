@@ -3,13 +3,15 @@
 //! The previous release takes an unknown kind of decision for a damaged one, but keeps any note.
 //! These decisions are therefore JSON in the notes of kinds that it knows.
 
+use minca_hosting::commitments::Commitments;
 use minca_hosting::policy::SharedPolicy;
+use minca_record::content_id::ContentId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::decisions::{self, operation};
 use crate::error::{StoreError, StoreFuture, StoreResult, corrupt};
-use crate::model::{Decision, DecisionContent, DecisionKey, SignUps};
+use crate::model::{Decision, DecisionContent, DecisionKey, ErasedSpace, Erasure, SignUps};
 use crate::sql::Store;
 use crate::sql::backend::TransactionKind;
 use crate::sql::row::{FromRow, Row};
@@ -54,6 +56,22 @@ impl Store {
         })
     }
 
+    /// Returns the host's commitments, or `None` if it has never charged a subscriber.
+    pub async fn commitments(&self) -> StoreResult<Option<Commitments>> {
+        let decision = self.decision(&commitments_carrier().key().id()).await?;
+        let note = decision.and_then(|decision| decision.note);
+        note.as_deref().map(decode).transpose()
+    }
+
+    /// Replaces the host's commitments at the time `at`, and queues their backup.
+    pub async fn set_commitments(&self, commitments: &Commitments, at: u64) -> StoreResult<()> {
+        let note = encode(commitments)?;
+        let content = commitments_carrier();
+        self.decide_with_note(&content, Some(&note), "", at)
+            .await
+            .map(drop)
+    }
+
     /// Brings `policy` up to date with the decisions. A damaged decision changes nothing, and is
     /// left to the scrub.
     pub async fn refresh_policy(&self, policy: &SharedPolicy) -> StoreResult<()> {
@@ -61,8 +79,26 @@ impl Store {
             Err(StoreError::Corrupt(_)) => {}
             sign_ups => policy.set_closed(sign_ups?.is_closed),
         }
+        match self.commitments().await {
+            Err(StoreError::Corrupt(_)) => {}
+            commitments => policy.set_commitments(commitments?),
+        }
         Ok(())
     }
+}
+
+/// The decision whose note has the commitments. It erases a space that cannot exist, so no release
+/// lists it, acts on it or withdraws it.
+fn commitments_carrier() -> DecisionContent {
+    let space = ErasedSpace {
+        prefix: [0; 4],
+        digest: ContentId::of(b"commitments"),
+        revision: 0,
+    };
+    DecisionContent::Erasure(Erasure {
+        spaces: vec![space],
+        ..Erasure::default()
+    })
 }
 
 fn decode_sign_ups(decision: Option<Decision>) -> StoreResult<SignUps> {

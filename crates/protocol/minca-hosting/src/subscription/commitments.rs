@@ -1,0 +1,223 @@
+//! What a host's subscribers can rely on, whatever its settings say.
+//!
+//! A setting that gives subscribers more applies at once. One that takes something from them is
+//! announced after a day, and applies 30 days later. Times are in Unix seconds.
+
+use serde::{Deserialize, Serialize};
+
+use super::policy::{FreeTier, Policy, Pricing};
+use super::retention::Clocks;
+use super::{Subscription, SubscriptionId};
+use crate::billing::Money;
+use crate::constants::DAY;
+
+/// How long a rise stays unannounced, so that a typing error can be undone.
+const QUIET_SECONDS: u64 = DAY;
+
+/// The time between the announcement of a rise and the rise.
+const NOTICE_SECONDS: u64 = 30 * DAY;
+
+/// The settings that decide what a subscriber gets for a payment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Price {
+    /// See [`Policy::pricing`].
+    pub pricing: Option<Pricing>,
+    /// See [`Policy::free_tier`]. Its `keep_days` is 0, because deletion dates are kept anyway.
+    pub free_tier: Option<FreeTier>,
+    /// See [`Policy::grace_seconds`].
+    pub grace_seconds: u64,
+}
+
+/// A coming price that is worse for subscribers in some respect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rise {
+    /// The new price.
+    pub price: Price,
+    /// The earliest time at which it applies.
+    pub at: u64,
+}
+
+/// The prices before and after the one in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PriceChanges {
+    /// The time of each past rise, and the price until then. Oldest first.
+    former: Vec<(u64, Price)>,
+    /// The rise that subscribers are told of.
+    pub announced: Option<Rise>,
+    /// The rise that only staff know of yet. Once it is announced, it replaces the other.
+    pub proposed: Option<Rise>,
+}
+
+/// The host's stored decision on its price and on approval.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commitments {
+    price: Price,
+    changes: PriceChanges,
+    /// Whether an allowlist in the settings applies.
+    pub is_private: bool,
+}
+
+impl Price {
+    /// The price of `policy`.
+    pub fn of(policy: &Policy) -> Price {
+        Price {
+            pricing: policy.pricing,
+            free_tier: (policy.free_tier).map(|tier| FreeTier {
+                keep_days: 0,
+                ..tier
+            }),
+            grace_seconds: policy.grace_seconds,
+        }
+    }
+
+    /// Returns `policy` with this price.
+    pub fn set_in(self, policy: Policy) -> Policy {
+        let keep_days = policy.retention_days;
+        Policy {
+            pricing: self.pricing,
+            free_tier: self.free_tier.map(|tier| FreeTier { keep_days, ..tier }),
+            grace_seconds: self.grace_seconds,
+            ..policy
+        }
+    }
+
+    /// The cost of `bytes` for 30 days, for the subscription `id`.
+    pub fn monthly_rate(self, id: &SubscriptionId, bytes: u64) -> Money {
+        self.policy().terms(id, bytes).monthly_rate
+    }
+
+    fn policy(self) -> Policy {
+        self.set_in(Policy::paid())
+    }
+
+    /// The better of both prices for subscribers, in each respect.
+    fn lowest(self, other: Price) -> Price {
+        Price::of(&self.policy().most_generous(&other.policy()))
+    }
+}
+
+impl Rise {
+    /// Whether a subscription that stores `bytes` pays more after this rise than under `policy`, or
+    /// loses grace or its free plan.
+    pub fn affects(&self, subscription: &Subscription, bytes: u64, policy: &Policy) -> bool {
+        if subscription.referrer_id().is_none() || subscription.lifecycle.ending().is_some() {
+            return false;
+        }
+
+        let id = &subscription.id;
+        let later = self.price.policy();
+        let (old, new) = (policy.terms(id, bytes), later.terms(id, bytes));
+        new.monthly_rate > old.monthly_rate
+            || new.grace_seconds < old.grace_seconds
+            || (policy.free_tier_for(id).is_some() && later.free_tier.is_none())
+    }
+}
+
+impl PriceChanges {
+    /// The coming rises, the earlier one first.
+    pub fn rises(&self) -> impl Iterator<Item = Rise> {
+        self.announced.into_iter().chain(self.proposed)
+    }
+}
+
+impl Policy {
+    /// The price of the time offline of data whose service ended at `end`. No later rise applies to
+    /// it, so a quoted amount stays sufficient.
+    pub(crate) fn offline_price(&self, end: u64) -> Price {
+        // An amount may be quoted shortly before the data goes offline.
+        let quoted_at = end.saturating_sub(DAY);
+        let former = self.price_changes.former.iter();
+        former
+            .filter(|(until, _)| quoted_at < *until)
+            .fold(Price::of(self), |lowest, (_, price)| lowest.lowest(*price))
+    }
+}
+
+impl Commitments {
+    /// The commitments of a host whose `settings` are in force.
+    pub fn new(settings: &Policy) -> Commitments {
+        Commitments {
+            price: Price::of(settings),
+            changes: PriceChanges::default(),
+            is_private: settings.allowlist.is_some(),
+        }
+    }
+
+    /// The policy in force under `settings`.
+    pub fn apply(&self, settings: &Policy) -> Policy {
+        let mut policy = settings.clone();
+        if self.delays_approval(settings) {
+            policy.allowlist = None;
+        }
+        if self.is_dormant(settings) {
+            return policy;
+        }
+
+        policy = self.price.lowest(Price::of(settings)).set_in(policy);
+        policy.price_changes = self.changes.clone();
+        // The free accounts' grace period starts when the free tier really ends.
+        let mut former = self.changes.former.iter();
+        if policy.free_tier.is_some() {
+            policy.free_tier_ended_at = 0;
+        } else if let Some((until, _)) = former.rfind(|(_, price)| price.free_tier.is_some()) {
+            policy.free_tier_ended_at = policy.free_tier_ended_at.max(*until);
+        }
+        policy
+    }
+
+    /// Whether `settings` make a paid host private, which waits until its paying accounts are
+    /// admitted.
+    pub fn delays_approval(&self, settings: &Policy) -> bool {
+        !self.is_private && !settings.is_free && settings.allowlist.is_some()
+    }
+
+    /// Takes the steps towards `settings` that are due. All processes must have those settings.
+    pub fn follow(&mut self, settings: &Policy, clocks: Clocks) {
+        match (settings.is_free, settings.allowlist.is_some()) {
+            (true, true) => self.is_private = true,
+            (false, false) => self.is_private = false,
+            _ => {}
+        }
+        if self.is_dormant(settings) {
+            return;
+        }
+
+        let wanted = Price::of(settings);
+        let changes = &mut self.changes;
+        self.price = self.price.lowest(wanted);
+        if let Some(rise) = &mut changes.announced {
+            rise.price = rise.price.lowest(wanted);
+        }
+        changes.announced.take_if(|rise| rise.price == self.price);
+
+        // A date that a wrong clock has set could not be taken back.
+        let is_time_known = clocks.latest.saturating_sub(clocks.passed()) < DAY;
+        let has_passed = |at| is_time_known && at <= clocks.passed();
+        if let Some(rise) = changes.announced.take_if(|rise| has_passed(rise.at)) {
+            changes.former.push((clocks.latest, self.price));
+            self.price = rise.price;
+        }
+
+        let coming = changes.announced.map_or(self.price, |rise| rise.price);
+        let earlier = changes.proposed.take().filter(|rise| rise.price == wanted);
+        if wanted == coming {
+            return;
+        }
+        let soonest = clocks.latest.saturating_add(NOTICE_SECONDS);
+        let at = soonest.saturating_add(QUIET_SECONDS);
+        let at = earlier.map_or(at, |rise| rise.at.min(at));
+        let price = wanted;
+        if has_passed(at - NOTICE_SECONDS) {
+            changes.announced = Some(Rise { price, at: soonest });
+        } else {
+            changes.proposed = Some(Rise { price, at });
+        }
+    }
+
+    /// Whether `settings` have no price to compare. The stored one is kept, because a start with
+    /// incomplete settings must not open a way around the notice.
+    fn is_dormant(&self, settings: &Policy) -> bool {
+        settings.is_free || (settings.pricing.is_none() && self.price.pricing.is_some())
+    }
+}

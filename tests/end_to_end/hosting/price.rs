@@ -1,0 +1,39 @@
+//! A real host keeps its price and its customers when its settings change.
+
+use testkit::eventually;
+
+use super::machine::Machine;
+use crate::support::{holdfast, output_text};
+
+#[tokio::test]
+async fn a_rise_and_approval_wait_and_doctor_says_so() {
+    let mut machine = Machine::new(&["--billing-price-per-gb=1"]);
+    let host = machine.serve(0);
+    machine.subscribe().await;
+    eventually!(machine.query("SELECT count(*) FROM decisions").await == 1);
+    assert!(host.stop());
+
+    machine.flags = &["--billing-price-per-gb=3", "--hosting-approval=true"];
+    let has_price = async |price: &str| {
+        let url = format!("{}/.well-known/minca-host", machine.url());
+        let description = reqwest::get(url).await.unwrap().text().await.unwrap();
+        description.contains(&format!(r#""perGb":"{price}""#))
+    };
+    let doctor = || {
+        let mut command = holdfast(&machine.path("data"), "doctor");
+        command.arg("--hosting-enabled=true").args(machine.flags);
+        output_text(&command.output().unwrap())
+    };
+
+    let host = machine.serve(0);
+    assert!(has_price("1").await);
+    eventually!(doctor().contains("storage costs $3 per GB for 30 days. This is not announced"));
+    assert!(doctor().contains("holdfast admin allow --paying"));
+
+    let host = machine.run_until(host, 2).await;
+    eventually!(doctor().contains("This is announced"));
+    assert!(has_price("1").await);
+    let _host = machine.run_until(host, 33).await;
+    eventually!(has_price("3").await);
+    machine.member("device", &["sync"]).unwrap();
+}
