@@ -192,10 +192,12 @@ async fn a_monthly_payment_that_continues_is_reported_to_its_member_and_by_docto
         .split_whitespace()
         .find(|word| word.starts_with("sub_"))
         .unwrap();
-    let forgotten = operator
-        .run(&["cancel-payment", &space, payment, "--forget"])
-        .await
-        .unwrap();
-    assert!(!forgotten.contains("renews monthly") && stripe.is_renewing(checkout.unwrap()));
+    let forget = ["cancel-payment", &space, payment, "--forget"];
+    assert!(operator.run(&forget).await.is_err() && stripe.is_renewing(checkout.unwrap()));
+
+    // The host misses the event of this cancellation.
+    stripe.cancel(checkout.unwrap());
+    let forgotten = operator.run(&forget).await.unwrap();
+    assert!(!forgotten.contains("renews monthly"), "{forgotten}");
     kit.finish().await;
 }
