@@ -22,6 +22,8 @@ use crate::support::{BINARY, LOG, Process, RunningHost, expect_failure, expect_s
 const SUSPENDED_ADDRESS: &str = "192.0.2.7";
 const ADMITTED_ACCOUNT: &str = "did:key:zDnaehFyiTT3e8PesbbZ7fFQapqMZ58BALHck7LpHUEGyXtA9";
 const PRIVATE_HOST: &str = "--hosting-approval=true";
+/// This file exists if the host has closed its sign-ups.
+const CLOSED_SIGN_UPS: &str = "closed-sign-ups";
 /// A body whose members are not sorted.
 const ORDERED_BODY: &str = r#"{"zebra":1,"apple":2}"#;
 /// A file's modification time, since the Unix epoch.
@@ -363,6 +365,12 @@ impl Site {
             self.run("host", "holdfast admin operator list")
                 .contains("sam")
         );
+
+        if self.root.join(CLOSED_SIGN_UPS).exists() {
+            let sign_ups = self.run("host", "holdfast admin sign-ups");
+            assert!(sign_ups.contains("Sign-ups are closed"), "{sign_ups}");
+            self.run("host", "holdfast admin sign-ups open");
+        }
 
         // A new device can get the records and the file only from the host.
         self.recover("laptop", "recovery-code");

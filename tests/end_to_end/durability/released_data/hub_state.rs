@@ -28,7 +28,7 @@ impl Site {
 
         std::fs::create_dir(self.root.join("adopting")).unwrap();
         self.write("adopting/own.txt", "own\n");
-        self.interrupt("clone partial adopting", "adopting/.hub/adoption");
+        self.interrupt("clone partial adopting --merge", "adopting/.hub/adoption");
 
         nora(&format!("init switching --host {}", self.url()));
         self.write("switching/kept.txt", "kept\n");

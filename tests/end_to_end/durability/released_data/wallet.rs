@@ -35,6 +35,8 @@ impl Site {
             eventually!(self.transfers("credited").contains("$10.0"));
             self.write("unmatched-transfer", &unmatched);
         });
+        self.run("host", "holdfast admin sign-ups closed");
+        self.write(super::CLOSED_SIGN_UPS, "");
         assert!(host.stop());
     }
 

@@ -7,6 +7,7 @@ mod attachments;
 mod billing;
 mod calls;
 mod carry_spaces;
+mod commitments;
 mod description;
 mod documents;
 mod migration;
