@@ -505,6 +505,7 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
 
     let index = index_for(&mut repository, &new)?;
     let worktree = repository.worktree();
+    worktree.discard_replaced_files();
     worktree.hold_translated(repository.index(), &index, &new.head_tree()?.projection())?;
     let exclusions = exclusions_for(&mut repository, &new)?;
     exclusions.save(repository.location())?;

@@ -239,6 +239,10 @@ impl Worktree {
         }
 
         checkout.index.remember_modes(index);
+        // The new index may need the room of the removed files.
+        if self.is_disk_tight() {
+            self.discard_replaced_files();
+        }
 
         between_steps()?;
         rules.save()?;

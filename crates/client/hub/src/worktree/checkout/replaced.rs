@@ -144,15 +144,27 @@ impl Worktree {
         kept
     }
 
+    /// Whether the replaced files would take room that the user's files may need.
+    pub(super) fn is_disk_tight(&self) -> bool {
+        File::open(self.root()).is_ok_and(|root| durable_fs::room_for_data(root) < MAX_BYTES)
+    }
+
+    /// Deletes the replaced files that are unchanged, and that no program is seen to have open.
+    pub fn discard_replaced_files(&self) {
+        let writers = LazyCell::new(OpenWriters::read);
+        for file in self.kept_files() {
+            if !writers.may_contain(&file.metadata) && !file.has_changed(true) {
+                fs::remove_file(&file.location).ok();
+            }
+        }
+    }
+
     /// Moves the replaced files that a program has written to back into the tree, and deletes those
     /// that need no longer be kept. Returns the new paths.
     pub fn recover_late_writes(&self, index: &Index) -> Result<Vec<String>, Error> {
         let writers = LazyCell::new(OpenWriters::read);
-        let mut room = if index.lacks_disk_space() {
-            0
-        } else {
-            MAX_BYTES
-        };
+        let is_full = index.lacks_disk_space() || self.is_disk_tight();
+        let mut room = if is_full { 0 } else { MAX_BYTES };
         let mut recovered = Vec::new();
         for file in self.kept_files() {
             let left = room.checked_sub(file.metadata.len().max(MIN_BYTES));

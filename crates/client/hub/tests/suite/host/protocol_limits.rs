@@ -225,7 +225,7 @@ fn a_new_account_and_space_lock_out_a_stolen_founder() {
 
     follow_theft_guide(&host, &desktop, "backup");
     let status = desktop.shell("hub sync >&2 || true; hub status 2>&1 || true");
-    assert!(status.contains("\"*.private\" is not in"), "{status}");
+    assert!(status.contains("\"/tax.private\" is held"), "{status}");
     desktop.write(".hubignore", "*.private\n");
     for device in [&desktop, &second] {
         follow_theft_guide(&host, device, "mv ~");
