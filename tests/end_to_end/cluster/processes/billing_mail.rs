@@ -211,10 +211,19 @@ async fn a_host_that_starts_without_its_bucket_sends_no_mail_and_leaves_stripe_a
     let folder = tempfile::tempdir().unwrap();
     let alice = folder.path().join("alice");
     let notes = create_account(&alice, "Notes").await;
+
+    // A first allowlist would wait for the paying accounts, so the host is private from the start.
+    let nodes = [service.workers, service.fronts].concat();
+    service.cluster.stop_all(&nodes).await;
+    let allowlist = format!("--hosting-accounts={}", open_folder(&alice).account().did());
+    for node in &nodes {
+        service.cluster.set_flags(*node, &[&allowlist]);
+    }
+    service.cluster.start_all(&nodes).await;
+    service.cluster.until_balanced().await;
     member(&alice, &["host", "use", &url]).await;
     service.pay(&alice, &["900", "--monthly"]).await;
     service.subscribe_to_reminders(&alice, ALICE, &[]).await;
-    let nodes = [service.workers, service.fronts].concat();
     service.cluster.stop_all(&nodes).await;
 
     // A verified host answers this allowlist with a mail, and pauses the monthly payment.
