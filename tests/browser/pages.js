@@ -14,6 +14,8 @@ try {
   await logIn('wrong');
   await check('login', 'Login failed');
   await logIn(token);
+  await page.getByRole('heading', { name: 'Overview' }).waitFor();
+  while (await page.getByText('being counted').isVisible()) await page.reload();
   await check('overview', 'Paying accounts');
   assert.equal(await page.evaluate(() => document.cookie), '');
 
