@@ -44,6 +44,14 @@ impl Device {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Syncs a directory in which paths may wait for `hub unignore`.
+    #[track_caller]
+    fn sync_partly(&self) {
+        let output = self.command("sync").output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout).to_lowercase();
+        assert!(report.contains("synced at"), "{output:?}");
+    }
+
     fn write(&self, name: &str, text: &str) {
         fs::write(self.tree().join(name), text).unwrap();
     }
@@ -159,14 +167,14 @@ fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     // The rules are removed by each account and overridden, and a file arrives at an ignored path.
     owner.run("rm --cached untracked.txt");
     owner.write(".hubignore", "*.log\n!*.log\n");
-    owner.run("sync");
+    owner.sync_partly();
     member.write(".gitignore", "");
     member.run("unignore --all");
     member.write(".env", "planted\n");
-    member.run("sync");
-    owner.run("sync");
+    member.sync_partly();
+    owner.sync_partly();
     fs::rename(owner.tree().join("diary"), owner.tree().join("renamed")).unwrap();
-    owner.command("sync").output().unwrap();
+    owner.sync_partly();
 
     let owner = Device::new(new_hub, owner.home);
     for name in ["new.key", "new.log", ".env", "untracked.txt", "diary"] {
@@ -175,14 +183,14 @@ fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     owner.write("public.txt", "public\n");
     let sync = owner.command("sync").output().unwrap();
     assert!(!sync.status.success(), "{sync:?}");
-    member.run("sync");
+    member.sync_partly();
     let files = member.files();
     assert_eq!(files["public.txt"], "public\n");
     assert!(files.values().all(|text| text != "private\n"), "{files:?}");
 
     owner.run("unignore --rule *.key");
-    owner.command("sync").output().unwrap();
-    member.run("sync");
+    owner.sync_partly();
+    member.sync_partly();
     let mut shared = member.files();
     shared.retain(|_, text| text == "private\n");
     assert_eq!(shared.keys().collect::<Vec<_>>(), ["new.key", "old.key"]);
