@@ -102,6 +102,8 @@ settings:
   stripe:
     # The login page of Stripe's customer portal, where payers cancel a monthly payment.
     manage-url: null
+    # A product tax code, which turns on Stripe Tax with inclusive prices.
+    tax-code: null
   wallet:
     # The address that receives USDC. No other host may use it. Quote it: YAML can read 0x... as a number.
     address: null

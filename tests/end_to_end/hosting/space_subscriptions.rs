@@ -168,10 +168,7 @@ async fn a_monthly_payment_that_continues_is_reported_to_its_member_and_by_docto
         secret_file("stripe-webhook-secret", WEBHOOK_SECRET),
         format!("--stripe-api-url={}", stripe.url()),
     ];
-    for (flags, expected) in [
-        (&other_account[..], "lacks monthly payments"),
-        (&[], "Stripe still collects"),
-    ] {
+    let doctor = |flags: &[String]| {
         let mut doctor = holdfast(&kit.config().data, "doctor");
         doctor.args(flags).args([
             "--hosting-url=https://host.example",
@@ -179,7 +176,13 @@ async fn a_monthly_payment_that_continues_is_reported_to_its_member_and_by_docto
             "--billing-price-per-gb=1",
             &format!("--listen={}", kit.host().address()),
         ]);
-        let report = run_command(&mut doctor, false);
+        doctor
+    };
+    for (flags, expected) in [
+        (&other_account[..], "lacks monthly payments"),
+        (&[], "Stripe still collects"),
+    ] {
+        let report = run_command(&mut doctor(flags), false);
         assert!(
             report.contains("fail  stripe") && report.contains(expected),
             "{report}"
@@ -187,6 +190,33 @@ async fn a_monthly_payment_that_continues_is_reported_to_its_member_and_by_docto
     }
 
     let operator = Operator::new(&kit);
+    operator.run(&["reconcile"]).await.unwrap();
+    let mut with_tax = other_account.to_vec();
+    with_tax[0] = secret_file("stripe-secret-key", SECRET_KEY);
+    with_tax.push("--stripe-tax-code=txcd_10701100".to_owned());
+    for (has_head_office, has_registration, expected) in [
+        (
+            false,
+            false,
+            "fail  tax            Stripe Tax has no head office",
+        ),
+        (
+            true,
+            false,
+            "warn  tax            Stripe Tax has no active registration",
+        ),
+        (
+            true,
+            true,
+            "warn  tax            tax is off for 1 monthly payment:",
+        ),
+    ] {
+        stripe.set_up_tax(has_head_office, has_registration);
+        let report = doctor(&with_tax).output().unwrap().stdout;
+        let report = String::from_utf8(report).unwrap();
+        assert!(report.contains(expected), "{report}");
+    }
+
     let shown = operator.run(&["subscription", &space]).await.unwrap();
     let payment = shown
         .split_whitespace()

@@ -19,7 +19,8 @@ pub struct AuditView {
     pub id: u64,
     /// When the request started, in seconds since 1970.
     pub started_at: u64,
-    /// The operator's name, `bootstrap` for the host's own token, or `unknown` for a failed login.
+    /// The operator's name, `bootstrap` for the host's own token, `unknown` for a failed login, or
+    /// `the subscriber`.
     pub actor: String,
     /// The operation, named after its CLI command.
     pub operation: String,

@@ -7,6 +7,7 @@
 
 mod access;
 mod address_export;
+mod address_removal;
 mod addresses;
 mod admission;
 mod audit;
@@ -58,6 +59,7 @@ use error::AdminError;
 
 pub use self::bucket::RepairProgress;
 pub use access::AdminToken;
+pub use address_removal::{AddressRemovalRequest, AddressesView};
 pub use addresses::AddressList;
 pub use admission::{AccountView, PayingAccountsView};
 pub use audit::AuditView;
@@ -219,6 +221,7 @@ fn operations() -> Vec<(Role, UtoipaMethodRouter)> {
             Role::Support,
             routes!(subscriptions::cancel_monthly_payment),
         ),
+        (Role::Support, routes!(address_removal::remove_address)),
         (Role::Viewer, routes!(ledger::get_ledger)),
         (Role::Support, routes!(ledger::add_credit)),
         (Role::Viewer, routes!(transfers::list_transfers)),

@@ -209,7 +209,8 @@ pub(super) async fn set_sign_ups(
             sign_ups.per_day = request.per_day.unwrap_or(sign_ups.per_day);
             sign_ups.is_closed = request.closed.unwrap_or(sign_ups.is_closed);
         };
-        let (by, at) = (&caller.operator.name, (caller.clock)());
+        let by = &caller.operator.name;
+        let at = (caller.clock)();
         caller.store.change_sign_ups(change, by, at).await?;
         Ok(service.refresh_policy().await?)
     });

@@ -210,7 +210,11 @@ fn remarks(subscription: &Subscription, standing: &Standing, now: u64) -> Vec<St
     remarks.extend(standing.describe_deleted_spaces());
     remarks.extend(describe_charges_in_grant(subscription, now).map(str::to_owned));
 
-    if let Some(failure) = subscription.failed_payment(now) {
+    if standing.pending > Money::ZERO {
+        let amount = standing.pending;
+        remarks.push(format!("A payment of ${amount} is on its way."));
+    }
+    if let Some(failure) = subscription.lifecycle.failed_payment(now) {
         remarks.push(format!(
             "A payment of ${} failed on {}.",
             failure.amount,

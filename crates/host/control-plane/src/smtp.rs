@@ -157,7 +157,7 @@ pub(crate) struct Email {
     pub(crate) id: String,
     pub(crate) subject: String,
     pub(crate) body: String,
-    pub(crate) unsubscribe_url: String,
+    pub(crate) unsubscribe_url: Option<String>,
 }
 
 /// An SMTP connection that is ready to send one mail. The caller must apply a timeout to sending.
@@ -278,7 +278,7 @@ impl Session {
         let to = email.to.as_str().parse::<Address>();
         let to = to.map_err(|_| SmtpError::RecipientRejected)?;
         let header = |name, value| HeaderValue::new(HeaderName::new_from_ascii_str(name), value);
-        let message = Message::builder()
+        let mut builder = Message::builder()
             .from(self.sender.clone())
             .to(to.clone().into())
             .subject(email.subject)
@@ -286,15 +286,14 @@ impl Session {
                 "<{}@{}>",
                 email.id,
                 self.sender.email.domain()
-            )))
-            .raw_header(header(
-                "List-Unsubscribe",
-                format!("<{}>", email.unsubscribe_url),
-            ))
-            .raw_header(header(
-                "List-Unsubscribe-Post",
-                "List-Unsubscribe=One-Click".into(),
-            ))
+            )));
+        if let Some(url) = email.unsubscribe_url {
+            let one_click = "List-Unsubscribe=One-Click".into();
+            builder = builder
+                .raw_header(header("List-Unsubscribe", format!("<{url}>")))
+                .raw_header(header("List-Unsubscribe-Post", one_click));
+        }
+        let message = builder
             .raw_header(header("Auto-Submitted", "auto-generated".into()))
             .raw_header(header("MIME-Version", "1.0".into()))
             .header(ContentType::TEXT_PLAIN)

@@ -19,7 +19,8 @@
 //! - [`payment`] validates a request to pay into a balance.
 //! - [`wallet`] has the invoices for payments from a wallet, and matches transfers with them.
 //! - [`offline`] prices the time that retained spaces were offline.
-//! - [`reminder`] decides which email is due.
+//! - [`debits`] tracks the payments that settle late.
+//! - [`reminder`] decides which email is due, also about an account's [`actions`].
 //! - [`status`] builds signed status reports, and [`document`] encodes subscription backups.
 //! - [`migration`] converts the reference host's balances.
 //! - [`billing`] has the prices, prepaid balances and their ledgers (08 §18).
@@ -55,6 +56,6 @@ pub mod wallet;
 pub use auth::{replay, request};
 pub use carry::{attach, carry_space};
 pub use subscription::{
-    commitments, document, lifecycle, policy, references, retention, self_funded, standing, status,
-    wording,
+    actions, commitments, debits, document, lifecycle, policy, references, retention, self_funded,
+    standing, status, wording,
 };

@@ -2,19 +2,21 @@
 //!
 //! A mail is due when the balance reaches a new [`Stage`], when a notice opens or becomes more
 //! urgent, when a notice's end of service moves, when a notice has its outcome, when the payer meets
-//! a limit, and when a rise in price is announced. Every mail states all open notices. Times are in
-//! Unix seconds.
+//! a limit, when a rise in price is announced, and after an [`Action`]. Every mail states all open
+//! notices. Times are in Unix seconds.
 
 use std::fmt;
 
+use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::actions::Action;
 use crate::allowances::LimitHits;
 use crate::billing::Money;
 use crate::commitments::Rise;
 use crate::constants::DAY;
-use crate::lifecycle::Renewal;
+use crate::lifecycle::{Lifecycle, Renewal};
 use crate::policy::Policy;
 use crate::retention::{Cause, Notice};
 use crate::subscription::{Plan, State, Subscription};
@@ -167,6 +169,10 @@ pub struct Reminder {
     pub is_full: bool,
     /// A rise in price that affects the subscription, and that the address was not told of.
     pub rise: Option<Rise>,
+    /// Whether the account has a new address.
+    pub has_new_address: bool,
+    /// Whether a monthly payment was cancelled through one of its addresses.
+    pub has_cancellation: bool,
 }
 
 /// How close a notice is to its dates.
@@ -208,6 +214,12 @@ pub struct Progress {
     /// The date of the last rise in price that was mailed.
     #[serde(skip_serializing_if = "Option::is_none")]
     rise_at: Option<u64>,
+    /// The keys of the actions that need no mail to this address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    known_actions: Vec<String>,
+    /// Whether the subscription has yet to record this address as an action.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_unannounced: bool,
 }
 
 /// The next action for one address.
@@ -219,6 +231,8 @@ pub enum Step {
     Record(Progress),
     /// Send the mail, and then store this progress.
     Send(Reminder, Progress),
+    /// Record the address as an action of its subscription, and then store this progress.
+    Announce(Progress),
     /// Delete the address.
     Remove,
 }
@@ -244,6 +258,27 @@ impl Progress {
             stage,
             ..Progress::default()
         }
+    }
+
+    /// An account's new address, which is stored as `id`. It is not told of the `earlier` actions.
+    /// If the account `has_others`, those are told of it.
+    pub fn new(id: &ContentId, earlier: &[Action], has_others: bool) -> Progress {
+        let keys = earlier.iter().map(|action| action.key().to_owned());
+        Progress {
+            known_actions: keys.chain(has_others.then(|| id.to_string())).collect(),
+            is_unannounced: has_others,
+            ..Progress::default()
+        }
+    }
+
+    /// The actions that the address must be told of at `now`.
+    pub fn new_actions<'a>(
+        &'a self,
+        lifecycle: &'a Lifecycle,
+        now: u64,
+    ) -> impl Iterator<Item = &'a Action> {
+        let completed = lifecycle.completed_actions(now);
+        completed.filter(|action| self.known_actions.iter().all(|key| key != action.key()))
     }
 
     /// Whether the address has received the final warning about `notice`.
@@ -315,6 +350,8 @@ impl Progress {
                 None => {
                     let next = Progress {
                         orphaned_at: Some(now),
+                        known_actions: self.known_actions.clone(),
+                        is_unannounced: self.is_unannounced,
                         ..Progress::default()
                     };
                     let reminder = Reminder {
@@ -329,6 +366,13 @@ impl Progress {
                 }
             };
         };
+
+        if self.is_unannounced {
+            return Step::Announce(Progress {
+                is_unannounced: false,
+                ..self.clone()
+            });
+        }
 
         let lifecycle = &subscription.lifecycle;
         let notices: Vec<Notice> = lifecycle.retention.notices().collect();
@@ -347,14 +391,17 @@ impl Progress {
         let deposited_at = subscription.ledger.deposited_at();
         let is_unresolved =
             |notice: &Notice| notice.cause.is_undone_by_payment() && notice.ends_at < deposited_at;
-        let failure = subscription
+        let failure = lifecycle
             .failed_payment(now)
             .filter(|failure| Some(failure.at) > self.failed_at);
         let rise = (policy.price_changes.announced).filter(|rise| {
             self.rise_at != Some(rise.at) && rise.affects(subscription, bytes, policy)
         });
+        let actions = || self.new_actions(lifecycle, now);
         let mut reminder = Reminder {
             rise,
+            has_new_address: actions().any(|action| action.cancelled.is_none()),
+            has_cancellation: actions().any(|action| action.cancelled.is_some()),
             failed_payment: failure.map(|failure| failure.amount),
             is_renewal_paused: lifecycle.renewals.iter().any(is_paused)
                 && lifecycle.left_at.is_none(),
@@ -392,6 +439,7 @@ impl Progress {
             || reminder.is_payment_short
             || failure.is_some()
             || rise.is_some()
+            || actions().next().is_some()
             || reminder.outcome.is_some();
         let is_limited = reminder.is_slowed || reminder.is_full;
         let is_due = is_stage_due || has_news || is_limited || reminder.notice.is_some();
@@ -420,6 +468,10 @@ impl Progress {
             orphaned_at: is_orphan.then(|| self.orphaned_at.unwrap_or(now)),
             failed_at: failure.map(|failure| failure.at).or(self.failed_at),
             rise_at: rise.map(|rise| rise.at).or(self.rise_at),
+            known_actions: (lifecycle.completed_actions(now))
+                .map(|action| action.key().to_owned())
+                .collect(),
+            is_unannounced: false,
         };
 
         if is_due {

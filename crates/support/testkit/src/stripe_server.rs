@@ -86,6 +86,8 @@ struct Account {
     lock_timeouts: Option<bool>,
     /// The id of each monthly payment's latest invoice.
     latest_invoices: HashMap<String, String>,
+    has_head_office: bool,
+    has_tax_registration: bool,
 }
 
 impl StripeServer {
@@ -156,6 +158,35 @@ impl StripeServer {
     /// `None`.
     pub fn refuse_checkouts(&self, code: Option<&'static str>) {
         self.account().checkout_error = code;
+    }
+
+    /// Sets up Stripe Tax. Without a head office, a checkout with automatic tax gets HTTP 400.
+    pub fn set_up_tax(&self, has_head_office: bool, has_registration: bool) {
+        let mut account = self.account();
+        account.has_head_office = has_head_office;
+        account.has_tax_registration = has_registration;
+    }
+
+    /// Turns a monthly checkout's tax off, as Stripe does at a renewal without a valid address.
+    pub fn lose_tax_location(&self, checkout: &str) -> Value {
+        let mut account = self.account();
+        let id = subscription_id(&account.sessions[checkout].0);
+        let mut subscription = account.find(&id).unwrap().clone();
+        subscription["automatic_tax"] =
+            json!({ "enabled": false, "disabled_reason": "requires_location_inputs" });
+        account.event("customer.subscription.updated", subscription)
+    }
+
+    /// Fails to finalize the next invoice of a monthly checkout, which stays active. Returns the
+    /// event.
+    pub fn fail_finalization(&self, checkout: &str) -> Value {
+        let mut account = self.account();
+        let mut invoice = account.invoice(checkout, "active");
+        invoice["status"] = json!("draft");
+        invoice["amount_paid"] = json!(0);
+        invoice["last_finalization_error"] =
+            json!({ "type": "invalid_request_error", "code": "customer_tax_location_invalid" });
+        account.event("invoice.finalization_failed", invoice)
     }
 
     /// Creates a session as another client of the account would, and returns the URL of its page.
@@ -463,6 +494,9 @@ impl Account {
         if params.get("managed_payments[enabled]")? != "false" {
             return None;
         }
+        if params.contains_key("automatic_tax[enabled]") && !self.has_head_office {
+            return None;
+        }
         let item = |name: &str| params.get(&format!("line_items[0]{name}"));
         let number = |name: &str| item(name)?.parse::<i64>().ok();
         let total = number("[price_data][unit_amount]")? * number("[quantity]")?;
@@ -492,7 +526,9 @@ impl Account {
         let item =
             json!({ "price": price, "quantity": 1, "current_period_end": self.now() + MONTH });
         let current = self.find(&subscription_id(session));
+        let tax = json!({ "enabled": params.contains_key("automatic_tax[enabled]") });
         self.store(json!({
+            "automatic_tax": current.map_or(&tax, |subscription| &subscription["automatic_tax"]),
             "pause_collection": current.map(|subscription| &subscription["pause_collection"]),
             "cancel_at": current.map(|subscription| &subscription["cancel_at"]),
             "id": subscription_id(session), "object": "subscription", "status": status,
@@ -644,6 +680,20 @@ impl Account {
 
     /// Returns `None` for an unsupported or incomplete request.
     fn respond(&mut self, method: &Method, path: &str, params: Params) -> Option<Value> {
+        if path == "/v1/tax/settings" {
+            let status = if self.has_head_office {
+                "active"
+            } else {
+                "pending"
+            };
+            return Some(json!({ "object": "tax.settings", "status": status }));
+        }
+        if path == "/v1/tax/registrations" {
+            let active =
+                json!({ "id": "taxreg_1", "object": "tax.registration", "status": "active" });
+            let data = Vec::from_iter(self.has_tax_registration.then_some(active));
+            return Some(json!({ "object": "list", "url": path, "has_more": false, "data": data }));
+        }
         if method == Method::GET && params.contains_key("limit") {
             return self.list(path, &params);
         }

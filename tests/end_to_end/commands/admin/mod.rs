@@ -271,6 +271,14 @@ async fn an_operator_credits_a_subscription_and_exports_its_usage() {
     }
     let addresses = operator.run(&["reminder-addresses"]).await.unwrap();
     assert_eq!(addresses.trim(), "address,subscription");
+    let removal = ["remove-address", SUBSCRIPTION, "Ann <ann@example.org>"];
+    assert!(
+        operator
+            .run(&removal)
+            .await
+            .unwrap_err()
+            .contains("no such address")
+    );
     let cancelled = operator
         .run(&["cancel-payment", SUBSCRIPTION, "sub_1"])
         .await;

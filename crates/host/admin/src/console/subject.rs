@@ -3,6 +3,7 @@
 //! A state covers only what bears on its form. A colleague's unrelated change, or a storage charge,
 //! does not outdate a page.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use control_plane::web::{FormatMoney, FormatNumber};
@@ -43,6 +44,7 @@ pub(super) enum Part {
     Allowances,
     PaidUntil,
     MonthlyPayments,
+    Addresses,
     Existence,
 }
 
@@ -256,6 +258,15 @@ impl State {
                 let ids: Vec<_> = lifecycle.renewals.iter().map(|each| &each.id).collect();
                 let count = (ids.len() as u64).counted("monthly payment");
                 State::new(ids, format!("The subscription now has {count}."))
+            }
+            Part::Addresses => {
+                let rows = admin.store.recipients_of(&id).await?;
+                let ids: BTreeSet<_> = rows.iter().map(|row| row.id).collect();
+                let text = match ids.len() {
+                    1 => "The subscription now has 1 reminder address.".to_owned(),
+                    count => format!("The subscription now has {count} reminder addresses."),
+                };
+                State::new(ids, text)
             }
             // The erasure itself compares what it would delete with its preview.
             Part::Existence => State::new(part, "The subscription is not erased.".to_owned()),

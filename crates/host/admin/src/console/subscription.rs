@@ -38,6 +38,7 @@ struct Seen {
     allowances: String,
     paid_until: String,
     monthly_payments: String,
+    addresses: String,
 }
 
 #[derive(Template)]
@@ -101,6 +102,7 @@ impl SubscriptionPage {
             allowances: fingerprint(Part::Allowances).await?,
             paid_until: fingerprint(Part::PaidUntil).await?,
             monthly_payments: fingerprint(Part::MonthlyPayments).await?,
+            addresses: fingerprint(Part::Addresses).await?,
         };
 
         let details = admin.details_for_support(id).await?;

@@ -20,7 +20,8 @@ use crate::{CreditRequest, PaidUntilRequest};
 /// A credit needs a confirmation if one of the same amount is younger than this.
 const RECENT_CREDIT_SECONDS: u64 = units::DAY;
 
-/// An action that ends in `Confirmed` answers the question that its namesake asks.
+/// A button of the page. `Credit` may first ask a question, whose button posts `CreditConfirmed`, and
+/// likewise for the other pairs.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Action {
@@ -35,6 +36,8 @@ enum Action {
     /// Cancels a monthly payment.
     Cancel,
     CancelConfirmed,
+    RemoveAddress,
+    RemoveAddressConfirmed,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +55,8 @@ pub(super) struct ActionForm {
     date: String,
     #[serde(default)]
     payment: String,
+    #[serde(default)]
+    address: String,
 }
 
 impl form::Action for ActionForm {
@@ -63,6 +68,7 @@ impl form::Action for ActionForm {
             Action::Allowances => Part::Allowances,
             Action::PaidUntil | Action::PaidUntilConfirmed => Part::PaidUntil,
             Action::Cancel | Action::CancelConfirmed => Part::MonthlyPayments,
+            Action::RemoveAddress | Action::RemoveAddressConfirmed => Part::Addresses,
         };
         let id = context.admin.resolve(&context.id).await?;
         Ok(Subject::Subscription(id.to_string(), part))
@@ -75,6 +81,7 @@ impl form::Action for ActionForm {
             Action::Credit => self.question_for_credit(&admin, &id).await?,
             Action::PaidUntil => self.question_for_date(&admin, &id).await?,
             Action::Cancel => self.question_for_payment(&admin, &id).await?,
+            Action::RemoveAddress => Some(self.question_for_address()),
             _ => None,
         };
         if let Some(question) = question {
@@ -114,6 +121,9 @@ impl form::Action for ActionForm {
                 admin
                     .cancel_monthly_payment(id, self.payment, false)
                     .await?;
+            }
+            Action::RemoveAddress | Action::RemoveAddressConfirmed => {
+                admin.remove_address(id, &self.address).await?;
             }
         }
         Ok(Step::Applied)
@@ -209,6 +219,20 @@ impl ActionForm {
             warnings: vec!["Only the payer can start a new payment.".to_owned()],
             ..Question::new("Cancel this monthly payment?", "Cancel payment", &fields)
         }))
+    }
+
+    fn question_for_address(&self) -> Question {
+        let address = &self.address;
+        let fields = [("action", "remove-address-confirmed"), ("address", address)];
+        Question {
+            effects: vec![format!(
+                "Ends the reminders to {address}, and the links that it was sent."
+            )],
+            warnings: vec![
+                "It gets no warning before a deletion. Only the user can add it again.".to_owned(),
+            ],
+            ..Question::new("Remove this address?", "Remove address", &fields)
+        }
     }
 
     fn paid_until(&self) -> Result<u64, AdminError> {

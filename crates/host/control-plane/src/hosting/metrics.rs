@@ -8,7 +8,7 @@ use super::ReconcileReport;
 use super::wallet::FAULT_CAUSES;
 use crate::smtp::SmtpError;
 
-const MAIL_KINDS: &[&str] = &["confirmation", "balance", "notice", "limit"];
+const MAIL_KINDS: &[&str] = &["confirmation", "links", "balance", "notice", "limit"];
 const MAIL_OUTCOMES: &[&str] = &["sent", "rejected", "failed"];
 const MONETARY_KINDS: &[&str] = &["payment", "credit", "debit", "reversal", "reinstatement"];
 const CHECKOUT_OUTCOMES: &[&str] = &["created", "rejected", "unavailable"];

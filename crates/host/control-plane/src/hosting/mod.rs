@@ -23,7 +23,7 @@ use limits::AddressKey;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_record::signing::SigningKey;
 
-use handler::{Handler, PAY_PATH, RETURN_PATH};
+use handler::{Handler, PAY_PATH, RETURN_PATH, SUBSCRIPTION_PATH};
 use response::{ApiError, json, with_route};
 
 pub use self::jobs::{LeaderJobs, Sweep, SweepReport};
@@ -89,6 +89,10 @@ pub fn routes(
             &format!("{PAY_PATH}/"),
             get(payment_page).post(payment_page),
         )
+        .route(
+            SUBSCRIPTION_PATH,
+            get(subscription_page).post(subscription_page),
+        )
         .route("/host/billing/webhook", any(receive_webhook))
         .route_layer(from_fn_with_state(Arc::clone(&handler), require_verified))
         .route(RETURN_PATH, get(return_page))
@@ -131,6 +135,15 @@ async fn payment_page(
         Box::pin(handler.payment_page(client, request)).await,
         "host",
     )
+}
+
+async fn subscription_page(
+    State(handler): State<Arc<Handler>>,
+    Extension(client): Extension<AddressKey>,
+    request: Request,
+) -> Response {
+    let page = Box::pin(handler.subscription_page(client, request));
+    with_route(page.await, "host")
 }
 
 async fn return_page(

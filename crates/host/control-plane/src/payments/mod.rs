@@ -13,7 +13,8 @@ use std::fmt::Debug;
 use async_trait::async_trait;
 use axum::http::HeaderMap;
 use minca_hosting::billing::{Money, Posting};
-use minca_hosting::lifecycle::{FailedPayment, Renewal};
+use minca_hosting::debits::{Debit, DebitState};
+use minca_hosting::lifecycle::Renewal;
 use minca_hosting::payment::PayRequest;
 use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
@@ -27,6 +28,12 @@ pub use stripe::{Stripe, StripeSettings};
 pub trait PaymentProvider: Debug + Send + Sync {
     /// The page on which payers cancel a monthly payment.
     fn manage_url(&self) -> Option<&str>;
+
+    /// Whether the provider takes tax out of each payment.
+    fn includes_tax(&self) -> bool;
+
+    /// Reads how far the provider's account is set up to collect tax.
+    async fn tax_setup(&self) -> Result<TaxSetup, ProviderError>;
 
     /// Creates a checkout page and returns its URL. This moves no money.
     async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError>;
@@ -88,6 +95,22 @@ pub trait PaymentProvider: Debug + Send + Sync {
     async fn check(&self) -> Result<bool, ProviderError>;
 }
 
+/// The first thing that the provider lacks in order to collect tax.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaxSetup {
+    /// The address of the head office, without which checkouts fail.
+    LacksHeadOffice,
+    /// An active registration, without which no payment is taxed.
+    LacksRegistration,
+    /// Nothing.
+    Complete,
+}
+
+/// The ledger key of the payment that the provider knows as `id`.
+pub(crate) fn payment_key(id: &str) -> String {
+    format!("card:{id}")
+}
+
 /// Finds postings in the host's ledgers.
 #[async_trait]
 pub trait LedgerIndex: Sync {
@@ -124,12 +147,14 @@ pub struct Records {
     /// The payments, followed by the refunds and disputes. Each list from the provider is ordered
     /// oldest first.
     pub transfers: Vec<Transfer>,
-    /// The recent single payments that failed after their checkout.
-    pub failures: Vec<(SubscriptionId, FailedPayment)>,
+    /// The recent single payments that have not settled.
+    pub debits: Vec<(SubscriptionId, DebitState, Debit)>,
     /// The number of refunds and disputes that `transfers` omits, because the ledgers have them.
     pub known: u64,
     /// The monthly payments that have not ended, oldest first.
     pub renewals: BTreeMap<SubscriptionId, Vec<Renewal>>,
+    /// The number of those for which the provider computes no tax.
+    pub untaxed_renewals: u64,
     /// The subscriptions with a payment that is under way, or whose dispute is undecided.
     pub attempts: PaymentAttempts,
     /// The number of the provider's records for this host that cannot be applied to a ledger, for
@@ -209,8 +234,8 @@ pub struct Transfer {
     pub postings: Vec<Posting>,
     /// The change to the subscription's monthly payment, if any.
     pub renewal: Option<RenewalChange>,
-    /// The single payment that has failed, if that is the event.
-    pub failure: Option<FailedPayment>,
+    /// The single payment that has started or failed, if that is the event.
+    pub debit: Option<(DebitState, Debit)>,
     /// What the payer meant the payment for. `None` unless a person started this payment on a
     /// checkout page, so automatic monthly charges, refunds and disputes have `None`.
     pub purpose: Option<PaymentPurpose>,

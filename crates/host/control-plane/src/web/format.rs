@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 
 /// Formats counts, sizes and times.
@@ -77,6 +78,20 @@ impl FormatMoney for i64 {
 /// Returns the start of a space's id, which is enough to tell one person's spaces apart.
 pub(crate) fn short_id(space: &impl ToString) -> String {
     space.to_string().chars().take(8).collect()
+}
+
+/// Names a subscription for its subscriber. All DIDs start alike, so an account gets its id's end.
+pub(crate) fn name_subscription(id: &SubscriptionId) -> String {
+    match id {
+        SubscriptionId::Space(space) => format!("The shared space {}...", short_id(space)),
+        SubscriptionId::Account(did) => {
+            let did = did.to_string();
+            format!(
+                "The account with the subscription ...{}",
+                &did[did.len() - 8..]
+            )
+        }
+    }
 }
 
 /// Returns a space and a sentence that names the `spaces` of a notice, or nothing if it has none.

@@ -15,7 +15,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 pub use format::{FormatMoney, FormatNumber};
-pub(crate) use format::{name_spaces, short_id};
+pub(crate) use format::{name_spaces, name_subscription, short_id};
 pub(crate) use prices::{PriceList, describe_paid_time};
 pub use public::{Site, public_routes};
 pub use rises::{APPROVAL_DELAYED, describe_rises_for_staff};

@@ -33,6 +33,8 @@ pub struct Site {
     pub takes_payments: bool,
     /// The page on which payers cancel a monthly payment.
     pub manage_url: Option<String>,
+    /// Whether the prices include tax.
+    pub includes_tax: bool,
     /// Whether the host sends mail.
     pub sends_reminders: bool,
     /// Whether this process terminates TLS.

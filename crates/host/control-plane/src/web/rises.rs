@@ -56,7 +56,8 @@ pub(crate) fn describe_own_rise(
 }
 
 fn describe(rise: &Rise, policy: &Policy) -> String {
-    let (old, new) = (Price::of(policy), rise.price);
+    let old = Price::of(policy);
+    let new = rise.price;
     let mut changes = Vec::new();
 
     if let Some((old, new)) = old.pricing.zip(new.pricing) {

@@ -342,7 +342,11 @@ NOT_TIMED = {
     ],
     "needs Postgres": ["holdfast migrate"],
     "needs a second worker; `./bench cluster.handover` times it": ["holdfast admin drain"],
-    "needs a mail server": ["holdfast member host remind", "holdfast admin reminder-addresses"],
+    "needs a mail server": [
+        "holdfast member host remind",
+        "holdfast admin reminder-addresses",
+        "holdfast admin remove-address",
+    ],
     "needs a host with prices, and adds one entry": ["holdfast admin credit"],
     "needs Stripe or a blockchain node": [
         "holdfast member host pay",

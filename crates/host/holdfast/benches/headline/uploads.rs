@@ -97,7 +97,8 @@ async fn photos_beside_videos(run: Run, ramp: f64, window: f64, report: &mut Rep
     let megabits = std::env::var("MEGABITS").map_or(1.0, |text| text.parse().unwrap());
     let rate = megabits * 1e6;
     let part_time = Duration::from_secs_f64(wire_bits(PART_BYTES) / rate);
-    let (ramp, window) = (part_time.mul_f64(ramp), part_time.mul_f64(window));
+    let ramp = part_time.mul_f64(ramp);
+    let window = part_time.mul_f64(window);
     let uploads = phones.iter_mut().zip(&sent).enumerate();
     let uploads = join_all(uploads.map(async |(number, (phone, sent))| {
         phone.idle(ramp.mul_f64(number as f64 / count as f64)).await;

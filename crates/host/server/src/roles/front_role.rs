@@ -74,6 +74,7 @@ impl FrontRole {
                 in_force,
                 takes_payments: service.is_some_and(|service| service.takes_payments()),
                 manage_url: provider.and_then(|provider| provider.manage_url().map(str::to_owned)),
+                includes_tax: service.is_some_and(|service| service.includes_tax()),
                 sends_reminders: service.is_some_and(|service| service.sends_reminders()),
                 has_tls: front.tls.is_some(),
                 non_html_response: front::upgrade_required,

@@ -90,6 +90,8 @@ pub enum Milestone {
     Reconciliation,
     /// The number of the host's monthly payments that the provider did not know at that comparison.
     UnknownRenewals,
+    /// The number of the host's monthly payments for which the provider computed no tax then.
+    UntaxedRenewals,
     /// When the newest payment that the provider has ever listed was started.
     NewestPayment,
     /// That time if the provider lacked this payment at the last comparison, and otherwise 0.
@@ -115,6 +117,7 @@ impl Milestone {
             Milestone::Heartbeat => "billing_heartbeat",
             Milestone::Reconciliation => "reconciled_at",
             Milestone::UnknownRenewals => "unknown_renewals",
+            Milestone::UntaxedRenewals => "untaxed_renewals",
             Milestone::NewestPayment => "newest_payment_at",
             Milestone::UnknownPayment => "unknown_payment_at",
             Milestone::ScrubRequest => "scrub_requested_at",

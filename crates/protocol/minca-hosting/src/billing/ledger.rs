@@ -136,7 +136,8 @@ impl Event {
 }
 
 impl Entry {
-    pub(super) fn is_dispute(&self) -> bool {
+    /// Whether the entry belongs to a dispute.
+    pub fn is_dispute(&self) -> bool {
         self.key.starts_with("dispute:")
     }
 }

@@ -107,7 +107,8 @@ impl Rise {
 
         let id = &subscription.id;
         let later = self.price.policy();
-        let (old, new) = (policy.terms(id, bytes), later.terms(id, bytes));
+        let old = policy.terms(id, bytes);
+        let new = later.terms(id, bytes);
         new.monthly_rate > old.monthly_rate
             || new.grace_seconds < old.grace_seconds
             || (policy.free_tier_for(id).is_some() && later.free_tier.is_none())

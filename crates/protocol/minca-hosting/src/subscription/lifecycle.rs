@@ -10,6 +10,8 @@ use minca_record::did::Did;
 use minca_record::hash::hex40;
 use serde::{Deserialize, Serialize};
 
+use super::actions::Action;
+use super::debits::Debit;
 use super::policy::Policy;
 use super::retention::{Cause, Clocks, Ending, Notice, PaymentAttempt, Retention};
 use super::{INVOICE_TTL_SECONDS, State, Subscription, SubscriptionId};
@@ -35,13 +37,6 @@ const RENEWAL_PERIOD_SECONDS: u64 = 31 * DAY;
 
 /// A payment that was too small counts as an attempt to pay for this long.
 const RECENT_PAYMENT_SECONDS: u64 = 14 * DAY;
-
-/// How long a failed payment is remembered. The provider lists it for a shorter time, so it is
-/// recorded once.
-const FAILED_PAYMENT_SECONDS: u64 = 30 * DAY;
-
-/// How many failed payments a subscription remembers at a time.
-const MAX_FAILED_PAYMENTS: usize = 8;
 
 /// A pass that was deleted at most this long before the account left the host, or replaced its
 /// carry space, was deleted for that reason. Otherwise the account left the pass's space.
@@ -105,7 +100,13 @@ pub struct Lifecycle {
     pub deleted_at: u64,
     /// The single payments that have failed recently, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub failed_payments: Vec<FailedPayment>,
+    pub failed_payments: Vec<Debit>,
+    /// The single payments that were recently under way, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub started_debits: Vec<Debit>,
+    /// What was last done through a reminder address, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<Action>,
     /// Whether someone without a device has started a payment for this space. The host then
     /// submits the space's pass once it is paid for.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -113,17 +114,6 @@ pub struct Lifecycle {
     /// The members that a later release has written, which this one writes back.
     #[serde(flatten)]
     pub unknown: serde_json::Map<String, serde_json::Value>,
-}
-
-/// A single payment, such as a bank debit, that failed after its checkout.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailedPayment {
-    /// The provider's id of the checkout.
-    pub id: String,
-    /// The amount.
-    pub amount: Money,
-    /// When the host learned of the failure.
-    pub at: u64,
 }
 
 /// Passes that had hosted their spaces, and were deleted within a day of each other.
@@ -234,19 +224,6 @@ impl Lifecycle {
                 until,
                 amount,
             });
-        }
-    }
-
-    /// Records a failed payment, unless it is known.
-    pub fn record_failure(&mut self, failure: &FailedPayment) {
-        let failures = &mut self.failed_payments;
-        if failures.iter().any(|known| known.id == failure.id) {
-            return;
-        }
-
-        failures.retain(|known| failure.at.saturating_sub(known.at) < FAILED_PAYMENT_SECONDS);
-        if failures.len() < MAX_FAILED_PAYMENTS {
-            failures.push(failure.clone());
         }
     }
 
@@ -428,19 +405,14 @@ impl Subscription {
         }
     }
 
-    /// Whether `renewal` must be cancelled, because the account has left or the data was deleted
-    /// since its payer started it.
+    /// Whether `renewal` must be cancelled: at the subscriber's request, or because the account has
+    /// left or the data was deleted since its payer started it.
     pub fn must_cancel(&self, renewal: &Renewal) -> bool {
         let started_at = Some(renewal.started_at);
         started_at <= self.lifecycle.left_at
             || started_at < self.lifecycle.withdrawn_at
             || started_at < self.data_deleted_at()
-    }
-
-    /// The latest single payment that has failed, if that is recent at `now`.
-    pub fn failed_payment(&self, now: u64) -> Option<&FailedPayment> {
-        let latest = self.lifecycle.failed_payments.last();
-        latest.filter(|failure| now.saturating_sub(failure.at) < FAILED_PAYMENT_SECONDS)
+            || self.lifecycle.is_cancellation_requested(renewal)
     }
 
     /// Whether a payment would keep or restore the service. No other subscription is asked for one.

@@ -1,7 +1,9 @@
 //! The subscription model and its lifecycle states (08 §4, §8). The submodules cover its policy,
 //! status reports, backups, end of service and retention.
 
+pub mod actions;
 pub mod commitments;
+pub mod debits;
 pub mod document;
 pub mod lifecycle;
 pub mod policy;

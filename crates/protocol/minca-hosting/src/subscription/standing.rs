@@ -49,6 +49,8 @@ pub struct Standing {
     pub debt: Money,
     /// The payment that brings offline data back on any day until its deletion, if one is needed.
     pub amount_due: Option<Money>,
+    /// The total of the single payments that are under way.
+    pub pending: Money,
     /// When the paid time ends, or 0. A balance has no such date while it pays for nothing.
     pub paid_until: u64,
     /// What the balance is charged for one day.
@@ -144,8 +146,8 @@ impl ServiceState {
 }
 
 impl Standing {
-    /// The standing of `subscription` at `now`. The caller adds the `notices`, the `deleted_spaces`
-    /// and the `amount_due`, which depend on the stored spaces.
+    /// The standing of `subscription` at `now`. The caller adds the `notices`, the `deleted_spaces`,
+    /// the `amount_due` and what is `pending`, which depend on the stored spaces and the ledger.
     pub fn new(
         subscription: &Subscription,
         kept_by_others: Vec<Notice>,
@@ -189,6 +191,7 @@ impl Standing {
             deleted_spaces: Vec::new(),
             debt: (Money::ZERO - ledger.balance().amount(now)).max(Money::ZERO),
             amount_due: None,
+            pending: Money::ZERO,
             is_payable: subscription.is_payable(policy),
             is_disputed: ledger.disputed_at() >= Some(ledger.deposited_at()),
             id: subscription.id,

@@ -15,6 +15,12 @@ pub const SUSPENSION: &str = "The subscription or its account is suspended, and 
 /// What closed sign-ups mean.
 pub const CLOSED: &str = "This host takes no new customers. Its subscribers can still pay.";
 
+/// What the pages of a host with inclusive prices say.
+pub const TAX_INCLUDED: &str = "Prices include any tax.";
+
+const PENDING: &str = "It counts once it has settled, which can take several days, and the host \
+    keeps the data meanwhile. If it is yours, do not make it again.";
+
 const GRACE: &str = "The paid time has run out. Hosting continues for a while, on credit that the \
     next payment settles.";
 
@@ -49,7 +55,35 @@ fn describe_amount_due(amount: Money) -> String {
     )
 }
 
+impl ServiceState {
+    /// Names the state for the subscriber.
+    pub fn describe(self) -> &'static str {
+        match self {
+            ServiceState::Active => "In service",
+            ServiceState::PartlyOffline => "Some spaces are offline",
+            ServiceState::Grace => "In service, on credit",
+            ServiceState::Lapsed => "Not paid for",
+            ServiceState::Left => "You have left this host",
+            ServiceState::Stopped => "Stopped",
+            ServiceState::Suspended => "Suspended",
+            ServiceState::Unused => "Not used yet",
+            ServiceState::Deleted => "The data is deleted",
+        }
+    }
+}
+
 impl Standing {
+    /// Says that a payment is under way, if one is. A stranger is not told the amount.
+    pub fn describe_pending(&self, is_stranger: bool) -> Option<String> {
+        (self.pending > Money::ZERO).then(|| {
+            if is_stranger {
+                format!("A payment is on its way. {PENDING}")
+            } else {
+                format!("A payment of ${} is on its way. {PENDING}", self.pending)
+            }
+        })
+    }
+
     /// Says why the subscription hosts nothing, if it is suspended or its service has ended.
     pub fn describe_obstacle(&self, date: impl Fn(u64) -> String) -> Option<String> {
         if self.state == ServiceState::Suspended {
@@ -156,9 +190,21 @@ impl Standing {
         format!("{event} Nothing is deleted while another subscriber hosts that data.")
     }
 
-    /// Tells a subscriber how to keep the data of one of the notices. `space_amount` is the payment
-    /// to a space's own subscription that brings it back from the shared-space limit.
-    pub fn describe_remedy(
+    /// Tells a subscriber the cause and the dates of one of the notices, then its `spaces`, and how
+    /// to keep the data. `space_amount` is the payment to a space's own subscription that brings it
+    /// back from the shared-space limit.
+    pub fn describe_with_remedy(
+        &self,
+        notice: &Notice,
+        spaces: &str,
+        space_amount: Option<Money>,
+        date: impl Fn(u64) -> String,
+    ) -> String {
+        let remedy = self.describe_remedy(notice, space_amount, &date);
+        format!("{}{spaces} {remedy}", self.describe_notice(notice, &date))
+    }
+
+    fn describe_remedy(
         &self,
         notice: &Notice,
         space_amount: Option<Money>,
@@ -341,6 +387,8 @@ impl Reminder {
                 format!("{host} has deleted data that it kept for you")
             }
             (Some((notice, urgency)), _) => notice.headline(urgency, host, date),
+            _ if self.has_cancellation => format!("Your monthly payment to {host} is cancelled"),
+            _ if self.has_new_address => format!("Your account at {host} has a new email address"),
             _ if self.failed_payment.is_some() => format!("Your payment to {host} has failed"),
             _ if self.is_payment_short => {
                 format!("Your payment to {host} has not brought your data back online")

@@ -43,7 +43,7 @@ impl Inbox {
             self.progress = match self.progress.clone().map_or(Step::Wait, step) {
                 Step::Wait => return mails,
                 Step::Remove => None,
-                Step::Record(next) => Some(next),
+                Step::Record(next) | Step::Announce(next) => Some(next),
                 Step::Send(reminder, next) => {
                     mails.push(reminder);
                     Some(next)

@@ -340,7 +340,8 @@ async fn a_single_process_stays_within_its_memory_as_root() {
 async fn a_front_end_that_is_short_of_cpu_time_limits_its_sockets_buffers_as_root() {
     let roles = [(Role::Front, 512), (Role::Worker, 1_024)];
     let (mut cluster, nodes) = start(&roles, &["--sync-peers-per-space=6000"]).await;
-    let (pid, front) = (cluster[nodes[0]].pid(), cluster[nodes[0]].address());
+    let pid = cluster[nodes[0]].pid();
+    let front = cluster[nodes[0]].address();
     let origin = |number| Origin { front, number };
     let publisher = Tenant::sign_up(origin(1), 1).await.unwrap();
     let space = &publisher.spaces[0];

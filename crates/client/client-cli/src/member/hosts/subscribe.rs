@@ -148,9 +148,10 @@ pub(super) async fn leave(client: Client, args: &LeaveArgs, out: Output<'_>) -> 
 
     match Box::pin(print_exclusive_files(&client, args, out)).await {
         Ok(true) if !args.force => bail!(
-            "the host was not left, because it may have the only copy of some files. Download them \
-             with `{MEMBER} file get`, or give them up with --force. For a hub folder, `hub member \
-             host leave` copies them to the other hosts"
+            "the host was not left, because it may have the only copy of some files. Copy them to \
+             this device and the other hosts with `{MEMBER} verify --all --repair`, or give them up \
+             with --force. For a hub folder, `hub member host leave` copies them. If paid time \
+             remains, leaving also needs --give-up-paid-time"
         ),
         // A damaged space must not keep the account subscribed.
         Err(error) if args.force => {

@@ -98,10 +98,7 @@ impl Handler {
                 // Only a webhook reports a debit that failed before its charge, such as for want of a
                 // verified bank account.
                 let payee = service.store.subscription(&payee).await?;
-                let mut failures = payee
-                    .iter()
-                    .flat_map(|payee| &payee.lifecycle.failed_payments);
-                let has_failed = failures.any(|failure| failure.id == id);
+                let has_failed = payee.is_some_and(|payee| payee.lifecycle.has_debit_failed(id));
                 return Ok(if has_failed {
                     Outcome::Unpaid
                 } else {

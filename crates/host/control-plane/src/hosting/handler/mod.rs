@@ -9,7 +9,10 @@ mod payment_link;
 mod payment_page;
 mod payments;
 mod self_funded;
+mod statement;
 mod status;
+mod subscription_page;
+mod subscription_view;
 mod webhooks;
 
 use std::sync::{Arc, Once};
@@ -35,8 +38,9 @@ use limits::RateLimits;
 use self_funded::is_space_request;
 
 pub(super) use checkout_return::RETURN_PATH;
-pub(super) use payment_link::{VIEWER_TOKEN_DAYS, mail_query};
+pub(super) use payment_link::{VIEWER_TOKEN_DAYS, mail_query, page_token};
 pub(super) use payment_page::PAY_PATH;
+pub(super) use subscription_page::SUBSCRIPTION_PATH;
 
 /// The request body limit (08 §17.2).
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -82,7 +86,8 @@ impl Handler {
             return ApiError::from(RouteError::MethodNotAllowed).into_response();
         }
 
-        let (service, settings) = (&self.service, &self.settings);
+        let service = &self.service;
+        let settings = &self.settings;
         let offer = service.offer();
         let non_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let advertise = |pricing: Pricing| format!("${} per GB per month", pricing.per_gb);

@@ -11,7 +11,7 @@ use minca_record::content_id::ContentId;
 use store::{StoreError, SuspensionTarget};
 
 use super::Handler;
-use super::payment_link::{Link, open_payee, open_viewer};
+use super::payment_link::{Holder, Link, open_payee};
 use crate::web::FormatNumber;
 
 /// A subscription whose service a payment would keep or restore.
@@ -170,11 +170,11 @@ impl Handler {
         }
         let service = &*self.service;
         let token = link.v.as_deref();
-        let Some(recipient) = token.and_then(|token| open_viewer(token, now, &service.secret))
+        let Some(viewer) = token.and_then(|token| Holder::of_viewer(token, now, &service.secret))
         else {
             return Ok(false);
         };
-        let row = service.store.recipient(&recipient).await?;
+        let row = service.store.recipient(&viewer.recipient).await?;
         Ok(row.is_some_and(|row| row.subscription == *id))
     }
 }

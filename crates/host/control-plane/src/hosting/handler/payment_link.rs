@@ -1,9 +1,9 @@
-//! The encrypted tokens in a link to the payment page.
+//! The encrypted tokens in the links to the payment page and to a subscription's page.
 //!
 //! The token `t` names the subscription. It never expires and may be passed on to whoever pays, so
 //! it does not entitle its holder to see an account's balance or size. A mail adds the token `v`,
 //! which does. Only the subscriber can add an address to an account, and `v` works only while that
-//! address is enrolled.
+//! address is enrolled. So does the token of a subscription's page, which reminders never contain.
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use backup::encrypt_document;
@@ -20,6 +20,7 @@ use super::PAY_PATH;
 
 const PAYEE_LABEL: &str = "payment link";
 const VIEWER_LABEL: &str = "payment link viewer";
+const PAGE_LABEL: &str = "subscription page";
 const CHECKOUT_LABEL: &str = "payment link checkout";
 
 /// The cookie that keeps the token `v` in the subscriber's browser during a checkout.
@@ -30,6 +31,9 @@ const CHECKOUT_SECONDS: u64 = 23 * 3_600;
 
 /// For how many days the link in a mail shows an account's balance and size.
 pub(in crate::hosting) const VIEWER_TOKEN_DAYS: u64 = 30;
+
+/// For how long the link to a subscription's page works.
+const PAGE_SECONDS: u64 = 3_600;
 
 /// The query string of the payment page, and of the return from a checkout.
 #[derive(Default, Deserialize)]
@@ -129,30 +133,76 @@ pub(in crate::hosting) fn mail_query(
     now: u64,
     secret: &BucketSecret,
 ) -> Result<String, Error> {
-    let query = shareable_query(id, secret)?;
-    if matches!(id, SubscriptionId::Space(_)) {
-        // A self-funded space's balance and size are public.
-        return Ok(query);
+    let viewer = Holder {
+        recipient: *recipient,
+        expires_at: now.saturating_add(VIEWER_TOKEN_DAYS * 86_400),
+    };
+    viewer.payment_query(id, secret)
+}
+
+/// Returns the token of the subscription's page for a mail that is sent to `recipient` at `now`.
+pub(in crate::hosting) fn page_token(
+    recipient: &ContentId,
+    now: u64,
+    secret: &BucketSecret,
+) -> Result<String, Error> {
+    let holder = Holder {
+        recipient: *recipient,
+        expires_at: now.saturating_add(PAGE_SECONDS),
+    };
+    holder.seal(PAGE_LABEL, secret)
+}
+
+/// To whom a token was mailed, and until when it works, in seconds since 1970.
+pub(super) struct Holder {
+    pub(super) recipient: ContentId,
+    expires_at: u64,
+}
+
+impl Holder {
+    /// Opens the token `v`. Returns `None` if it is forged or has expired at `now`.
+    pub(super) fn of_viewer(token: &str, now: u64, secret: &BucketSecret) -> Option<Holder> {
+        Holder::open(VIEWER_LABEL, token, now, secret)
     }
-    let expires_at = now.saturating_add(VIEWER_TOKEN_DAYS * 86_400);
-    let viewer = seal(VIEWER_LABEL, &format!("{expires_at} {recipient}"), secret)?;
-    Ok(format!("{query}&v={viewer}"))
+
+    /// Likewise for the token of a subscription's page.
+    pub(super) fn of_page(token: &str, now: u64, secret: &BucketSecret) -> Option<Holder> {
+        Holder::open(PAGE_LABEL, token, now, secret)
+    }
+
+    /// The query string of the payment page of `id`, with its details for as long as this token works.
+    pub(super) fn payment_query(
+        &self,
+        id: &SubscriptionId,
+        secret: &BucketSecret,
+    ) -> Result<String, Error> {
+        let query = shareable_query(id, secret)?;
+        if matches!(id, SubscriptionId::Space(_)) {
+            // A self-funded space's balance and size are public.
+            return Ok(query);
+        }
+        Ok(format!("{query}&v={}", self.seal(VIEWER_LABEL, secret)?))
+    }
+
+    fn seal(&self, label: &str, secret: &BucketSecret) -> Result<String, Error> {
+        let text = format!("{} {}", self.expires_at, self.recipient);
+        seal(label, &text, secret)
+    }
+
+    fn open(label: &str, token: &str, now: u64, secret: &BucketSecret) -> Option<Holder> {
+        let text = open(label, token, secret)?;
+        let (expires_at, recipient) = text.split_once(' ')?;
+        let holder = Holder {
+            recipient: ContentId::parse(recipient).ok()?,
+            expires_at: expires_at.parse().ok()?,
+        };
+        (now < holder.expires_at).then_some(holder)
+    }
 }
 
 /// Returns the subscription that the token `t` names, or `None` if the token is forged.
 pub(super) fn open_payee(token: &str, secret: &BucketSecret) -> Option<SubscriptionId> {
     SubscriptionId::parse(&open(PAYEE_LABEL, token, secret)?).ok()
-}
-
-/// Returns the recipient to whom the token `v` was sent, or `None` if the token is forged or has
-/// expired at `now`, in seconds since 1970.
-pub(super) fn open_viewer(token: &str, now: u64, secret: &BucketSecret) -> Option<ContentId> {
-    let text = open(VIEWER_LABEL, token, secret)?;
-    let (expires_at, recipient) = text.split_once(' ')?;
-    let expires_at: u64 = expires_at.parse().ok()?;
-    ContentId::parse(recipient)
-        .ok()
-        .filter(|_| now < expires_at)
 }
 
 fn seal(label: &str, text: &str, secret: &BucketSecret) -> Result<String, Error> {

@@ -67,6 +67,7 @@ struct PaymentPage<'a> {
     /// The chosen amount, and how to pay it. `None` until the form is submitted.
     next_step: Option<(Money, NextStep)>,
     price: String,
+    includes_tax: bool,
     /// How long an amount lasts for some sizes. Empty if `details` has estimates.
     examples: Vec<String>,
     /// `None` unless the visitor is entitled to the subscription's balance and size.
@@ -253,6 +254,7 @@ impl Handler {
             chain_name: service.chain().map(|chain| chain.name()),
             next_step,
             price: prices.summary(),
+            includes_tax: service.includes_tax(),
             examples,
             details,
         })
@@ -299,7 +301,7 @@ impl Handler {
         Ok((amount, step))
     }
 
-    fn notice(&self, status: StatusCode, title: &str, text: &str) -> Response {
+    pub(super) fn notice(&self, status: StatusCode, title: &str, text: &str) -> Response {
         let notice = Notice {
             host_name: &self.settings.name,
             title,

@@ -84,10 +84,10 @@ impl Handler {
             {
                 renewal = None;
             }
-            if let Some(failure) = &transfer.failure {
+            if let Some((state, debit)) = &transfer.debit {
                 service
                     .ledgers()
-                    .update_lifecycle(id, |lifecycle| lifecycle.record_failure(failure))
+                    .update_lifecycle(id, |lifecycle| lifecycle.record_debit(*state, debit))
                     .await?;
             }
 

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jobs::{Error, Job, Next, Queue, Runner};
+use minca_hosting::actions::Action;
 use minca_hosting::allowances::LimitHits;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
 use minca_hosting::policy::SharedPolicy;
-use minca_hosting::reminder::{LIMIT_HIT_SECONDS, Reminder, Step};
+use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
 use minca_hosting::retention::Cause;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
@@ -26,7 +27,7 @@ use super::mailer::{Mailer, ReminderContent, kind};
 use crate::hosting::BillingMetrics;
 use crate::hosting::handler::mail_query;
 use crate::hosting::service::{
-    BillingClock, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
+    BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
     SubscriptionService,
 };
 use crate::payments::PaymentProvider;
@@ -107,6 +108,7 @@ pub struct Reminders<'a> {
     takes_payments: bool,
     time: BillingClock<'a>,
     backups: RecordBackups<'a>,
+    ledgers: Ledgers<'a>,
     offline: OfflineCharges<'a>,
     standings: Standings<'a>,
     reviewer: Reviewer<'a>,
@@ -125,6 +127,7 @@ impl Reminders<'_> {
             takes_payments: service.takes_payments(),
             time: service.time(),
             backups: service.backups(),
+            ledgers: service.ledgers(),
             offline: service.offline(),
             standings: service.standings(),
             reviewer: service.reviewer(),
@@ -266,10 +269,23 @@ impl Reminders<'_> {
         let progress = &recipient.progress;
         let step = progress.next_step(subscription.as_ref(), bytes, hits, &self.policy.get(), now);
 
+        if matches!(step, Step::Announce(_)) {
+            let action = Action {
+                at: now,
+                recipient: id.to_string(),
+                cancelled: None,
+            };
+            self.ledgers
+                .update_lifecycle(&recipient.subscription, |lifecycle| {
+                    lifecycle.record_action(&action);
+                })
+                .await?;
+        }
+
         match (step, subscription) {
             (Step::Wait, _) => return Ok(false),
             (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
-            (Step::Record(progress), _) => {
+            (Step::Record(progress) | Step::Announce(progress), _) => {
                 let sealed = seal(progress)?;
                 self.store
                     .update_recipient(&id, recipient.revision, &sealed)
@@ -281,8 +297,10 @@ impl Reminders<'_> {
                 let subscription =
                     subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
                 self.backups.commit_to_dates(&subscription).await?;
-                let content =
-                    Box::pin(self.content(&id, reminder, &subscription, bytes, now)).await?;
+                let content = ReminderContent {
+                    actions: (self.new_actions(&recipient.progress, &subscription, now)).await?,
+                    ..Box::pin(self.content(&id, reminder, &subscription, bytes, now)).await?
+                };
 
                 let delivery = Delivery {
                     id,
@@ -302,6 +320,24 @@ impl Reminders<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Returns the actions that a recipient with `progress` must be told of, with their addresses.
+    async fn new_actions(
+        &self,
+        progress: &Progress,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Vec<(Action, Option<EmailAddress>)>, Error> {
+        let new = progress.new_actions(&subscription.lifecycle, now);
+        let mut actions: Vec<_> = new.map(|action| (action.clone(), None)).collect();
+        for (action, address) in &mut actions {
+            let id = ContentId::parse(&action.recipient)?;
+            let row = self.store.recipient(&id).await?;
+            let recipient = row.and_then(|row| Recipient::open(&id, &row.sealed, self.secret));
+            *address = recipient.map(|recipient| recipient.address);
+        }
+        Ok(actions)
     }
 
     async fn content(
@@ -385,6 +421,7 @@ impl Reminders<'_> {
         let has_renewal = !lifecycle.renewals.is_empty();
         let provider = self.provider;
         Ok(ReminderContent {
+            actions: Vec::new(),
             rise: (reminder.rise)
                 .map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
             reminder,

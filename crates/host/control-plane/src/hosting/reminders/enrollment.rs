@@ -6,24 +6,23 @@
 //! existing addresses. The confirmation and unsubscribe pages change state only on `POST`, because
 //! mail scanners fetch every link.
 
-use std::time::Duration;
-
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use jobs::Error;
 use limits::AddressKey;
 use minca_hosting::document::BucketSecret;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress};
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress, Progress};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use serde::Deserialize;
-use store::{Enrollment, RateLimit, RecipientLimits, RecordKey, StoreError};
-use tokio::time::{Instant, timeout, timeout_at};
+use store::{Enrollment, RecipientLimits, RecordKey};
+use tokio::time::timeout;
 
+use super::requested::{Audience, MailRequest, Purpose, TIMEOUT};
 use crate::hosting::SubscriptionService;
 use crate::hosting::response::ApiError;
-use crate::smtp::{SmtpError, parse_address};
+use crate::smtp::parse_address;
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
 
@@ -33,16 +32,6 @@ use backup::{Recipient, encrypt_document};
 pub(in crate::hosting) const CONFIRM_PATH: &str = "/host/remind/confirm";
 pub(in crate::hosting) const STOP_PATH: &str = "/host/remind/stop";
 
-/// The daily limits on confirmation mails, across the cluster.
-const MAILS_PER_CLIENT: u32 = 20;
-const MAILS_PER_MAILBOX_AND_CLIENT: u32 = 5;
-const MAILS_PER_MAILBOX: u32 = 15;
-const MAILS_FOR_KNOWN_SUBSCRIPTIONS: u32 = 2_000;
-/// The daily limit on confirmation mails for subscriptions that do not exist. Anyone can make up a
-/// subscription id. With a single limit, such requests could use up the mails that existing
-/// subscriptions need.
-const MAILS_FOR_UNKNOWN_SUBSCRIPTIONS: u32 = 100;
-
 /// The limits on a subscription's reminder addresses. Anyone can add an address to a self-funded
 /// space's subscription, so one client may add only a few. When a limit is reached, new addresses
 /// are refused and the confirmed ones stay.
@@ -50,10 +39,6 @@ const RECIPIENT_LIMITS: RecipientLimits = RecipientLimits {
     total: 100,
     per_source: 5,
 };
-
-/// How long a request waits for the SMTP server or the bucket. It is shorter than the 15 s after
-/// which clients abandon a request, so that they still receive the response.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 const TOKEN_LABEL: &str = "reminder confirmation";
 
@@ -86,95 +71,34 @@ pub(in crate::hosting) async fn request(
     })?;
     let address = parse_address(&body.email)
         .map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, error))?;
-    let client = client.site().address();
-    let mailbox = address.mailbox();
-    let secret = &*service.secret;
-    if let Some(wait) = charge(service, &format!("remind from {client}"), MAILS_PER_CLIENT).await? {
-        return Err(ApiError::too_many_requests(wait));
-    }
-    let (total, per_day) = match stored {
-        // Accounts with an attached carry space have their own daily limits on confirmation mails.
-        // Strangers cannot use up those limits, because a request for an account must be signed by
-        // its subscriber.
-        Some(found) if found.carry.is_some() && found.unpaid_from() > (service.clock)() => {
-            ("remind total paying", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
-        }
-        Some(found) if found.carry.is_some() => {
-            ("remind total attached", MAILS_FOR_KNOWN_SUBSCRIPTIONS)
-        }
-        Some(_) => ("remind total known", MAILS_FOR_KNOWN_SUBSCRIPTIONS),
-        None if service.policy().allowlist.is_some() => {
-            let message = "this host sends reminders only to its subscribers: start using it first";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, message));
-        }
-        None => ("remind total unknown", MAILS_FOR_UNKNOWN_SUBSCRIPTIONS),
+
+    let request = MailRequest {
+        service,
+        purpose: Purpose::Confirmation,
+        client,
     };
+    request.charge_client().await?;
+    if stored.is_none() && service.policy().allowlist.is_some() {
+        let message = "this host sends reminders only to its subscribers: start using it first";
+        return Err(ApiError::new(StatusCode::FORBIDDEN, message));
+    }
     let Ok(_permit) = mailer.confirmation_sessions.try_acquire() else {
         let message = "the host is busy sending mail: try again later";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message));
     };
-    if let Some(wait) = charge(service, total, per_day).await? {
-        return Err(ApiError::too_many_requests(wait));
-    }
+    let now = (service.clock)();
+    let audience = Audience::of(stored.as_ref(), now);
+    request.charge_total(audience).await?;
+
+    let secret = &*service.secret;
+    let client = client.site().address();
     let source = secret.keyed_hash(&format!("source {subscription} {client}"));
     let recipient = Recipient::new(subscription, address, base64url::encode(&source[..6]));
-    let expires_at = (service.clock)().saturating_add(CONFIRMATION_TTL_SECONDS);
+    let expires_at = now.saturating_add(CONFIRMATION_TTL_SECONDS);
     let email = seal_request(&recipient, expires_at, secret)
         .and_then(|token| Ok(mailer.confirmation(&recipient, &token, secret)?))
         .map_err(|_| ApiError::unavailable())?;
-
-    let deadline = Instant::now() + TIMEOUT;
-    let session = timeout_at(deadline, mailer.smtp.connect()).await;
-    let result = match session.unwrap_or(Err(SmtpError::Timeout)) {
-        Err(error) => Err(error),
-        Ok(mut session) => {
-            // Count the request against the email address's limits only after connecting to the
-            // SMTP server, so that retries during an outage of that server do not use up the
-            // limits.
-            let pair = format!("remind {mailbox} from {client}");
-            if let Some(wait) = charge(service, &pair, MAILS_PER_MAILBOX_AND_CLIENT).await? {
-                session.close().await;
-                return Err(ApiError::too_many_requests(wait));
-            }
-            let wait = charge(service, &format!("remind {mailbox}"), MAILS_PER_MAILBOX).await?;
-            if wait.is_some() {
-                // Send nothing, but report success. A 429 would reveal that other clients recently
-                // requested reminders for this email address.
-                session.close().await;
-                return Ok(());
-            }
-            let sent = timeout_at(deadline, session.send(email)).await;
-            session.close().await;
-            sent.unwrap_or(Err(SmtpError::Timeout))
-        }
-    };
-    if let Some(metrics) = &service.metrics {
-        metrics.record_mail("confirmation", &result);
-    }
-    match result {
-        // Report success for a rejected recipient too, because an error would reveal which email
-        // addresses exist.
-        Ok(()) | Err(SmtpError::RecipientRejected) => Ok(()),
-        Err(error) => {
-            tracing::warn!(%error, "could not send a confirmation mail");
-            let message = "the host cannot send mail at the moment: try again later";
-            Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message))
-        }
-    }
-}
-
-/// Counts a request against a daily limit. Returns the time to wait if it is exceeded.
-async fn charge(
-    service: &SubscriptionService,
-    name: &str,
-    per_day: u32,
-) -> Result<Option<Duration>, StoreError> {
-    let store = &service.store;
-    let key = service.secret.keyed_hash(name);
-    let now = store.database_clock().await?;
-    store
-        .charge_rate_limit(&key, RateLimit::per_day(per_day), now)
-        .await
+    request.send(mailer, email, None).await
 }
 
 /// Encrypts a request for reminders into the token of its confirmation link. The plaintext is not
@@ -284,7 +208,7 @@ pub(in crate::hosting) async fn serve_page(
             match open_request(token, &service.secret, (service.clock)()) {
                 Some((id, recipient)) if is_post => {
                     let confirmed =
-                        timeout(TIMEOUT, Box::pin(confirm(service, id, &recipient))).await;
+                        timeout(TIMEOUT, Box::pin(confirm(service, id, recipient))).await;
                     confirmed.unwrap_or_else(|elapsed| Err(elapsed.into()))
                 }
                 Some((_, recipient)) => Ok(Page::Confirm(recipient.address)),
@@ -309,7 +233,7 @@ pub(in crate::hosting) async fn serve_page(
 async fn confirm(
     service: &SubscriptionService,
     id: ContentId,
-    recipient: &Recipient,
+    mut recipient: Recipient,
 ) -> Result<Page, Error> {
     if service
         .bucket
@@ -318,6 +242,15 @@ async fn confirm(
     {
         return Ok(Page::Invalid);
     }
+
+    let account = &recipient.subscription;
+    if matches!(account, SubscriptionId::Account(_)) {
+        let stored = service.store.subscription(account).await?;
+        let earlier = stored.map(|found| found.lifecycle.actions);
+        let has_others = !service.store.recipients_of(account).await?.is_empty();
+        recipient.progress = Progress::new(&id, &earlier.unwrap_or_default(), has_others);
+    }
+
     let row = recipient.to_row(id, recipient.seal(&id, &service.secret)?, &service.secret);
     Ok(
         match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {

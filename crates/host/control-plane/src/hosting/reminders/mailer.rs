@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use askama::Template;
+use minca_hosting::actions::Action;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::limits_report::LimitWarning;
-use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, Reminder};
+use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress, Reminder};
 use minca_hosting::standing::Standing;
 use minca_hosting::status::StatedNotice;
 use minca_hosting::subscription::SubscriptionId;
@@ -17,21 +18,22 @@ use tokio::sync::Semaphore;
 
 use super::enrollment::{CONFIRM_PATH, STOP_PATH, with_checksum};
 use crate::hosting::Settings;
-use crate::hosting::handler::{PAY_PATH, VIEWER_TOKEN_DAYS};
+use crate::hosting::handler::{PAY_PATH, SUBSCRIPTION_PATH, VIEWER_TOKEN_DAYS};
 use crate::smtp::{Email, SmtpClient};
-use crate::web::{FormatNumber, name_spaces, short_id};
+use crate::web::{FormatNumber, name_spaces, name_subscription, short_id};
 use backup::Recipient;
 
 /// How many spaces a mail about the quota names.
 const LARGEST_SPACES: usize = 3;
 
-/// The SMTP connections that one process opens for confirmation mails at a time.
-const MAX_CONFIRMATION_SESSIONS: usize = 8;
+/// The SMTP connections that one process opens at a time for confirmations, and for links.
+const MAX_SESSIONS: usize = 8;
 
 /// An SMTP server, and the host's name and address as mails show them.
 pub struct Mailer {
     pub(super) smtp: SmtpClient,
     pub(super) confirmation_sessions: Semaphore,
+    pub(super) link_sessions: Semaphore,
     host_name: String,
     host_url: String,
     contact: String,
@@ -61,6 +63,16 @@ struct ConfirmationBody<'a> {
 }
 
 #[derive(Template)]
+#[template(path = "mail/links.txt")]
+struct LinksBody<'a> {
+    common: &'a Mailer,
+    /// The name of each subscription, and its page.
+    links: Vec<(String, String)>,
+    /// How many further subscriptions the address has.
+    omitted: u64,
+}
+
+#[derive(Template)]
 #[template(path = "mail/reminder.txt")]
 struct ReminderBody<'a> {
     common: &'a CommonFields<'a>,
@@ -77,6 +89,8 @@ struct ReminderBody<'a> {
 /// Everything that a reminder states.
 pub(super) struct ReminderContent<'a> {
     pub(super) reminder: Reminder,
+    /// The new actions, each with its address unless that has been removed.
+    pub(super) actions: Vec<(Action, Option<EmailAddress>)>,
     /// The paragraph about a rise in price, if the mail announces one.
     pub(super) rise: Option<String>,
     pub(super) limits: Vec<LimitWarning>,
@@ -114,7 +128,8 @@ impl Mailer {
     pub fn new(smtp: SmtpClient, settings: &Settings) -> Mailer {
         Mailer {
             smtp,
-            confirmation_sessions: Semaphore::new(MAX_CONFIRMATION_SESSIONS),
+            confirmation_sessions: Semaphore::new(MAX_SESSIONS),
+            link_sessions: Semaphore::new(MAX_SESSIONS),
             host_name: settings.name.clone(),
             host_url: settings.url.clone(),
             contact: settings.contact.clone(),
@@ -141,7 +156,35 @@ impl Mailer {
             id: message_id(token, secret),
             subject: format!("Confirm your reminders from {}", self.host_name),
             body: body.render()?,
-            unsubscribe_url: common.unsubscribe_url,
+            unsubscribe_url: Some(common.unsubscribe_url),
+        })
+    }
+
+    /// Writes the mail with a link to each subscription's page, given by its token.
+    pub(super) fn links(
+        &self,
+        to: EmailAddress,
+        tokens: &[(SubscriptionId, String)],
+        omitted: u64,
+        secret: &BucketSecret,
+    ) -> askama::Result<Email> {
+        let links = tokens.iter().map(|(id, token)| {
+            let url = format!("{}{SUBSCRIPTION_PATH}?t={token}", self.host_url);
+            (name_subscription(id), url)
+        });
+        let body = LinksBody {
+            common: self,
+            links: links.collect(),
+            omitted,
+        };
+
+        let body = body.render()?;
+        Ok(Email {
+            to,
+            id: message_id(&body, secret),
+            subject: format!("Your subscription at {}", self.host_name),
+            body,
+            unsubscribe_url: None,
         })
     }
 
@@ -177,7 +220,7 @@ impl Mailer {
             id: message_id(&name, secret),
             subject,
             body: body.render()?,
-            unsubscribe_url: common.unsubscribe_url,
+            unsubscribe_url: Some(common.unsubscribe_url),
         })
     }
 
@@ -202,14 +245,8 @@ impl ReminderContent<'_> {
     fn paragraph(&self, stated: &StatedNotice) -> String {
         let amounts = stated.spaces.iter();
         let amounts = amounts.filter_map(|space| self.space_amounts.get(space).copied());
-        let standing = &self.standing;
-
-        format!(
-            "{}{} {}",
-            standing.describe_notice(&stated.notice, u64::long_date),
-            name_spaces(&stated.spaces),
-            standing.describe_remedy(&stated.notice, amounts.max(), u64::long_date)
-        )
+        let spaces = name_spaces(&stated.spaces);
+        (self.standing).describe_with_remedy(&stated.notice, &spaces, amounts.max(), u64::long_date)
     }
 
     /// The paragraph about the balance, if that needs a payment.
@@ -258,6 +295,7 @@ pub(super) fn kind(reminder: &Reminder) -> &'static str {
     match reminder.notice {
         Some(_) => "notice",
         None if reminder.outcome.is_some() || reminder.is_payment_short => "notice",
+        None if reminder.has_new_address || reminder.has_cancellation => "notice",
         None if reminder.is_full || reminder.is_slowed => "limit",
         None => "balance",
     }

@@ -329,6 +329,11 @@ impl SubscriptionService {
         !self.payment_methods().is_empty()
     }
 
+    /// Whether the payment provider takes tax out of each payment.
+    pub fn includes_tax(&self) -> bool {
+        self.provider().is_some_and(PaymentProvider::includes_tax)
+    }
+
     /// The ways to pay, with the preferred one first.
     pub fn payment_methods(&self) -> Vec<PaymentMethod> {
         let checkout = self.provider().map(|_| PaymentMethod::Checkout);

@@ -202,7 +202,7 @@ impl Notices<'_> {
         }
     }
 
-    pub(super) async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
+    pub(crate) async fn usage_of(&self, subscription: &Subscription) -> Result<Usage, StoreError> {
         match subscription.referrer_id() {
             Some(referrer) => self.store.usage(&referrer).await,
             None => Ok(Usage::default()),

@@ -126,11 +126,14 @@ impl Payments<'_> {
             }
         }
 
-        for (id, failure) in &records.failures {
+        for (id, state, debit) in &records.debits {
             self.ledgers
-                .update_lifecycle(id, |lifecycle| lifecycle.record_failure(failure))
+                .update_lifecycle(id, |lifecycle| lifecycle.record_debit(*state, debit))
                 .await?;
         }
+        store
+            .set_milestone(Milestone::UntaxedRenewals, records.untaxed_renewals)
+            .await?;
         Box::pin(self.update_renewals(known, records.renewals, &mut report)).await?;
 
         if report.added_entries + report.invalid > 0 {

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 
 use jobs::Error;
 
+use minca_hosting::actions::Action;
 use minca_hosting::lifecycle::{Lifecycle, Renewal};
 use minca_hosting::subscription::{Subscription, SubscriptionId};
-use store::{Milestone, RecordKey, StoreError};
+use minca_record::content_id::ContentId;
+use store::{AuditedCall, CallOutcome, Milestone, RecordKey, StoreError};
 use tokio::time::timeout;
 
 use super::{PAGE_SIZE, Payments, ReconcileReport, WAIT_TIMEOUT};
@@ -25,6 +27,9 @@ const MAX_LOOKUPS: usize = 200;
 
 /// How far the provider's clock may differ from the host's.
 const CLOCK_MARGIN_SECONDS: u64 = 24 * 60 * 60;
+
+/// The subscriber's name in the audit log. No operator's name has a space.
+const SUBSCRIBER_ACTOR: &str = "the subscriber";
 
 type Renewals = BTreeMap<SubscriptionId, Vec<Renewal>>;
 
@@ -235,6 +240,44 @@ impl Payments<'_> {
         let (provider, _) = self.provider.ok_or(CANNOT_CANCEL)?;
         provider.cancel_renewal(renewal).await?;
         Ok(self.forget_renewal(id, renewal).await?)
+    }
+
+    /// Cancels a monthly payment at the request of the address `recipient`. The request is audited
+    /// and stored first, so that a review completes it after a crash or an outage of the provider.
+    pub(crate) async fn cancel_on_request(
+        &self,
+        subscription: &Subscription,
+        renewal: &Renewal,
+        recipient: &ContentId,
+    ) -> Result<(), StoreError> {
+        if subscription.lifecycle.is_cancellation_requested(renewal) {
+            return Ok(());
+        }
+
+        let id = &subscription.id;
+        let at = self.time.system_time().await?;
+        let call = AuditedCall {
+            at,
+            actor: SUBSCRIBER_ACTOR.to_owned(),
+            call: "cancel-payment".to_owned(),
+            subject: Some(id.to_string()),
+            detail: Some(renewal.id.clone()),
+        };
+        let entry = self.store.begin_audit_entry(&call).await?;
+
+        let action = Action {
+            at,
+            recipient: recipient.to_string(),
+            cancelled: Some((renewal.id.clone(), renewal.amount)),
+        };
+        self.ledgers
+            .update_lifecycle(id, |lifecycle| lifecycle.record_action(&action))
+            .await?;
+
+        let error = self.cancel_renewal(id, &renewal.id).await.err();
+        let error = error.map(|error| format!("{error}; the host keeps trying"));
+        let outcome = CallOutcome { at, error };
+        self.store.finish_audit_entry(entry, &outcome).await
     }
 
     /// Removes a monthly payment from the subscription, without telling the provider.

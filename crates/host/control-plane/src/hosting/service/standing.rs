@@ -5,6 +5,7 @@ use minca_hosting::subscription::{Subscription, SubscriptionId};
 use store::StoreError;
 
 use super::{Notices, OfflineCharges};
+use crate::payments::{LedgerIndex, payment_key};
 
 /// Finds the standing of subscriptions. It writes nothing.
 pub struct Standings<'a> {
@@ -14,10 +15,18 @@ pub struct Standings<'a> {
 
 impl Standings<'_> {
     /// Returns the standing of `subscription` at `now`, in seconds since 1970. A subscription that
-    /// is in service, and has never had a notice come due, needs no query unless it has a notice.
+    /// is in service, and has never had a notice come due, needs no query unless it has a notice
+    /// or a recent debit.
     pub async fn of(&self, subscription: &Subscription, now: u64) -> Result<Standing, StoreError> {
         let mut standing = self.without_quote(subscription, now).await?;
         let offline = &self.offline;
+
+        for debit in subscription.lifecycle.open_debits(now) {
+            let key = payment_key(&debit.id);
+            if offline.store.holder_of(&key).await?.is_none() {
+                standing.pending = standing.pending + debit.amount;
+            }
+        }
 
         // A suspension withdraws the notices, but not the need to pay.
         let mut needs_quote =
@@ -36,7 +45,7 @@ impl Standings<'_> {
         Ok(standing)
     }
 
-    /// Like [`Standings::of`], without `amount_due`, which costs the most queries.
+    /// Like [`Standings::of`], without `amount_due` and `pending`, which cost the most queries.
     pub async fn without_quote(
         &self,
         subscription: &Subscription,

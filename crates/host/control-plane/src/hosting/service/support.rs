@@ -2,10 +2,11 @@
 
 use backup::{HostBucket, Recipient};
 use jobs::Error;
+use minca_hosting::reminder::EmailAddress;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Hash;
 use minca_record::content_id::ContentId;
-use store::{DeletionPermit, ErasurePlan, StoreError};
+use store::{BackupFilter, DeletionPermit, ErasurePlan, RecordKey, RecordKind, StoreError};
 
 use super::{CANNOT_CANCEL, PAGE_SIZE, SubscriptionService};
 use crate::smtp::parse_address;
@@ -55,6 +56,40 @@ impl SubscriptionService {
         Ok(recipients
             .map(|recipient| recipient.address.as_str().to_owned())
             .collect())
+    }
+
+    /// Removes a reminder address of the subscription `id`, which ends its links. Returns whether
+    /// the subscription had it.
+    pub async fn remove_address(
+        &self,
+        id: &SubscriptionId,
+        address: &EmailAddress,
+    ) -> Result<bool, StoreError> {
+        let key = Recipient::address_key(address, &self.secret);
+        let mut rows = self.store.recipients_of(id).await?;
+        rows.retain(|row| row.address_key == key);
+        for row in &rows {
+            self.store.remove_recipients(&row.id).await?;
+        }
+        Ok(!rows.is_empty())
+    }
+
+    /// Writes every pending removal of an address to the bucket. A repeated request cannot name its
+    /// own, because that address is gone.
+    pub async fn back_up_removed_addresses(&self) -> Result<(), Error> {
+        let mut last = RecordKey::new(RecordKind::Recipient, "");
+        loop {
+            let page = (self.store).pending_backups(Some(&last), PAGE_SIZE, BackupFilter::All);
+            let mut page = page.await?;
+            page.retain(|pending| pending.key.kind == RecordKind::Recipient);
+            for pending in page.iter().filter(|pending| pending.is_deletion) {
+                self.backups().back_up_promptly(&pending.key).await?;
+            }
+            match page.pop() {
+                Some(pending) => last = pending.key,
+                None => return Ok(()),
+            }
+        }
     }
 
     /// Returns a page of the reminder recipients after `after`: each one's id, subscription and

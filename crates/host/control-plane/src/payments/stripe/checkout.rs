@@ -1,12 +1,12 @@
 //! Finds out what has become of the payment on one checkout page.
 
+use minca_hosting::debits::DEBIT_SECONDS;
 use minca_record::did::Did;
 use minca_record::file_name::encode_uri_component;
 use serde_json::Value;
 
 use super::Stripe;
 use super::events::{self, Reversal};
-use super::records::DEBIT_SECONDS;
 use crate::payments::{CheckoutOutcome, ProviderError, Transfer};
 
 impl Stripe {

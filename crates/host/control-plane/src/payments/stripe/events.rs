@@ -1,13 +1,14 @@
 //! Translates Stripe's events and objects into ledger postings.
 
 use minca_hosting::billing::{Event, Money, Posting};
-use minca_hosting::lifecycle::{FailedPayment, Renewal};
+use minca_hosting::debits::{Debit, DebitState};
+use minca_hosting::lifecycle::Renewal;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
 use serde_json::Value;
 
 use super::{FUND_KEY, HOST_KEY, OFFER_KEY, OPENED_KEY};
-use crate::payments::{PaymentPurpose, RenewalChange, Transfer, WebhookError};
+use crate::payments::{PaymentPurpose, RenewalChange, Transfer, WebhookError, payment_key};
 
 /// The largest charge that Stripe accepts.
 const MAX_CENTS: i64 = 99_999_999;
@@ -24,8 +25,8 @@ pub(super) enum Change {
     /// The event is about a monthly payment. Its object is the monthly payment, which Stripe calls
     /// a subscription, the session that started it, or an invoice that it failed to pay.
     Renewal,
-    /// The event's object is the session of a single payment that has failed.
-    Failure,
+    /// The event's object is the session of a single payment that has not settled.
+    Debit(DebitState),
 }
 
 /// A refund or dispute.
@@ -47,11 +48,15 @@ impl Change {
             {
                 Change::Renewal
             }
-            "checkout.session.async_payment_failed" => Change::Failure,
+            "checkout.session.async_payment_failed" => Change::Debit(DebitState::Failed),
+            "checkout.session.completed" if unpaid_payee(object).is_some() => {
+                Change::Debit(DebitState::Pending)
+            }
             "checkout.session.completed"
             | "checkout.session.async_payment_succeeded"
             | "invoice.paid" => is_settled(object).then_some(Change::Payment)?,
             "invoice.payment_failed"
+            | "invoice.finalization_failed"
             | "invoice.voided"
             | "customer.subscription.updated"
             | "customer.subscription.deleted" => Change::Renewal,
@@ -174,7 +179,7 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         return Ok(None);
     };
     let postings = vec![Posting {
-        key: key("card", object)?,
+        key: payment_key(&valid_id(object["id"].as_str())?),
         event: Event::Payment(amount(object, cents)?),
     }];
     let is_started_by_payer =
@@ -187,28 +192,32 @@ pub(super) fn payment(object: &Value, host: Did) -> Result<Option<Transfer>, Web
         subscription,
         postings,
         renewal: None,
-        failure: None,
+        debit: None,
         purpose,
     }))
 }
 
-/// Describes the failure of the single payment `session`, which is noticed at `now`. Returns `None`
-/// if the payment belongs to another product or host.
-pub(super) fn failure(
+/// Describes the unsettled single payment `session`, whose `state` is noticed at `now`. Returns
+/// `None` if the payment belongs to another product or host.
+pub(super) fn debit(
     session: &Value,
+    state: DebitState,
     host: Did,
     now: u64,
-) -> Result<Option<(SubscriptionId, FailedPayment)>, WebhookError> {
+) -> Result<Option<(SubscriptionId, DebitState, Debit)>, WebhookError> {
     let Some(subscription) = payee(&session["metadata"], host)? else {
         return Ok(None);
     };
 
-    let failure = FailedPayment {
+    let debit = Debit {
         id: valid_id(session["id"].as_str())?,
         amount: amount(session, session["amount_total"].as_i64())?,
-        at: now,
+        at: match state {
+            DebitState::Pending => session["created"].as_u64().unwrap_or(now),
+            DebitState::Failed => now,
+        },
     };
-    Ok(Some((subscription, failure)))
+    Ok(Some((subscription, state, debit)))
 }
 
 /// Returns the id of the monthly payment that `object` concerns. `object` is an invoice, a session
@@ -300,10 +309,14 @@ fn period_end(renewal: &Value) -> Option<u64> {
     (item["current_period_end"].as_u64()).or(renewal["current_period_end"].as_u64())
 }
 
-/// Whether Stripe has given up on an invoice. It voids a first invoice whose bank debit fails, and
-/// leaves the monthly payment active.
+/// Whether Stripe has given up on an invoice, or cannot finalize it, as for want of a tax location.
+/// It voids a first invoice whose bank debit fails. The monthly payment stays active in each case.
 pub(super) fn has_failed(invoice: &Value) -> bool {
-    matches!(invoice["status"].as_str(), Some("uncollectible" | "void")) && !is_skipped(invoice)
+    match invoice["status"].as_str() {
+        Some("uncollectible" | "void") => !is_skipped(invoice),
+        Some("draft") => !invoice["last_finalization_error"].is_null(),
+        _ => false,
+    }
 }
 
 /// Whether a pause has kept Stripe from collecting an invoice, in any of its three ways.

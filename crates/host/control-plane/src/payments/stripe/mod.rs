@@ -23,7 +23,7 @@ use serde_json::Value;
 
 use super::{
     Checkout, CheckoutOutcome, LedgerIndex, PaymentProvider, ProviderError, Records, RenewalChange,
-    Transfer, Webhook, WebhookError,
+    TaxSetup, Transfer, Webhook, WebhookError,
 };
 use events::{Change, Reversal};
 
@@ -63,6 +63,8 @@ pub struct StripeSettings {
     pub webhook_secret: String,
     /// The login page of the customer portal.
     pub manage_url: Option<String>,
+    /// The product's tax code, which turns on Stripe Tax with inclusive prices.
+    pub tax_code: Option<String>,
 }
 
 /// A client of one Stripe account.
@@ -217,7 +219,7 @@ impl Stripe {
             StatusCode::UNAUTHORIZED => "check the secret key",
             StatusCode::FORBIDDEN => {
                 "let the key write Checkout Sessions and Subscriptions, and read Invoices, Charges \
-                 and Disputes"
+                 and Disputes and, with a tax code, the tax settings and registrations"
             }
             _ => "see the request log in Stripe's dashboard",
         };
@@ -230,6 +232,23 @@ impl Stripe {
 impl PaymentProvider for Stripe {
     fn manage_url(&self) -> Option<&str> {
         self.settings.manage_url.as_deref()
+    }
+
+    fn includes_tax(&self) -> bool {
+        self.settings.tax_code.is_some()
+    }
+
+    async fn tax_setup(&self) -> Result<TaxSetup, ProviderError> {
+        let settings = self.send(self.client.get(self.url("tax/settings"))).await?;
+        if settings["status"] != "active" {
+            return Ok(TaxSetup::LacksHeadOffice);
+        }
+
+        let query = [("status", "active"), ("limit", "1")];
+        Ok(match self.first("tax/registrations", &query).await? {
+            Value::Null => TaxSetup::LacksRegistration,
+            _ => TaxSetup::Complete,
+        })
     }
 
     async fn create_checkout(&self, checkout: &Checkout) -> Result<String, ProviderError> {
@@ -255,9 +274,8 @@ impl PaymentProvider for Stripe {
             ("client_reference_id", &id),
             ("success_url", &success_url),
             ("cancel_url", &checkout.cancel_url),
-            // Turn off Stripe's Managed Payments feature, which some new Stripe accounts enable by
-            // default. That feature refuses a product without a tax code, and this request sets
-            // none.
+            // Some new accounts default to Managed Payments, which would make Stripe the merchant
+            // of record.
             ("managed_payments[enabled]", "false"),
             ("line_items[0][quantity]", "1"),
             ("line_items[0][price_data][currency]", "usd"),
@@ -278,6 +296,15 @@ impl PaymentProvider for Stripe {
             // so the host ignores it and credits the payment only once, through the Checkout
             // session.
             form.push(("invoice_creation[enabled]", "true"));
+        }
+
+        if let Some(code) = &self.settings.tax_code {
+            form.extend([
+                ("automatic_tax[enabled]", "true"),
+                ("tax_id_collection[enabled]", "true"),
+                ("line_items[0][price_data][tax_behavior]", "inclusive"),
+                ("line_items[0][price_data][product_data][tax_code]", code),
+            ]);
         }
 
         let offer = checkout.offer.map(|amount| amount.to_string());
@@ -312,13 +339,13 @@ impl PaymentProvider for Stripe {
             }
             Some(Change::Payment) => return self.read_payment(object, host).await,
             Some(Change::Renewal) => self.read_renewal(object, host).await?,
-            Some(Change::Failure) => {
-                let failure = events::failure(object, host, webhook.now)?;
-                return Ok(failure.map(|(subscription, failure)| Transfer {
+            Some(Change::Debit(state)) => {
+                let debit = events::debit(object, state, host, webhook.now)?;
+                return Ok(debit.map(|(subscription, state, debit)| Transfer {
                     subscription,
                     postings: Vec::new(),
                     renewal: None,
-                    failure: Some(failure),
+                    debit: Some((state, debit)),
                     purpose: None,
                 }));
             }
@@ -328,7 +355,7 @@ impl PaymentProvider for Stripe {
             subscription,
             postings: Vec::new(),
             renewal: Some(change),
-            failure: None,
+            debit: None,
             purpose: None,
         }))
     }
@@ -374,6 +401,7 @@ impl PaymentProvider for Stripe {
             .await?
             .into_iter()
             .flatten()
+            .map(|listed| (listed.subscription, listed.renewal))
             .collect())
     }
 

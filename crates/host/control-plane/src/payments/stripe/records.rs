@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use backon::{ExponentialBuilder, Retryable};
 use jobs::Error;
+use minca_hosting::debits::{DEBIT_SECONDS, DebitState};
 use minca_hosting::lifecycle::Renewal;
 use minca_hosting::retention::PaymentAttempt;
 use minca_hosting::subscription::SubscriptionId;
@@ -28,11 +29,6 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// time at which it was opened, and it can be decided months later.
 const DISPUTE_LOOK_BACK_SECONDS: u64 = 275 * 24 * 60 * 60;
 
-/// For how many seconds a completed but unpaid Checkout session counts as a payment under way. A
-/// time limit is needed because the session does not show when its bank debit has failed. A bank
-/// debit settles or fails within 14 business days.
-pub(super) const DEBIT_SECONDS: u64 = 21 * 24 * 60 * 60;
-
 /// How long an open checkout page counts as an attempt to pay. Stripe expires the page after a day.
 const CHECKOUT_SECONDS: u64 = 24 * 60 * 60;
 
@@ -45,6 +41,13 @@ pub(super) const LISTS: [&str; 6] = [
     "disputes",
     "subscriptions",
 ];
+
+/// A monthly payment that still runs.
+pub(super) struct ListedRenewal {
+    pub(super) subscription: SubscriptionId,
+    pub(super) renewal: Renewal,
+    is_taxed: bool,
+}
 
 impl Stripe {
     pub(super) async fn list_records(
@@ -76,7 +79,7 @@ impl Stripe {
                 }
             }
         }
-        self.add_failures(&mut records, &debits, host, now).await?;
+        self.add_debits(&mut records, &debits, host, now).await?;
 
         let refunds = self.list("refunds", since, None, Some).await?;
         let disputes_since = since.saturating_sub(DISPUTE_LOOK_BACK_SECONDS);
@@ -109,11 +112,14 @@ impl Stripe {
         self.add_reversals(&mut records, reversals.collect(), host, ledgers)
             .await?;
 
-        for renewal in self.list_renewals(host, 0).await? {
-            match renewal {
-                Ok((id, renewal)) => records.renewals.entry(id).or_default().push(renewal),
-                Err(_) => records.invalid += 1,
-            }
+        for listed in self.list_renewals(host, 0).await? {
+            let Ok(listed) = listed else {
+                records.invalid += 1;
+                continue;
+            };
+            records.untaxed_renewals += u64::from(!listed.is_taxed);
+            let renewals = records.renewals.entry(listed.subscription).or_default();
+            renewals.push(listed.renewal);
         }
 
         Ok(records)
@@ -124,9 +130,13 @@ impl Stripe {
         &self,
         host: Did,
         since: u64,
-    ) -> Result<Vec<Result<(SubscriptionId, Renewal), WebhookError>>, ProviderError> {
+    ) -> Result<Vec<Result<ListedRenewal, WebhookError>>, ProviderError> {
         let read = |object: Value| match events::renewal(&object, host).transpose()? {
-            Ok((id, RenewalChange::Set(renewal))) => Some(Ok((id, renewal))),
+            Ok((subscription, RenewalChange::Set(renewal))) => Some(Ok(ListedRenewal {
+                subscription,
+                renewal,
+                is_taxed: object["automatic_tax"]["enabled"] == true,
+            })),
             Ok((_, RenewalChange::End(_))) => None,
             Err(error) => Some(Err(error)),
         };
@@ -134,9 +144,9 @@ impl Stripe {
         self.list("subscriptions", since, with_invoice, read).await
     }
 
-    /// Adds those of the unpaid sessions `debits` whose latest charge has failed to `records`. They
-    /// still count as attempts to pay, which gives their payers time to pay again.
-    async fn add_failures(
+    /// Adds the unpaid sessions `debits` to `records`. One whose latest charge has failed still
+    /// counts as an attempt to pay, which gives its payer time to pay again.
+    async fn add_debits(
         &self,
         records: &mut Records,
         debits: &[Value],
@@ -166,11 +176,12 @@ impl Stripe {
 
         for debit in debits {
             let intent = debit["payment_intent"].as_str().unwrap_or_default();
-            if has_failed.get(intent) == Some(&true) {
-                records
-                    .failures
-                    .extend(events::failure(debit, host, now).ok().flatten());
-            }
+            let state = match has_failed.get(intent) {
+                Some(true) => DebitState::Failed,
+                _ => DebitState::Pending,
+            };
+            let read = events::debit(debit, state, host, now);
+            records.debits.extend(read.ok().flatten());
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! Runs `tests/browser/payments.js`, in which a lapsed subscriber pays and staff cancel a payment.
+//! Runs `payments.js` and `subscription.js` from `tests/browser`, in which subscribers pay and cancel.
 
 use tokio::process::Command;
 
 use super::deletion::lapsed_customer;
+use super::self_service::{own_page, with_address};
 use super::user::User;
 use super::world::ADMIN_TOKEN;
 
@@ -39,4 +40,35 @@ async fn a_subscriber_pays_in_chromium_with_and_without_the_back_forward_cache()
         assert!(world.is_hosted(user.space).await);
         assert!(!world.stripe.is_renewing(&monthly));
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Chromium"]
+async fn a_subscriber_cancels_a_payment_on_a_phone() {
+    testkit::services::require("chromium");
+    let (mut world, user) = lapsed_customer().await;
+    world.use_stripe_tax().await;
+    let address = "maximiliane.schwarzenberger-oppenheim@research.department.example.com";
+    with_address(&user, address).confirm_address(&world).await;
+    let monthly = user.checkout(&world, 20, true).await.unwrap();
+    world
+        .deliver(&world.stripe.start_debit(&monthly).events)
+        .await;
+    let link = own_page(&world, &user.address).await;
+
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/browser/subscription.js"
+    );
+    let status = Command::new("node")
+        .arg(script)
+        .args([&world.listen().await, &link, ADMIN_TOKEN, address])
+        .arg(user.id().to_string())
+        .status();
+    assert!(status.await.unwrap().success());
+
+    assert!(world.inbox.has_mail_with(address, "/host/subscription?t="));
+    assert!(!world.stripe.is_renewing(&monthly));
+    let addresses = world.service.addresses_of(&user.id()).await.unwrap();
+    assert_eq!(addresses, [user.address]);
 }

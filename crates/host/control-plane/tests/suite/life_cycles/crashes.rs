@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use control_plane::hosting::{Period, Sweep};
+use control_plane::hosting::{Period, Reminders, Sweep};
 use minca_hosting::billing::{Event, Money};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;
@@ -19,6 +19,7 @@ use super::approval::{allow_paying, turn_on_approval};
 use super::inbox::quoted_dollars;
 use super::money::monthly_customer;
 use super::prices::{assert_price, skip_to};
+use super::self_service::{href, own_page, post, remove_address, send_all_mail};
 use super::sign_ups::{assert_closed, set_closed};
 use super::user::User;
 use super::world::{DAY, HOUR, MB, START, World, checkout_on, free_tier, now, priced};
@@ -466,6 +467,83 @@ async fn an_interrupted_admission_of_the_paying_accounts_excludes_none() {
             world.restore().await;
             assert!(world.is_hosted(user.space).await);
             assert_eq!(User::new(2).attach(world).await, 403);
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_subscribers_cancellation_is_audited_and_mailed_or_does_not_happen() {
+    let prepare = async || {
+        let (world, user, checkout) = monthly_customer().await;
+        let page = world.page(&own_page(&world, &user.address).await).await;
+        (world, (user, checkout, href(&page, "cancel=").unwrap()))
+    };
+    crash_at_each_write(
+        prepare,
+        async |world, (_, _, link)| _ = post(world, link).await,
+        async |world, (user, checkout, _)| {
+            world.run_jobs().await;
+            world.reconcile().await;
+            send_all_mail(world).await;
+            let is_cancelled = !world.stripe.is_renewing(checkout);
+            let mut mails = user.mails(world);
+            mails.retain(|mail| mail.text.contains("is cancelled"));
+            assert_eq!(mails.len(), usize::from(is_cancelled));
+            let audit = world.admin("GET", "audit", Value::Null).await;
+            assert!(!is_cancelled || audit[0]["actor"] == "the subscriber");
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn an_address_is_announced_whenever_it_is_added() {
+    let prepare = async || {
+        let (world, user) = customer().await;
+        let body = json!({ "email": "new@mail.example" });
+        user.call(&world, "POST", "/remind", body).await;
+        let mail = world.inbox.take("new@mail.example").remove(0);
+        (world, (user, mail.link("/host/remind/confirm").to_owned()))
+    };
+    crash_at_each_write(
+        prepare,
+        async |world, (_, link)| {
+            post(world, link).await;
+            let reminders = Reminders::new(&world.service);
+            for id in reminders.recipients_to_remind().await.unwrap_or_default() {
+                _ = reminders.remind(id).await;
+            }
+        },
+        async |world, (user, _)| {
+            send_all_mail(world).await;
+            let addresses = world.service.addresses_of(&user.id()).await.unwrap();
+            assert_eq!(user.mails(world).len(), addresses.len() - 1);
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "slow: ./test core"]
+async fn a_repeated_removal_of_an_address_survives_a_restore() {
+    crash_at_each_write(
+        customer,
+        async |world, user| _ = remove_address(world, user).await,
+        async |world, user| {
+            let (status, text) = remove_address(world, user).await;
+            assert!(matches!(status, 200 | 404), "{text}");
+            world.restore().await;
+            assert!(
+                world
+                    .service
+                    .addresses_of(&user.id())
+                    .await
+                    .unwrap()
+                    .is_empty()
+            );
         },
     )
     .await;

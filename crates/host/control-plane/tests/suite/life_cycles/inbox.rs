@@ -112,6 +112,20 @@ impl Inbox {
         count
     }
 
+    pub(super) fn has_mail_with(&self, address: &str, text: &str) -> bool {
+        let state = self.state.lock();
+        let mut mails = state.by_address.get(address).into_iter().flatten();
+        mails.any(|mail| mail.text.contains(text))
+    }
+
+    /// Removes and returns the first mail to `address` that contains `text`.
+    pub(super) fn take_mail_with(&self, address: &str, text: &str) -> Mail {
+        let mut state = self.state.lock();
+        let mails = state.by_address.get_mut(address).unwrap();
+        let position = mails.iter().position(|mail| mail.text.contains(text));
+        mails.remove(position.unwrap())
+    }
+
     /// Removes and returns the mails to `address`, oldest first.
     pub(super) fn take(&self, address: &str) -> Vec<Mail> {
         self.state

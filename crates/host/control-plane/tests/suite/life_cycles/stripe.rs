@@ -4,7 +4,9 @@ use std::assert_matches;
 
 use serde_json::Value;
 
+use super::deletion::lapsed_customer;
 use super::money::monthly_customer;
+use super::self_service::own_page;
 use super::user::User;
 use super::world::{DAY, HOUR, World, now, priced};
 
@@ -31,7 +33,7 @@ async fn a_monthly_payment_whose_first_debit_fails_is_reported_and_blocks_no_oth
         assert_eq!(mail.subject, "Your monthly payment to Example has failed");
         assert!(
             mail.text
-                .contains("To cancel another one, write to help@host.example"),
+                .contains("To cancel another one, enter this address at https://host.example, or write to help@host.example"),
             "{mail:?}"
         );
 
@@ -103,6 +105,51 @@ async fn staff_cancel_one_monthly_payment_of_several() {
         [&audit[0]["operation"], &audit[0]["detail"]],
         ["cancel-payment", older]
     );
+}
+
+#[tokio::test]
+async fn every_view_shows_a_debit_until_it_settles_or_fails() {
+    for (has_webhook, is_paid) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (world, user) = lapsed_customer().await;
+        let link = user.last_mail(&world).own_link().unwrap().to_owned();
+        let public = format!("/host/pay?space={}", user.space);
+        let report = async |events: &[Value]| {
+            if has_webhook {
+                world.deliver(events).await;
+            } else {
+                world.reconcile().await;
+            }
+        };
+        let views = async || {
+            let own = own_page(&world, &user.address).await;
+            let staff = user.view(&world).await.to_string();
+            [world.page(&link).await, world.page(&own).await, staff]
+        };
+
+        let checkout = user.checkout(&world, 20, false).await.unwrap();
+        let debit = world.stripe.start_debit(&checkout);
+        report(&debit.events).await;
+        for view in views().await {
+            assert!(view.contains("A payment of $20 is on its way"), "{view}");
+        }
+        assert!(
+            world
+                .page(&public)
+                .await
+                .contains("A payment is on its way")
+        );
+
+        if is_paid {
+            report(&world.stripe.settle(&debit).events).await;
+        } else {
+            report(&[world.stripe.fail_debit(&debit)]).await;
+        }
+        // The first webhook may be repeated after the last.
+        report(&debit.events).await;
+        for view in views().await {
+            assert!(!view.contains("on its way"), "{view}");
+        }
+    }
 }
 
 #[tokio::test]

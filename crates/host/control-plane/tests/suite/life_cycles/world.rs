@@ -17,7 +17,7 @@ use control_plane::chain::Chain;
 use control_plane::hosting::{
     ChainScan, Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
 };
-use control_plane::payments::{Stripe, StripeSettings};
+use control_plane::payments::{PaymentProvider, Stripe, StripeSettings};
 use control_plane::smtp::SmtpClient;
 use control_plane::web::{Site, public_routes};
 use futures::TryStreamExt;
@@ -188,13 +188,17 @@ pub(super) struct Rollback {
 }
 
 pub(super) fn stripe_client(stripe: &StripeServer, secret_key: &str) -> Stripe {
-    let settings = StripeSettings {
+    Stripe::new(stripe_settings(stripe, secret_key)).unwrap()
+}
+
+fn stripe_settings(stripe: &StripeServer, secret_key: &str) -> StripeSettings {
+    StripeSettings {
         api_url: stripe.url(),
         secret_key: secret_key.to_owned(),
         webhook_secret: WEBHOOK_SECRET.to_owned(),
         manage_url: Some("https://billing.stripe.test/login".to_owned()),
-    };
-    Stripe::new(settings).unwrap()
+        tax_code: None,
+    }
 }
 
 fn new_space(space: ContentId) -> NewSpace {
@@ -277,6 +281,10 @@ impl World {
             in_force: in_force.clone(),
             takes_payments: true,
             manage_url: None,
+            includes_tax: self
+                .provider
+                .as_ref()
+                .is_some_and(|each| each.includes_tax()),
             sends_reminders: true,
             has_tls: false,
             non_html_response: front::upgrade_required,
@@ -332,6 +340,16 @@ impl World {
         self.restart().await;
     }
 
+    pub(super) async fn use_stripe_tax(&mut self) {
+        self.stripe.set_up_tax(true, true);
+        let settings = StripeSettings {
+            tax_code: Some("txcd_10701100".to_owned()),
+            ..stripe_settings(&self.stripe, SECRET_KEY)
+        };
+        self.provider = Some(Arc::new(Stripe::new(settings).unwrap()));
+        self.restart().await;
+    }
+
     pub(super) async fn remove_stripe_key(&mut self) {
         self.provider = None;
         self.restart().await;
@@ -357,6 +375,9 @@ impl World {
             .routes
             .clone()
             .layer(axum::Extension(AddressKey::of(address.ip())));
+        let routes = Router::new()
+            .route_service("/", self.home.clone())
+            .fallback_service(routes);
         tokio::spawn(axum::serve(listener, routes).into_future());
         self.origin.clone()
     }

@@ -89,6 +89,7 @@ fn provider(api_url: String) -> Stripe {
         secret_key: SECRET_KEY.to_owned(),
         webhook_secret: WEBHOOK_SECRET.to_owned(),
         manage_url: Some("https://billing.stripe.test/login".to_owned()),
+        tax_code: None,
     };
     Stripe::new(settings).unwrap()
 }

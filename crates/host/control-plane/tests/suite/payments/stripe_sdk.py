@@ -77,6 +77,9 @@ for mode, recurrence, placement in [
     }
     params = check_params(params | placement, SessionCreateParams)
     session = check_object(stripe.checkout.Session.create(**params))
+    taxed_price = price | {"tax_behavior": "inclusive", "product_data": {"tax_code": "txcd_1"}}
+    tax = {"automatic_tax": {"enabled": True}, "tax_id_collection": {"enabled": True}}
+    check_params(tax | {"line_items": [{"price_data": taxed_price}]}, SessionCreateParams)
     assert session.amount_total == 1000 and session.url.startswith("https://")
 
 

@@ -15,7 +15,8 @@ async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks(
     let host = Host::start().await;
     let stripe = &host.stripe;
     let once = stripe.complete_delayed(&host.checkout(account(), false).await);
-    let monthly = stripe.complete(&host.checkout(account(), true).await);
+    let checkout = host.checkout(account(), true).await;
+    let monthly = stripe.complete(&checkout);
     let refund = stripe.refund(&once, 300);
     let dispute = stripe.dispute(&monthly);
     let mut events = vec![refund, dispute];
@@ -25,6 +26,8 @@ async fn the_sdk_sends_the_same_requests_and_accepts_the_responses_and_webhooks(
     events.extend([&events[0], &events[1]].map(|event| stripe.reinstate(event)));
     events.extend(once.events.into_iter().chain(monthly.events));
     events.extend(stripe.fail_delayed(&stripe.create_session(500, false, ("a", "b"))));
+    events.push(stripe.fail_finalization(&checkout));
+    events.push(stripe.lose_tax_location(&checkout));
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     let bodies = events.iter().map(|event| format!("{event:#}"));
     let webhooks = bodies.map(|body| [signature(&body, WEBHOOK_SECRET, now), body]);

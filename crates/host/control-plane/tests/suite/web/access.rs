@@ -20,7 +20,7 @@ const OPERATIONS: [&str; 3] = [
     list_audit_entries get_openapi list_transfers export_books list_paying_accounts",
     "take_down preview_erasure erase export_account allow_account deny_account set_quota reset_quota
     set_allowances reset_allowances set_paid_until add_credit suspend lift_suspension assign_transfer
-    dismiss_transfer cancel_monthly_payment",
+    dismiss_transfer cancel_monthly_payment remove_address",
     "add_space remove_space import_space flush request_repair pause_bucket resume_bucket set_sign_ups sweep
     reconcile drain_worker undrain_worker list_operators add_operator revoke_operator rescan
     export_reminder_addresses",

@@ -177,6 +177,7 @@ async fn the_pages_work_in_chromium() {
         in_force: with_free_tier().into(),
         takes_payments: true,
         manage_url: None,
+        includes_tax: true,
         sends_reminders: true,
         has_tls: false,
         non_html_response: front::upgrade_required,

@@ -15,6 +15,7 @@ fn site(policy: Policy) -> Site {
         policy,
         takes_payments: true,
         manage_url: None,
+        includes_tax: false,
         sends_reminders: true,
         has_tls: false,
         non_html_response: front::upgrade_required,

@@ -1,6 +1,6 @@
-//! `holdfast admin credit` and `holdfast admin ledger`.
+//! `holdfast admin credit`, `ledger` and `remove-address`.
 
-use admin::{CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
+use admin::{AddressesView, CreditRequest, LedgerEntryView, StatementView, SubscriptionView};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use hyper::Method;
@@ -69,6 +69,15 @@ pub(super) async fn ledger(client: &AdminClient, id: &str) -> Result<StatementVi
         statement.entries.extend(page.entries);
     }
     Ok(statement)
+}
+
+impl Render for AddressesView {
+    fn render(&self) -> String {
+        if self.reminder_addresses.is_empty() {
+            return "Removed. The subscription now gets no warning before a deletion.".to_owned();
+        }
+        format!("Removed. Remaining: {}", self.reminder_addresses.join(", "))
+    }
 }
 
 impl Render for StatementView {

@@ -9,8 +9,9 @@ mod support;
 mod transfers;
 
 use admin::{
-    AuditView, ClusterView, PaidUntilRequest, QuotaRequest, Ranking, SignUpsRequest, SignUpsView,
-    SpaceView, SubscriptionDetails, SubscriptionView, SuspendedView, TopView, WorkerView,
+    AddressRemovalRequest, AddressesView, AuditView, ClusterView, PaidUntilRequest, QuotaRequest,
+    Ranking, SignUpsRequest, SignUpsView, SpaceView, SubscriptionDetails, SubscriptionView,
+    SuspendedView, TopView, WorkerView,
 };
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
@@ -142,6 +143,15 @@ enum AdminCommand {
     },
     /// Print the confirmed reminder addresses as CSV
     ReminderAddresses(ConfigArgs),
+    /// Remove one of a subscription's reminder addresses, which also ends the links that it was sent
+    RemoveAddress {
+        /// The subscription's DID, or the id of a space that pays for itself
+        id: String,
+        /// The email address
+        address: String,
+        #[command(flatten)]
+        config: ConfigArgs,
+    },
     /// Show the tenants that use the most storage, memory, sockets, CPU, bucket writes and egress
     Top {
         /// Rank by this resource only
@@ -253,6 +263,12 @@ pub async fn run(args: &AdminArgs, config: &Config) -> Result<()> {
             ensure!(!args.json, "the export of reminder addresses is CSV");
             let path = "/admin/reminder-addresses.csv";
             Ok(runner.client.download(Method::POST, path, Stdout).await?)
+        }
+        AdminCommand::RemoveAddress { id, address, .. } => {
+            let path = format!("/admin/{}/address-removals", subscription(id));
+            let address = address.clone();
+            let body = serde_json::to_vec(&AddressRemovalRequest { address })?;
+            runner.print::<AddressesView>(&runner.client.call(Method::POST, &path, body).await?)
         }
         AdminCommand::Subscription { id, .. } => {
             let path = subscription(id);

@@ -267,8 +267,14 @@ async fn check_storage(
 
     match storage.config.payments() {
         Ok(Some(provider)) => {
-            let checked = with_timeout(Arc::clone(&storage).payments(provider)).await;
+            let checked = with_timeout(Arc::clone(&storage).payments(Arc::clone(&provider))).await;
             report.line("stripe", checked)?;
+            if provider.includes_tax() {
+                report.line(
+                    "tax",
+                    with_timeout(Arc::clone(&storage).tax(provider)).await,
+                )?;
+            }
         }
         Ok(None) if storage.has_monthly_payments().await => {
             report.line(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use control_plane::chain::Chain;
 use control_plane::hosting::{ALERT_AMOUNT, ReconcileReport, ScanStatus};
-use control_plane::payments::{PaymentProvider, ProviderError};
+use control_plane::payments::{PaymentProvider, ProviderError, TaxSetup};
 use control_plane::smtp::SmtpClient;
 use store::{ChainRead, Milestone};
 
@@ -107,6 +107,51 @@ impl Storage {
                 "the {mode} key works, but the ledgers were never reconciled: start the host, and \
                  give its workers the Stripe secrets"
             )),
+        })
+    }
+
+    /// Checks that Stripe can compute tax, and did so for each monthly payment when it was last
+    /// reconciled.
+    pub(super) async fn tax(
+        self: Arc<Self>,
+        provider: Arc<dyn PaymentProvider>,
+    ) -> Result<Finding> {
+        let mut problems = Vec::new();
+        match provider.tax_setup().await? {
+            TaxSetup::LacksHeadOffice => {
+                return Ok(Finding::Fail(
+                    "Stripe Tax has no head office address, so checkouts fail: enter it in Stripe's \
+                     tax settings"
+                        .to_owned(),
+                ));
+            }
+            TaxSetup::LacksRegistration => problems.push(
+                "Stripe Tax has no active registration, so no payment is taxed: add yours in Stripe"
+                    .to_owned(),
+            ),
+            TaxSetup::Complete => {}
+        }
+
+        let mut untaxed = None;
+        if let Some(database) = &self.database {
+            let store = database.store();
+            untaxed = store.milestone(Milestone::UntaxedRenewals).await?;
+        }
+        match untaxed {
+            Some(0) => {}
+            Some(count) => problems.push(format!(
+                "tax is off for {}: turn it on for each in Stripe, and run `holdfast admin reconcile`",
+                units::plural(count, "monthly payment")
+            )),
+            None => problems.push(
+                "the monthly payments are not checked yet: run `holdfast admin reconcile`".to_owned(),
+            ),
+        }
+
+        Ok(if problems.is_empty() {
+            Finding::Ok("Stripe Tax is set up, and is on for every monthly payment".to_owned())
+        } else {
+            Finding::Warn(problems.join("; "))
         })
     }
 

@@ -37,6 +37,11 @@ table! {
         #[arg(value_name = "URL", value_parser = https_url)]
         manage_url: Option<String>,
 
+        /// Product tax code, such as txcd_10701100. Turns on Stripe Tax, with prices that include
+        /// the tax [default: none]
+        #[arg(value_name = "CODE", value_parser = tax_code)]
+        tax_code: Option<String>,
+
         /// Address of Stripe's API
         #[arg(value_name = "URL", default_value = "https://api.stripe.com", value_parser = origin)]
         api_url: String,
@@ -84,6 +89,7 @@ impl Config {
             secret_key: secret_key.ok_or(Missing(key))?,
             webhook_secret: webhook_secret.ok_or(Missing(webhook))?,
             manage_url: stripe.manage_url.clone(),
+            tax_code: stripe.tax_code.clone(),
         };
         self.hosting.url.as_ref().ok_or(Missing("hosting.url"))?;
         let pricing = self.billing.pricing();
@@ -92,6 +98,15 @@ impl Config {
         }
         Ok(Some(Arc::new(Stripe::new(settings).map_err(Client)?)))
     }
+}
+
+fn tax_code(text: &str) -> Result<String, &'static str> {
+    let code = text.trim().to_ascii_lowercase();
+    let digits = code.strip_prefix("txcd_").unwrap_or_default();
+    let is_valid = digits.len() == 8 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_valid
+        .then_some(code)
+        .ok_or("expected txcd_ and eight digits, from Stripe's list of product tax codes")
 }
 
 fn https_url(text: &str) -> Result<String, &'static str> {
@@ -143,6 +158,14 @@ mod tests {
         fails("both set", |config| {
             config.stripe.secret_key_file = Some("a".into())
         });
+    }
+
+    #[test]
+    fn a_tax_code_is_read_as_pasted() {
+        assert_eq!(tax_code(" TXCD_10701100\n").unwrap(), "txcd_10701100");
+        for text in ["", "true", "10701100", "txcd_", "txcd_1070110O"] {
+            assert!(tax_code(text).is_err(), "{text}");
+        }
     }
 
     #[test]

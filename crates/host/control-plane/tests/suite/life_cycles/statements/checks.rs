@@ -50,6 +50,12 @@ impl Simulation {
                 "no mail about a failed debit: {}",
                 self.context(life)
             );
+            assert!(
+                life.awaited.is_empty() || self.stored(life) == 0,
+                "no mail says {:?}: {}",
+                life.awaited,
+                self.context(life)
+            );
         }
 
         let (_, csv) = self.world.try_admin("GET", "usage.csv", Value::Null).await;
@@ -71,6 +77,7 @@ impl Simulation {
             if let Some(view) = view {
                 let row = rows.iter().find(|row| view["id"] == *row["subscription"]);
                 self.check_payment_page(life, &view).await;
+                self.check_own_page(life, &view).await;
                 self.check_agreement(life, &view, row.unwrap(), &cookie)
                     .await;
             }
@@ -145,6 +152,7 @@ impl Simulation {
                 _ if stripe.is_paused(&checkout.url) => "paused",
                 Outcome::Pending(_) => "pending",
                 Outcome::Failed => "failing",
+                _ if checkout.is_draft => "failing",
                 _ => "paid",
             };
             assert_eq!(listed["state"], state, "{context}");

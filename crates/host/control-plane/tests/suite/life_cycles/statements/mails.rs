@@ -24,7 +24,7 @@ fn long_date(time: &Value) -> String {
 }
 
 /// Asserts that `paragraph` has the dates of a `notice` of the admin API.
-fn assert_dates(paragraph: &str, notice: &Value, context: &str) {
+pub(super) fn assert_dates(paragraph: &str, notice: &Value, context: &str) {
     let kept = format!("is kept until {}", long_date(&notice["delete_at"]));
     let end = format!(" on {}, because", long_date(&notice["ends_at"]));
     assert!(
@@ -104,6 +104,7 @@ impl Simulation {
         let mails = life.user.mails(&self.world);
         for mail in &mails {
             life.awaits_failure_mail &= !mail.text.contains("has failed, so it was not added");
+            life.awaited.retain(|text| !mail.text.contains(text));
             life.link = mail.own_link().map(str::to_owned).or(life.link.take());
             life.space_link = mail
                 .space_link()

@@ -5,6 +5,7 @@
 mod cases;
 mod checks;
 mod mails;
+mod own_page;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,9 @@ struct Checkout {
     outcome: Outcome,
     /// Whether the return page was read since the outcome changed.
     is_checked: bool,
-    /// Whether the payer started it before leaving or before an erasure.
+    /// Whether Stripe could not finalize its latest invoice.
+    is_draft: bool,
+    /// Whether the payer has cancelled it, or started it before leaving or before an erasure.
     is_withdrawn: bool,
 }
 
@@ -64,6 +67,10 @@ struct Life {
     has_returned: bool,
     /// Whether a single debit has failed, and no mail has said so yet.
     awaits_failure_mail: bool,
+    /// The account's second address, if it has one.
+    second: Option<User>,
+    /// The announcements that the first address has yet to get.
+    awaited: Vec<String>,
     history: Vec<(u64, &'static str)>,
 }
 
@@ -113,6 +120,8 @@ impl Simulation {
             is_erased: false,
             has_returned: false,
             awaits_failure_mail: false,
+            second: None,
+            awaited: Vec::new(),
             history: Vec::new(),
         }
     }
@@ -142,6 +151,7 @@ impl Simulation {
             is_monthly,
             outcome,
             is_checked: false,
+            is_draft: false,
             is_withdrawn: false,
         });
         Some(step)
@@ -188,8 +198,16 @@ impl Simulation {
                 (Outcome::Paid(_), 7..10) if is_running => {
                     (vec![stripe.pause_invoicing(&checkout.url)], "pause")
                 }
+                (Outcome::Paid(_), 13..15) if is_running => {
+                    checkout.is_draft = true;
+                    (
+                        vec![stripe.fail_finalization(&checkout.url)],
+                        "failed invoice",
+                    )
+                }
                 (Outcome::Paid(_), 10..13) if is_running => {
                     let payment = stripe.renew(&checkout.url);
+                    checkout.is_draft = false;
                     life.paid_cents += payment.cents;
                     (payment.events, "renewal")
                 }
@@ -254,7 +272,7 @@ impl Simulation {
     async fn act(&mut self, life: &mut Life) -> Option<&'static str> {
         let context = self.context(life);
         let user = life.user.clone();
-        Some(match self.rng.random_range(0..24) {
+        Some(match self.rng.random_range(0..30) {
             0..6 => self.start_checkout(life).await?,
             6 => {
                 assert_eq!(user.leave(&self.world).await.0, 200, "{context}");
@@ -267,6 +285,8 @@ impl Simulation {
                 life.withdraw_checkouts();
                 "erasure"
             }
+            24..28 => self.cancel_on_own_page(life).await?,
+            28.. => self.change_second_address(life).await?,
             8 => {
                 self.set_suspended(life, !life.is_suspended).await;
                 "suspension or its end"
@@ -297,6 +317,8 @@ impl Simulation {
     /// Runs the jobs, and checks the mails before the sweep changes what they describe.
     async fn run_jobs(&mut self, lives: &mut [Life]) {
         self.world.review().await;
+        // A new address is announced in the first round, and mailed about in the second.
+        self.world.send_mail().await;
         self.world.send_mail().await;
         for life in lives {
             Box::pin(self.check_mails(life)).await;
@@ -392,6 +414,9 @@ async fn every_status_page_mail_and_list_is_true_in_random_life_cycles() {
             seed,
             counts,
         };
+        if seed % 4 >= 1 {
+            simulation.world.use_stripe_tax().await;
+        }
         Box::pin(simulation.run()).await;
         simulation.world.store().close().await;
         counts = simulation.counts;
@@ -408,6 +433,9 @@ async fn every_status_page_mail_and_list_is_true_in_random_life_cycles() {
         "date in a mail",
         "amount in a mail",
         "size in a mail",
+        "own page",
+        "cancellation",
+        "new address",
     ];
     let missing: BTreeSet<_> = expected
         .into_iter()
