@@ -12,6 +12,7 @@ use crate::mailbox;
 use crate::metrics::FrontMetrics;
 use crate::routing::Directory;
 use crate::shared::{Phase, Shared};
+use crate::websocket::socket::Stream;
 use axum::Router;
 use axum::serve::Listener;
 use futures::future::join_all;
@@ -21,7 +22,6 @@ use std::collections::HashSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -253,7 +253,7 @@ async fn accept(
             predates_shutdown: shared.phase() == Phase::Serving,
         };
         match tls.clone() {
-            None => connections.spawn(serve(io, accepted, permit, shared, router)),
+            None => connections.spawn(serve(Box::new(io), accepted, permit, shared, router)),
             Some(tls) => connections.spawn(async move {
                 let stream = tokio::select! {
                     stream = tls.accept(io, shared.timeouts.headers, &shared.metrics) => stream,
@@ -269,15 +269,13 @@ async fn accept(
 }
 
 /// Serves a connection as HTTP, holding `permit`, and then as a WebSocket if it upgrades.
-async fn serve<S>(
-    io: S,
+async fn serve(
+    io: Stream,
     accepted: Accepted,
     permit: Arc<HttpPermit>,
     shared: Arc<Shared>,
     router: Router,
-) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+) {
     // Boxed, so that the HTTP state is freed after the upgrade.
     let serving = Box::pin(serve_http(
         io,

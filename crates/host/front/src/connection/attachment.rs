@@ -15,7 +15,6 @@ use minca_sync::close::Close;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -64,10 +63,7 @@ impl Attachment {
     }
 
     /// Serves the socket until it must close.
-    pub(super) async fn run<S>(&mut self, peer: &mut Peer<S>) -> Disconnect
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub(super) async fn run(&mut self, peer: &mut Peer) -> Disconnect {
         loop {
             // The second future is boxed, so that an attached socket does not keep its memory.
             let result = match self.forward(peer).await {
@@ -84,10 +80,7 @@ impl Attachment {
     /// Relays messages over the current connection until the relay must leave it.
     ///
     /// Reads nothing while queued output exceeds the outbound window (04 §7.2).
-    async fn forward<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn forward(&mut self, peer: &mut Peer) -> Result<(), Disconnect> {
         loop {
             if let Some(payer) = peer.permit.inbox.take_payer() {
                 peer.permit.set_payer(payer);
@@ -139,10 +132,7 @@ impl Attachment {
     }
 
     /// Queues the front-end's own answers and pings, and updates the metrics.
-    fn update<S>(&mut self, peer: &mut Peer<S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn update(&mut self, peer: &mut Peer) {
         queue_answers(peer, &mut self.relay);
         self.watch_files(peer);
         if self.relay.has_held_writes() {
@@ -165,10 +155,7 @@ impl Attachment {
         }
     }
 
-    fn watch_files<S>(&mut self, peer: &mut Peer<S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn watch_files(&mut self, peer: &mut Peer) {
         let relay = &mut self.relay;
         let latest_request = relay.latest_file_request();
         if self.file_watch.is_none() && latest_request.is_some() && relay.may_give_up_files() {
@@ -215,10 +202,7 @@ impl Attachment {
 
     /// Leaves the current connection and gets another, or fails with the reason to close the
     /// socket.
-    async fn change_connection<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn change_connection(&mut self, peer: &mut Peer) -> Result<(), Disconnect> {
         let shared = Arc::clone(&peer.shared);
         self.stop_receiving(&peer.permit.inbox);
         let has_lost_worker = self.relay.has_lost_worker();
@@ -274,10 +258,7 @@ impl Attachment {
     /// Delays the close of a socket that cannot be re-attached by its [`jitter`], unless the host
     /// can serve a redial sooner. During a database outage, every active socket is in that state
     /// when its worker gives it up. After a crash, every socket that was in mid-exchange is.
-    async fn wait_for_turn_to_close<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn wait_for_turn_to_close(&mut self, peer: &mut Peer) -> Result<(), Disconnect> {
         let shared = Arc::clone(&peer.shared);
         let delay = jitter(&self.applicant, &shared);
         let caller = Caller::new(self.applicant.address, delay, Urgency::Ordinary);
@@ -309,10 +290,7 @@ impl Attachment {
     }
 
     /// Serves the socket without a worker until the shard's owner has admitted the relay's request.
-    async fn connect<S>(&mut self, peer: &mut Peer<S>) -> Result<Route, Failure>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn connect(&mut self, peer: &mut Peer) -> Result<Route, Failure> {
         let shared = Arc::clone(&peer.shared);
         let inbox = Arc::clone(&peer.permit.inbox);
         let applicant = self.applicant;
@@ -376,10 +354,7 @@ impl Attachment {
     }
 
     /// Ends the service of a socket that must close for the reason `end`.
-    pub(super) fn into_delivery<S>(mut self, end: Disconnect, peer: &mut Peer<S>) -> Delivery
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub(super) fn into_delivery(mut self, end: Disconnect, peer: &mut Peer) -> Delivery {
         let interruptions = &peer.shared.interruptions;
         match self.unconfirmed_files {
             0 => {}
@@ -416,6 +391,6 @@ fn classify(refusal: Refusal) -> Reattachment {
     }
 }
 
-fn may_read<S>(peer: &Peer<S>, relay: &Relay) -> bool {
+fn may_read(peer: &Peer, relay: &Relay) -> bool {
     relay.wants_input() && peer.permit.inbox.unsent_bytes() <= OUTBOUND_WINDOW
 }

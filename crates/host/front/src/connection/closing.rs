@@ -9,26 +9,20 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 use std::task::{Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout_at};
 
 /// Closes the socket. It can still be evicted before its output is written.
-pub(crate) async fn close<S>(peer: &mut Peer<S>, disconnect: Disconnect)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn close(peer: &mut Peer, disconnect: Disconnect) {
     close_with_delivery(peer, disconnect, None).await;
 }
 
 /// Like [`close`]. If the host closes in good order or the connection is lost, `delivery` gets the
 /// peer's unread writes.
-pub(super) async fn close_with_delivery<S>(
-    peer: &mut Peer<S>,
+pub(super) async fn close_with_delivery(
+    peer: &mut Peer,
     disconnect: Disconnect,
     delivery: Option<&mut Delivery>,
-) where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) {
     let inbox = Arc::clone(&peer.permit.inbox);
     tokio::select! {
         () = Box::pin(exchange_close_frames(peer, disconnect, delivery)) => {}
@@ -37,13 +31,11 @@ pub(super) async fn close_with_delivery<S>(
 }
 
 /// Sends a close frame and awaits the peer's, or replies to the peer's. Each step has a timeout.
-async fn exchange_close_frames<S>(
-    peer: &mut Peer<S>,
+async fn exchange_close_frames(
+    peer: &mut Peer,
     disconnect: Disconnect,
     delivery: Option<&mut Delivery>,
-) where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) {
     let closes = peer.permit.metrics().closes.clone();
     let awaits_reply = match disconnect {
         Disconnect::Dropped(reason) => {
@@ -126,15 +118,12 @@ async fn exchange_close_frames<S>(
 /// Writes queued output and passes input to `delivery`, until the delivery is full or a deadline
 /// passes. Sets `reply_by`, the deadline for the peer's close frame, once the host has sent its
 /// own.
-async fn read_last_writes<S>(
-    peer: &mut Peer<S>,
+async fn read_last_writes(
+    peer: &mut Peer,
     delivery: &mut Delivery,
     send_by: Instant,
     reply_by: &mut Option<Instant>,
-) -> Result<(), Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<(), Disconnect> {
     loop {
         let now = Instant::now();
         if peer.socket.has_sent_close() {
@@ -149,10 +138,7 @@ where
 }
 
 /// Writes all queued output while discarding input.
-async fn flush<S>(peer: &mut Peer<S>, peer_has_closed: &mut bool) -> io::Result<()>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn flush(peer: &mut Peer, peer_has_closed: &mut bool) -> io::Result<()> {
     while peer.socket.has_output() || peer.permit.inbox.unsent_bytes() > 0 {
         let socket = &mut peer.socket;
         let sent = poll_fn(|cx| {

@@ -13,7 +13,6 @@ use link::{Relay, Signal, Urgency};
 use minca_sync::close::Close;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -69,11 +68,11 @@ impl Delivery {
 
     /// Decides whether there are writes to deliver, and charges their memory to the socket.
     /// `failure` is set if the socket closes because it could not get another worker.
-    pub(super) fn start<S>(
+    pub(super) fn start(
         &mut self,
         end: Disconnect,
         failure: Option<Reattachment>,
-        peer: &mut Peer<S>,
+        peer: &mut Peer,
     ) {
         if let Some(cause) = reason_to_abandon(end, failure) {
             self.cause = cause;
@@ -91,14 +90,7 @@ impl Delivery {
 
     /// Serves one event of the closing socket within its usual limits, and keeps a write that
     /// arrives. Returns by `until`.
-    pub(super) async fn read<S>(
-        &mut self,
-        peer: &mut Peer<S>,
-        until: Instant,
-    ) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub(super) async fn read(&mut self, peer: &mut Peer, until: Instant) -> Result<(), Disconnect> {
         let event = peer.next_event(true, self.relay.buffered_bytes(), None, Some(until));
         if let Event::Message(message) = event.await? {
             self.keep(peer, message);
@@ -108,14 +100,11 @@ impl Delivery {
 
     /// Like [`Delivery::read`], but also sends the writes to the socket's worker, and returns when
     /// a file request needs an answer.
-    pub(super) async fn relay<S>(
+    pub(super) async fn relay(
         &mut self,
-        peer: &mut Peer<S>,
+        peer: &mut Peer,
         until: Instant,
-    ) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    ) -> Result<(), Disconnect> {
         apply_signals(&peer.permit.inbox, &mut self.relay);
         let relay = &mut self.relay;
         let route = (self.route.as_ref()).filter(|_| relay.has_message_for_worker());
@@ -144,7 +133,7 @@ impl Delivery {
         Ok(())
     }
 
-    fn keep<S>(&mut self, peer: &mut Peer<S>, message: Incoming) {
+    fn keep(&mut self, peer: &mut Peer, message: Incoming) {
         receive(peer, &mut self.relay, message);
         peer.held_input = self.relay.buffered_bytes();
         if self.may_deliver && self.relay.has_held_writes() {
@@ -164,17 +153,14 @@ impl Delivery {
         self.relay.expects_file_request(now.into_std())
     }
 
-    pub(super) fn answer_file_requests<S>(&mut self, peer: &mut Peer<S>) {
+    pub(super) fn answer_file_requests(&mut self, peer: &mut Peer) {
         queue_answers(peer, &mut self.relay);
     }
 
     /// Sends the writes to the shard's owners until one has handled them. Gives up when an open
     /// socket would be closed. The socket still counts against the limits, and can be evicted.
     /// Cancel-safe.
-    pub(super) async fn run<S>(&mut self, peer: &mut Peer<S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    pub(super) async fn run(&mut self, peer: &mut Peer) {
         // The closing handshake had no room for these messages, and any of them may be a write.
         self.count(Abandonment::Refused, peer.socket.discarded_messages());
         if self.pending.is_some()
@@ -184,10 +170,7 @@ impl Delivery {
         }
     }
 
-    async fn deliver<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Abandonment>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn deliver(&mut self, peer: &mut Peer) -> Result<(), Abandonment> {
         let inbox = Arc::clone(&peer.permit.inbox);
         loop {
             timeout(self.shared.timeouts.reattach, self.send_input(peer))
@@ -218,10 +201,7 @@ impl Delivery {
     }
 
     /// Sends the input until the worker has handled all of it, or the connection ends.
-    async fn send_input<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Abandonment>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn send_input(&mut self, peer: &mut Peer) -> Result<(), Abandonment> {
         let inbox = Arc::clone(&peer.permit.inbox);
         loop {
             inbox.discard_outgoing();
@@ -287,10 +267,7 @@ impl Delivery {
             .inc_by(messages as u64);
     }
 
-    fn report_memory<S>(&self, peer: &mut Peer<S>)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn report_memory(&self, peer: &mut Peer) {
         peer.held_input = self.relay.buffered_bytes();
         peer.report_closing_memory();
     }
@@ -343,7 +320,7 @@ pub(super) fn apply_signals(inbox: &Inbox, relay: &mut Relay) {
 }
 
 /// Reports the written output to the relay, and queues the relay's own answers.
-pub(super) fn queue_answers<S>(peer: &mut Peer<S>, relay: &mut Relay) {
+pub(super) fn queue_answers(peer: &mut Peer, relay: &mut Relay) {
     relay.on_written(std::mem::take(&mut peer.written));
     let now = Instant::now().into_std();
     while let Some(answer) = relay.next_for_device(now) {
@@ -352,7 +329,7 @@ pub(super) fn queue_answers<S>(peer: &mut Peer<S>, relay: &mut Relay) {
 }
 
 /// Passes a binary message to the relay. Text messages are ignored (04 §9).
-pub(super) fn receive<S>(peer: &Peer<S>, relay: &mut Relay, message: Incoming) {
+pub(super) fn receive(peer: &Peer, relay: &mut Relay, message: Incoming) {
     let metrics = &peer.shared.metrics;
     if let Incoming::Binary(message) = message {
         metrics.messages.with_label_values(&["binary"]).inc();

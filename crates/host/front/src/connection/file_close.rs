@@ -7,7 +7,6 @@
 use crate::connection::delivery::Delivery;
 use crate::connection::peer::{Disconnect, Peer};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 /// The time that a device gets to react to the output before its pong.
@@ -17,13 +16,10 @@ const MAX_DURATION: Duration = Duration::from_secs(10);
 
 /// Ends the open replies, and answers new requests with empty frames until the device has reacted
 /// to all output. Fails if the socket ends meanwhile.
-pub(super) async fn settle_requests<S>(
-    peer: &mut Peer<S>,
+pub(super) async fn settle_requests(
+    peer: &mut Peer,
     delivery: &mut Delivery,
-) -> Result<(), Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<(), Disconnect> {
     let mut deadline = Instant::now() + MAX_DURATION;
     let mut has_pinged = false;
     peer.postpone_close();

@@ -18,7 +18,6 @@ use minca_sync::request::Target;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::task::spawn_blocking;
@@ -40,13 +39,7 @@ struct Progress {
 }
 
 /// Runs the handshake and counts its result. On success the welcome is queued.
-pub(crate) async fn run<S>(
-    peer: &mut Peer<S>,
-    target: String,
-) -> Result<(Applicant, Route), Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn run(peer: &mut Peer, target: String) -> Result<(Applicant, Route), Disconnect> {
     let shared = Arc::clone(&peer.shared);
     let _gauge = shared.metrics.socket_in("handshake");
     let span = span!(None, "handshake");
@@ -100,14 +93,11 @@ where
     result
 }
 
-async fn admit<S>(
-    peer: &mut Peer<S>,
+async fn admit(
+    peer: &mut Peer,
     target: &str,
     progress: &mut Progress,
-) -> Result<Result<(Applicant, Route), Refusal>, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<Result<(Applicant, Route), Refusal>, Disconnect> {
     let shared = Arc::clone(&peer.shared);
     let router = &shared.router;
 
@@ -214,10 +204,7 @@ where
 
 /// Waits for one of the address's slots, unless the handshake has one; false after a timeout. The
 /// socket is not read, so that a long queue buffers no messages.
-async fn acquire_slot<S>(peer: &mut Peer<S>, progress: &mut Progress) -> Result<bool, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn acquire_slot(peer: &mut Peer, progress: &mut Progress) -> Result<bool, Disconnect> {
     if progress.slot.is_none() {
         let slot = peer.permit.handshake_slot();
         let deadline = Instant::now() + peer.shared.timeouts.handshake_wait;
@@ -227,10 +214,7 @@ where
 }
 
 /// The first complete message, or [`Close::NoHello`] after `timeout`.
-async fn first_message<S>(peer: &mut Peer<S>, timeout: Duration) -> Result<Incoming, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn first_message(peer: &mut Peer, timeout: Duration) -> Result<Incoming, Disconnect> {
     let deadline = Instant::now() + timeout;
     loop {
         if let Event::Message(message) = peer.next_event(true, 0, None, Some(deadline)).await? {
@@ -243,27 +227,21 @@ where
 }
 
 /// Awaits the result of a lookup, or fails with [`Close::TryAgainLater`] if no worker answers.
-async fn look_up<S>(
-    peer: &mut Peer<S>,
+async fn look_up(
+    peer: &mut Peer,
     progress: &mut Progress,
     lookup: impl Future<Output = Result<ReadPolicy, Refusal>>,
-) -> Result<ReadPolicy, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<ReadPolicy, Disconnect> {
     let policy = hold(peer, progress, lookup).await?;
     policy.map_err(|_| Disconnect::close(Close::TryAgainLater))
 }
 
 /// Services the socket while awaiting the result of a request to a worker.
-async fn hold<S, T>(
-    peer: &mut Peer<S>,
+async fn hold<T>(
+    peer: &mut Peer,
     progress: &mut Progress,
     reply: impl Future<Output = T>,
-) -> Result<T, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<T, Disconnect> {
     let mut reply = pin!(reply);
     let held_at = Instant::now() + HOLD_THRESHOLD;
     if let Some(value) = drive(peer, &mut reply, false, Some(held_at)).await? {
@@ -281,15 +259,12 @@ where
 
 /// Services the socket while awaiting `future`; `None` at `deadline`. With `may_read`, reads up to
 /// the next data message and saves it for later.
-async fn drive<S, T>(
-    peer: &mut Peer<S>,
+async fn drive<T>(
+    peer: &mut Peer,
     future: impl Future<Output = T>,
     may_read: bool,
     deadline: Option<Instant>,
-) -> Result<Option<T>, Disconnect>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<Option<T>, Disconnect> {
     let mut future = pin!(future);
     while deadline.is_none_or(|deadline| Instant::now() < deadline) {
         let reading = may_read && peer.early_message.is_none();

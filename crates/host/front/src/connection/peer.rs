@@ -9,6 +9,7 @@ use crate::limits::sockets::SocketPermit;
 use crate::shared::Shared;
 use crate::websocket::frame::{FrameError, Incoming};
 use crate::websocket::heartbeat::{Heartbeat, HeartbeatAction};
+use crate::websocket::socket::Stream;
 use crate::websocket::socket::{Socket, WriteProgress};
 use jobs::consume_budget_for;
 use link::ToWorker;
@@ -19,7 +20,6 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 
 /// How often a socket rechecks an exhausted memory budget.
@@ -125,10 +125,10 @@ enum Io {
     WriteProgress(WriteProgress),
 }
 
-pub(crate) struct Peer<S> {
+pub(crate) struct Peer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) permit: SocketPermit,
-    pub(crate) socket: Socket<S>,
+    pub(crate) socket: Socket,
     /// A message that arrived while the handshake was waiting for a worker. The next read returns
     /// it.
     pub(crate) early_message: Option<Incoming>,
@@ -155,8 +155,13 @@ pub(crate) struct Peer<S> {
     memory: MemoryShare,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
-    pub(crate) fn new(shared: Arc<Shared>, permit: SocketPermit, io: S, unread: Vec<u8>) -> Self {
+impl Peer {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        permit: SocketPermit,
+        io: Stream,
+        unread: Vec<u8>,
+    ) -> Self {
         let now = Instant::now();
         let limits = &shared.limits;
         Self {
@@ -499,16 +504,13 @@ mod tests {
     use crate::metrics::FrontMetrics;
     use limits::AddressKey;
     use minca_record::signing::SigningKey;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::sleep;
 
     const MESSAGE_SIZE: usize = 60_000;
 
     /// The host's end of a socket, and the worker's end of the link.
-    fn peer<S>(config: &FrontConfig, io: S) -> (Peer<S>, link::WorkerEnd)
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    fn peer(config: &FrontConfig, io: DuplexStream) -> (Peer, link::WorkerEnd) {
         let (link, worker) = link::pair();
         let identity = HostIdentity::new(SigningKey::from_scalar(&[1; 32]).unwrap());
         let metrics = FrontMetrics::register(&instrumentation::Registry::new()).unwrap();
@@ -521,7 +523,7 @@ mod tests {
         let address = AddressKey::of([192, 0, 2, 1].into());
         let permit = shared.sockets.try_acquire(address, Instant::now()).unwrap();
         permit.inbox.open();
-        (Peer::new(shared, permit, io, Vec::new()), worker)
+        (Peer::new(shared, permit, Box::new(io), Vec::new()), worker)
     }
 
     /// The disconnect reason for a peer that reads `chunk_size` bytes every 10 ms, or `None` if it

@@ -11,13 +11,9 @@ use crate::websocket::close_codes::REDIAL;
 use crate::websocket::compression::Compressor;
 use minca_sync::close::Close;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Serves one socket from the `101` until it closes.
-pub(crate) async fn serve<S>(upgrade: Upgrade<S>, request: PeerRequest, shared: Arc<Shared>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn serve(upgrade: Upgrade, request: PeerRequest, shared: Arc<Shared>) {
     let mut peer = Peer::new(
         Arc::clone(&shared),
         upgrade.permit,
@@ -36,10 +32,7 @@ where
     }
 }
 
-async fn run<S>(peer: &mut Peer<S>, request: PeerRequest)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn run(peer: &mut Peer, request: PeerRequest) {
     if request.is_address_check {
         // The check names no space. Closing at once keeps it out of the address's queue of
         // handshakes, and out of their metrics.
@@ -65,19 +58,13 @@ where
     Box::pin(delivery.run(peer)).await;
 }
 
-async fn close<S>(peer: &mut Peer<S>, end: Disconnect, delivery: Option<&mut Delivery>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn close(peer: &mut Peer, end: Disconnect, delivery: Option<&mut Delivery>) {
     tracing::debug!(reason = ?end, "closing a socket");
     let _gauge = peer.shared.metrics.socket_in("closing");
     Box::pin(closing::close_with_delivery(peer, end, delivery)).await;
 }
 
-async fn serve_admitted<S>(peer: &mut Peer<S>, attachment: &mut Attachment) -> Disconnect
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn serve_admitted(peer: &mut Peer, attachment: &mut Attachment) -> Disconnect {
     let _gauge = peer.shared.metrics.socket_in("open");
     if peer.shared.phase() >= Phase::Draining {
         // The welcome still goes out, which resets the client's redial backoff.

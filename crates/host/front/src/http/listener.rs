@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::serve::Listener;
 use http::StatusCode;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -91,10 +91,7 @@ impl Rejector {
         }
     }
 
-    pub(crate) async fn reject<S>(&self, mut io: S, status: StatusCode)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub(crate) async fn reject(&self, mut io: TcpStream, status: StatusCode) {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         // Closing with unread input sends a reset, which can overtake the response. Only half of
         // the permits wait for the client, so that slow clients cannot stall the accept loop.

@@ -10,6 +10,7 @@ use crate::mailbox::Mailbox;
 use crate::metrics::HandshakeResult;
 use crate::shared::{Phase, Shared};
 use crate::websocket::compression::negotiate;
+use crate::websocket::socket::Stream;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -33,7 +34,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tower::ServiceExt as _;
 
@@ -57,8 +58,8 @@ pub const HOST_DID_HEADER: &str = "holdfast-did";
 pub const RECEIVED_PATH_HEADER: &str = "holdfast-path";
 
 /// A connection that was upgraded.
-pub(crate) struct Upgrade<S> {
-    pub(crate) io: S,
+pub(crate) struct Upgrade {
+    pub(crate) io: Stream,
     /// Bytes read past the end of the request.
     pub(crate) unread: Vec<u8>,
     pub(crate) permit: SocketPermit,
@@ -148,16 +149,13 @@ pub fn upgrade_required() -> Response<Body> {
 }
 
 /// Serves requests until the connection ends or is upgraded.
-pub(crate) async fn serve_http<S>(
-    io: S,
+pub(crate) async fn serve_http(
+    io: Stream,
     accepted: Accepted,
     permit: Arc<HttpPermit>,
     shared: Arc<Shared>,
     router: Router,
-) -> Option<(Upgrade<S>, Endpoint)>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+) -> Option<(Upgrade, Endpoint)> {
     let header_timeout = shared.timeouts.headers;
     let connection = Arc::new(Connection {
         shared: Arc::clone(&shared),

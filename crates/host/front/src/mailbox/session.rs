@@ -22,7 +22,6 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use tungstenite::protocol::frame::coding::Data;
@@ -51,10 +50,7 @@ struct Session {
 }
 
 /// Serves one socket from the `101` until it closes.
-pub(crate) async fn serve<S>(upgrade: Upgrade<S>, mailbox: Arc<Mailbox>, shared: Arc<Shared>)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(crate) async fn serve(upgrade: Upgrade, mailbox: Arc<Mailbox>, shared: Arc<Shared>) {
     let Upgrade {
         io, unread, permit, ..
     } = upgrade;
@@ -92,10 +88,7 @@ impl Session {
         })
     }
 
-    async fn run<S>(mut self, peer: &mut Peer<S>) -> Disconnect
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn run(mut self, peer: &mut Peer) -> Disconnect {
         loop {
             if let Err(end) = self.step(peer).await {
                 return end;
@@ -104,10 +97,7 @@ impl Session {
     }
 
     /// Waits for one event. If it is a request, also handles it.
-    async fn step<S>(&mut self, peer: &mut Peer<S>) -> Result<(), Disconnect>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
+    async fn step(&mut self, peer: &mut Peer) -> Result<(), Disconnect> {
         let reading = self.inbox.unsent_bytes() <= MAX_BACKLOG;
         let (request, length) = match peer.next_event(reading, 0, None, None).await? {
             Event::Message(Incoming::Text(text)) => (Request::parse(&text), text.len()),

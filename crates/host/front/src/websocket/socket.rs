@@ -21,8 +21,15 @@ const MAX_READ_AHEAD: usize = 16 << 10;
 const MAX_FRAME_READ: usize = 16 << 10;
 pub(crate) const MAX_READ: usize = MAX_FRAME_READ + MAX_READ_AHEAD;
 
-pub(crate) struct Socket<S> {
-    io: S,
+/// A connection, with or without TLS.
+pub(crate) type Stream = Box<dyn Io>;
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Io for T {}
+
+pub(crate) struct Socket {
+    io: Stream,
     pub(crate) decoder: Decoder,
     /// The frame type of the inbox's messages.
     pub(crate) inbox_frames: Data,
@@ -87,9 +94,9 @@ pub(crate) struct WriteProgress {
     pub(crate) message: Option<usize>,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
+impl Socket {
     /// `unread` holds bytes already read from `io`.
-    pub(crate) fn new(io: S, unread: Vec<u8>, message_limit: usize) -> Self {
+    pub(crate) fn new(io: Stream, unread: Vec<u8>, message_limit: usize) -> Self {
         Self {
             io,
             decoder: Decoder::new(message_limit),
