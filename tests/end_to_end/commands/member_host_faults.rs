@@ -273,10 +273,10 @@ fn a_recovery_and_a_link_wait_for_a_deferred_account() {
             .args(["-qec", &line, "/dev/null"]);
         let screen = expect_failure(&mut script);
         assert!(screen.contains("admits no device yet"), "{screen}");
-        assert!(screen.contains("Working for"), "{screen}");
+        assert!(screen.contains("Working"), "{screen}");
 
         let piped = expect_failure(&mut site.command("ann", "holdfast member sync --timeout 2s"));
-        assert!(!piped.contains("Working for"), "{piped}");
+        assert!(!piped.contains("Working"), "{piped}");
         proxy.heal();
     });
     assert!(site.member("laptop", "list").contains("deferred"));

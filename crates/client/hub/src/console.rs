@@ -10,10 +10,10 @@ use minca_client::error::WriteError;
 use rustix::io::Errno;
 use serde::Serialize;
 use terminal::escape_control;
+use terminal::progress;
 use units::plural;
 
 use crate::disks::Disks;
-use crate::progress;
 use crate::repository::{Listener, NOT_ADMITTED, Notices};
 use crate::space::SpaceError;
 

@@ -6,7 +6,6 @@
 //   fs          The state files in `.hub`
 //   file_time   The modification times of files
 //   disks       Free space, and the advice for a full disk
-//   progress    The progress line on a terminal
 //   worktree    The files: index, privacy, scan and checkout
 //   space       The log: batches, packs and published labels in a Minca space
 //   repository  The files and the log under one lock: trees, record, checkout, labels and caches
@@ -23,7 +22,6 @@ mod disks;
 pub mod file_time;
 pub mod fs;
 mod merge;
-mod progress;
 mod prune;
 mod repository;
 mod restore;

@@ -8,9 +8,9 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Value, from_slice};
 use minca_record::version::MAX_VERSION_BYTES;
+use terminal::progress;
 
 use super::program::default_space;
-use super::progress;
 use minca_client::advanced::folder::entry::{Purpose, SpaceEntry};
 use minca_client::advanced::replica::Replica;
 use minca_client::{Client, MemberFolder, SpaceHandle};

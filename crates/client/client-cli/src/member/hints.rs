@@ -1,11 +1,11 @@
 //! Remedies for the library's errors, in terms of `holdfast member` commands.
 
 use anyhow::{Result, anyhow};
+use terminal::progress;
 use terminal::{escape_control, shell_word};
 
 use super::output::{Output, format_error};
 use super::program::{Advice, MEMBER};
-use super::progress;
 use minca_client::advanced::connection::ConnectError;
 use minca_client::advanced::hosts::CallError;
 use minca_client::error::{DialError, SpaceError, WriteError};

@@ -7,13 +7,13 @@ use anyhow::{Result, bail, ensure};
 use clap::{Args, Subcommand};
 use minca_client::{Client, LossCause, LostEdit, OpenedBody, Record, RestoreRisk, SpaceHandle};
 use minca_record::json::{Object, Value};
+use terminal::progress;
 use units::plural;
 
 use super::args::CommonArgs;
 use super::hints::{explain, print_notices};
 use super::output::{Output, SAVED_LOCALLY, print_json, print_line, save_to_folder};
 use super::program::MEMBER;
-use super::progress;
 use super::records::{describe_body, print_record_json};
 
 /// `holdfast member lost`

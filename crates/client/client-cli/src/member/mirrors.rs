@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail, ensure};
 use clap::Subcommand;
 use clock::UnixTime;
+use terminal::progress;
 use units::{describe_size, format_time};
 
 use super::FolderArgs;
 use super::hints::print_notices;
 use super::output::{Output, print_line};
 use super::program::MEMBER;
-use super::progress;
 use super::sync::print_space_summaries;
 use minca_client::advanced::replica::mirrors::{is_available, wait_until_awake};
 use minca_client::copies::ListedMirror;

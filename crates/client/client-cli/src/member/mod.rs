@@ -10,13 +10,13 @@ mod lost_edits;
 mod mirrors;
 mod output;
 mod program;
-mod progress;
 mod records;
 mod restore;
 mod spaces;
 mod sync;
 mod unlock;
 mod verify;
+mod work;
 
 pub use access::invites::parse_lifetime;
 pub use hints::{add_hint, take_messages};
@@ -34,7 +34,7 @@ use futures::future::BoxFuture;
 use access::{collections, invites, keys, membership, reduction, relays_and_keepers, roles, show};
 use args::{CommonArgs, SpaceSelector};
 use minca_client::Client;
-use progress::{Progress, Suspending};
+use terminal::progress::Suspending;
 
 /// A command-line client: create spaces, write records and sync them with a host.
 #[derive(Clone, Debug, Args)]
@@ -241,7 +241,7 @@ pub fn run(args: MemberArgs, out: &mut (dyn std::io::Write + Send)) -> BoxFuture
     // Boxed, so that the commands are compiled here and not in each binary.
     Box::pin(async move {
         let is_watch = matches!(&args.command, Command::Sync(args) if args.watch);
-        let _progress = (!is_watch).then(Progress::start);
+        let _progress = (!is_watch).then(work::show_work);
         let result = dispatch(&args, &mut Suspending(out)).await;
         result.map_err(hints::add_hint)
     })
@@ -256,7 +256,7 @@ pub fn run_on_device<'a>(
     out: &'a mut (dyn std::io::Write + Send),
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
-        let _progress = Progress::start();
+        let _progress = work::show_work();
         let result = dispatch_in_space(client, args, &mut Suspending(out)).await;
         result.map_err(hints::add_hint)
     })

@@ -9,10 +9,10 @@ use clap::Args;
 use console::Term;
 use minca_record::json::{Object, Value};
 use terminal::escape_control;
+use terminal::progress;
 use zeroize::Zeroizing;
 
 use super::output::{Output, print_json};
-use super::progress;
 use crate::member::program::{Advice, MEMBER};
 use minca_client::copies::ListedMirror;
 use minca_client::error::FolderError;

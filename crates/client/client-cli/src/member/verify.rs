@@ -9,6 +9,7 @@ use minca_client::advanced::replica::Replica;
 use minca_client::verification::{Coverage, Report};
 use minca_client::{Client, ClientError};
 use minca_record::json::{Object, Value};
+use terminal::progress::{Progress, Suspending};
 use units::{describe_size, plural};
 
 use super::args::SpaceSelector;
@@ -16,7 +17,6 @@ use super::hints::{explain, print_notices};
 use super::mirrors::wait_for_mirrors;
 use super::output::{Output, print_json, print_line};
 use super::program::default_space;
-use super::progress::{Progress, Suspending, Task};
 use super::sync::{LOST_ACCESS, space_name};
 
 /// `holdfast member verify`
@@ -44,7 +44,7 @@ pub struct VerifyArgs {
 /// # Errors
 /// A loss, a place that was not checked, or a local failure.
 pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Result<()> {
-    let _progress = Progress::start();
+    let _progress = super::work::show_work();
     let out: Output<'_> = &mut Suspending(out);
     client.set_timeout(args.timeout);
     wait_for_mirrors(client)?;
@@ -86,7 +86,7 @@ pub async fn verify(client: &Client, args: &VerifyArgs, out: Output<'_>) -> Resu
         )?;
     }
 
-    let task = Task::start(plan.total_bytes());
+    let task = Progress::bytes("Checking").of(plan.total_bytes());
     let mut reports = plan.run(|bytes| task.advance(bytes)).await?;
     drop(task);
     ensure!(

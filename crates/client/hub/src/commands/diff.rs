@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use hub_core::{BlobId, Frontier, NodeId};
 use serde::Serialize;
+use terminal::progress::Progress;
 use terminal::{escape_control, escape_control_except};
 
 use crate::merge::MAX_TEXT_BYTES;
 use crate::merge::text::{is_text, unified_hunks};
-use crate::progress::Progress;
 use crate::repository::{Repository, parse_date, resolve_version};
 use crate::sync::require_contents;
 use crate::worktree::{open_regular, read_link};

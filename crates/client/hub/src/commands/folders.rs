@@ -10,9 +10,9 @@ use minca_client::{Client, ClientError, SyncOutcome};
 use minca_record::content_id::ContentId;
 use serde::Serialize;
 use terminal::escape_control;
+use terminal::progress::Progress;
 
 use super::Session;
-use crate::progress::Progress;
 use crate::repository::{Location, Lock, Login, Repository, state_from_environment};
 use crate::space::folder_name;
 

@@ -17,10 +17,10 @@ use hub_core::{
     BlobId, ConflictKind, Draft, DraftError, Kind, MAX_PATH_BYTES, Node, NodeId, Projection, ROOT,
     Tree,
 };
+use terminal::progress::Progress;
 
 use super::contents::{Content, NewContents, OldContents};
 use super::correspondence::Correspondence;
-use crate::progress::Progress;
 use crate::repository::Untracked;
 use crate::space::{LedgerEntry, ShortId};
 use crate::worktree::split;

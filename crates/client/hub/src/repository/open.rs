@@ -13,6 +13,7 @@ use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::replica::mirrors::MirrorStatus;
 use minca_record::version::Version;
+use terminal::progress::Progress;
 
 use super::exclusions::Exclusions;
 use super::files::contents_of;
@@ -27,7 +28,6 @@ use super::sizes::SizesSchedule;
 use super::standing::Standing;
 use super::summary::Summary;
 use super::switch::complete_switch;
-use crate::progress::Progress;
 use crate::space::{BatchWriter, Ledger, Store, Warning};
 use crate::worktree::{self, Index, Omissions, Target, Worktree, is_ignore_file, open_if_equal};
 

@@ -6,6 +6,7 @@ use std::io;
 use anyhow::Result;
 use hub_core::{Draft, Op, Tree};
 use minca_client::advanced::replica::Replica;
+use terminal::progress::Progress;
 
 use super::arguments::is_within;
 use super::disk::DiskSpace;
@@ -13,7 +14,6 @@ use super::files::{describe_unread_rules, list_files, unread_ignore_files};
 use super::held_files::earlier_contents;
 use super::location::Login;
 use super::new_rules::announce_new_rules;
-use crate::progress::Progress;
 use crate::space::{BatchWriter, Store, check_writable};
 use crate::text::path_word;
 use crate::worktree::{Change, Index, RecordOutcome, Scan, Scope, Worktree, has_rules};

@@ -19,10 +19,10 @@ use minca_record::files::{FileId, FileKey, FileRef, RECORD_CONTENT_SIZE};
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use terminal::progress::Progress;
 
 use super::SpaceError;
 use super::format::{Record, RecordId};
-use crate::progress::Progress;
 
 /// The minimum uncompressed size, in bytes, of the blocks into which a file content is split. A
 /// content's last block may be smaller.

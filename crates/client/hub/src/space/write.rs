@@ -13,6 +13,7 @@ use minca_client::error::WriteError;
 use minca_record::did::Did;
 use minca_record::files::MAX_FILES;
 use minca_record::version::Version;
+use terminal::progress::Progress;
 
 use super::format::{
     COLLECTION, Label, Manifest, Record, derive_replica_id, encode, provisional_id, retained_write,
@@ -22,7 +23,6 @@ use super::packer::Packer;
 use super::times::{OpTime, assign_to_ops};
 use super::{Batch, Defect, RecordId, SpaceError, Store};
 use crate::file_time::FileTime;
-use crate::progress::Progress;
 
 /// The sizes at which a writer splits its output, in bytes. Readers do not depend on them.
 #[derive(Clone, Copy)]

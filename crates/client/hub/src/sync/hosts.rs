@@ -18,8 +18,8 @@ use minca_client::advanced::sync::TransferError;
 use minca_client::advanced::{nodes_to_dial, parse_node_url};
 use minca_client::{Client, ClientError};
 use minca_record::files::{FileId, FileRef};
+use terminal::progress::Progress;
 
-use crate::progress::Progress;
 use crate::repository::Repository;
 use crate::space::{BorrowedPack, Download, SpaceError, Store, check_writable};
 

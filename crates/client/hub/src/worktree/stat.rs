@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use hub_core::BlobId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use terminal::progress::Progress;
 
 use crate::file_time::FileTime;
-use crate::progress::Progress;
 
 const SECOND: i64 = 1_000_000_000;
 /// The mode of every symlink. Unlike the others, it includes the file type.

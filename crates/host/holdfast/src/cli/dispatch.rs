@@ -7,11 +7,11 @@ use clap::{ArgMatches, FromArgMatches};
 use server::config::{Config, Environment, LoadedConfig, Resources, raise_descriptor_limit};
 use server::{admin_access, telemetry};
 use terminal::escape_control;
+use terminal::progress::{self, Progress};
 
 use super::{Cli, Command, ConfigCommand, manuals};
 use crate::commands::failed_objects::failed_key;
-use crate::commands::output::{Stderr, Stdout, eprint_line, format_error, print};
-use crate::commands::progress::StatusLine;
+use crate::commands::output::{Stdout, eprint_line, format_error, print};
 #[cfg(feature = "client")]
 use crate::commands::try_out;
 use crate::commands::{
@@ -56,7 +56,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
             | Command::Restore(_)
             | Command::Verify(_)
     );
-    let _status_line = may_take_long.then(StatusLine::start);
+    let _progress = may_take_long.then(|| Progress::activity("Working"));
 
     match command {
         Command::Serve(args) => return runtime.block_on(serve::run(&args, matches)),
@@ -81,7 +81,7 @@ fn run(matches: &ArgMatches) -> Result<bool> {
                 // A repair may run a worker, which reports some errors only in its log.
                 telemetry::init_errors_only()?;
             }
-            let report = runtime.block_on(verify::run(&args, &config, &mut Stderr))?;
+            let report = runtime.block_on(verify::run(&args, &config, &mut progress::stderr()))?;
             print(&report.render(args.json)?)?;
             return Ok(report.has_passed());
         }

@@ -9,9 +9,9 @@ use anyhow::{Context, Result, bail};
 use backup::{ArchiveWriter, ExportGaps, ExportStats, FileExportStats};
 use clock::unix_seconds;
 use minca_record::content_id::ContentId;
+use terminal::progress::Progress;
 
 use super::output::{eprint_line, print_line};
-use super::progress::ByteCounter;
 use server::config::{Config, ConfigArgs};
 use server::random::random;
 use server::storage::bucket::CommandBucket;
@@ -107,19 +107,18 @@ async fn export(args: &ExportArgs, config: &Config) -> Result<Vec<Exported>> {
             Some(_) => {}
         }
     }
-    let written = ByteCounter::default();
-    written.show("Exporting", None);
+    let written = Progress::bytes("Exporting");
     if args.is_to_stdout() {
         let (exported, _) = write_archive(
             &spaces,
             config,
-            BufWriter::new(written.count(std::io::stdout())),
+            BufWriter::new(written.counting(std::io::stdout())),
         )
         .await?;
         return Ok(exported);
     }
     let file = create_archive(&args.to)?;
-    let out = BufWriter::new(written.count(&file));
+    let out = BufWriter::new(written.counting(&file));
     let (exported, mut out) = write_archive(&spaces, config, out).await?;
     out.flush()?;
     durable_fs::sync_file(&file)?;

@@ -12,10 +12,10 @@ use backup::{ArchiveReader, HostBucket, ImportStats};
 use clock::unix_seconds;
 use hyper::{Method, StatusCode};
 use minca_record::content_id::ContentId;
+use terminal::progress::{self, Counted, Progress};
 
 use super::offline::{has_owner, open_for_change, wait_for_owner};
 use super::output::print_line;
-use super::progress::{self, ByteCounter, Counted};
 use crate::admin_client::{AdminClient, CallError};
 use server::config::{Config, ConfigArgs};
 use server::random::random;
@@ -93,11 +93,10 @@ async fn import(config: &Config, file: &Path) -> Result<Imported> {
     let in_file = || file.display().to_string();
     let opened = open_seekable(file).with_context(in_file)?;
     let size = opened.metadata().with_context(in_file)?.len();
-    let read = ByteCounter::default();
-    read.show("Checking the archive", Some(size));
-    let reader = BufReader::new(read.count(opened));
+    let read = Progress::bytes("Checking the archive").of(size);
+    let reader = BufReader::new(read.counting(opened));
     let mut archive = ArchiveReader::open(reader).with_context(in_file)?;
-    read.show("Importing", Some(size));
+    progress::show("Importing");
 
     let client = AdminClient::from_config(config);
     match client.get::<Vec<CarriedView>>("/admin/spaces").await {
@@ -158,10 +157,9 @@ fn open_seekable(path: &Path) -> Result<File> {
         }
         Box::new(file)
     };
-    let read = ByteCounter::default();
-    read.show("Reading the archive", None);
+    let read = Progress::bytes("Reading the archive");
     let copy = tempfile::tempfile().and_then(|mut copy| {
-        std::io::copy(&mut read.count(input), &mut copy)?;
+        std::io::copy(&mut read.counting(input), &mut copy)?;
         Ok(copy)
     });
     copy.context(

@@ -19,7 +19,6 @@ mod local_host;
 pub mod migrate;
 mod offline;
 pub mod output;
-pub mod progress;
 pub mod restore;
 pub mod serve;
 mod storage_checks;

@@ -1,13 +1,12 @@
 //! Helpers for the text that commands print.
 
-use std::fmt::{self, Display};
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, Result};
+use terminal::progress;
 
-use super::progress;
-
-/// Standard output, for text that must not mix with the status line.
+/// Standard output, for text that must not mix with the progress line.
 pub struct Stdout;
 
 impl Write for Stdout {
@@ -21,24 +20,6 @@ impl Write for Stdout {
 
     fn flush(&mut self) -> io::Result<()> {
         io::stdout().flush()
-    }
-}
-
-/// Standard error, for text that must not mix with the status line.
-pub struct Stderr;
-
-impl Write for Stderr {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        progress::suspend(|| io::stderr().write(bytes))
-    }
-
-    /// Writes the text in one piece, because the status line would erase an unfinished line.
-    fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> io::Result<()> {
-        self.write_all(text.to_string().as_bytes())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }
 
@@ -59,7 +40,7 @@ pub(super) fn print_line(line: impl Display) -> Result<()> {
 
 /// Writes a line to standard error. Unlike `eprintln!`, it does not panic if that is closed.
 pub fn eprint_line(line: impl Display) {
-    let _ = writeln!(Stderr, "{line}");
+    let _ = writeln!(progress::stderr(), "{line}");
 }
 
 /// Joins an error and its causes with colons, skipping a cause that the message already ends with.

@@ -36,12 +36,12 @@ pub async fn run(args: &RestoreArgs, config: &Config) -> Result<()> {
     let progress = RestoreProgress::default();
     let steps = Box::pin(run_steps(args, config, &progress));
     let followed = progress.clone();
-    super::progress::follow(move || match followed.status() {
+    terminal::progress::follow(move || match followed.status() {
         Some(status) => format!("Progress: {status}"),
         None => "Checking the database and the bucket".to_owned(),
     });
     let print = |status: RestoreStatus| {
-        if !super::progress::is_shown() {
+        if !terminal::progress::is_shown() {
             eprint_line(format!("Progress: {status}"));
         }
     };

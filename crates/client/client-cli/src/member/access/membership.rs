@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 use clap::Args;
 use minca_record::json::Object;
+use terminal::progress;
 
 use super::change::AccessChange;
 use super::reduction::{CutoffArgs, ReduceArgs, print_overridden};
@@ -10,7 +11,6 @@ use super::warnings;
 use crate::member::args::{CommonArgs, parse_account, parse_space_id};
 use crate::member::hints::print_notices;
 use crate::member::output::{Output, display_name, print_json, print_line};
-use crate::member::progress;
 use minca_client::{Client, access};
 
 /// `holdfast member remove`

@@ -3,13 +3,13 @@
 use anyhow::{Result, ensure};
 use clap::Args;
 use minca_client::{Obstacle, ReduceOptions, Reduced, SpaceHandle};
+use terminal::progress;
 
 use super::change::AccessChange;
 use crate::member::args::CommonArgs;
 use crate::member::hints::explain;
 use crate::member::output::{Output, SAVED_LOCALLY, print_line, save_to_folder};
 use crate::member::program::Advice;
-use crate::member::progress;
 
 /// The options of a command that takes access away.
 #[derive(Clone, Debug, Args)]

@@ -1,10 +1,10 @@
 //! Prints the progress of a file transfer, as a bar or as plain lines.
 
 use minca_record::files::CHUNK_SIZE;
+use terminal::progress::{self, Progress};
 use units::describe_size;
 
 use crate::member::output::Output;
-use crate::member::progress::{self, Task};
 
 /// Number of progress lines printed over a whole transfer.
 const PROGRESS_LINES: u64 = 10;
@@ -12,7 +12,7 @@ const PROGRESS_LINES: u64 = 10;
 /// Reports the progress of one file transfer.
 pub(super) struct FileProgress<'a> {
     out: Output<'a>,
-    task: Task,
+    task: Progress,
     /// The bytes transferred so far.
     position: u64,
     /// The file's encrypted size in bytes.
@@ -30,7 +30,7 @@ impl<'a> FileProgress<'a> {
         let lines_printed = (!progress::is_shown() && !json).then_some(0);
         FileProgress {
             out,
-            task: Task::start(size),
+            task: Progress::bytes("Transferring").of(size),
             position: 0,
             size,
             lines_printed,

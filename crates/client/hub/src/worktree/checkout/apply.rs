@@ -21,6 +21,7 @@ use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, unlinkat,
 };
 use rustix::io::Errno;
+use terminal::progress::Progress;
 
 use super::permissions::{Modes, disinherit, inherit_permissions, with_executable};
 use super::plan::{Plan, Step};
@@ -28,7 +29,6 @@ use super::replaced::{OldFile, OldFiles, list_old_files};
 use super::times::created_files;
 use super::{BlobSource, Checkout};
 use crate::file_time::FileTime;
-use crate::progress::Progress;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::{CREATE, is_absent, rename_new};
 use crate::worktree::index::Entry;

@@ -15,6 +15,7 @@ use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
 use hub_core::{BlobId, Kind, NodeId, Tree};
+use terminal::progress::Progress;
 
 use self::matching::{Matching, ProvenMoves, is_extension};
 use self::missing::{Findings, Missing, skip_excluded_names};
@@ -23,7 +24,6 @@ pub use self::scope::Scope;
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
 use self::walk::{Item, Listing, walk};
 use crate::file_time::FileTime;
-use crate::progress::Progress;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::{open_regular, read_link, read_regular};
 use crate::worktree::index::{Entry, Form};

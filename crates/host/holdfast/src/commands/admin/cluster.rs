@@ -7,10 +7,10 @@ use admin::{ClusterView, WorkerView};
 use anyhow::{Context, Result, ensure};
 use hyper::Method;
 use tabwriter::TabWriter;
+use terminal::progress;
 
 use super::render::Render;
 use crate::admin_client::AdminClient;
-use crate::commands::progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -16,6 +16,7 @@ use minca_hosting::wallet::Hash;
 use serde::Serialize;
 use server::config::ConfigArgs;
 use store::Role;
+use terminal::progress::{self, Progress};
 use units::{format_date, format_time, plural};
 
 use super::render::Render;
@@ -23,7 +24,6 @@ use super::{CommandRunner, url_encode};
 use crate::admin_client::CallError;
 use crate::commands::export::create_archive;
 use crate::commands::output::{eprint_line, print_line};
-use crate::commands::progress::{self, ByteCounter};
 
 #[derive(Subcommand)]
 pub(super) enum SupportCommand {
@@ -311,9 +311,8 @@ async fn export(runner: &CommandRunner, id: &str, to: &Path, allow_incomplete: b
 async fn download_account(runner: &CommandRunner, id: &str, out: impl Write) -> Result<ExportGaps> {
     let id = url_encode(id);
     let path = format!("/admin/subscriptions/{id}/export?allow_incomplete=true");
-    let received = ByteCounter::default();
-    received.show("Exporting", None);
-    let mut scanner = AccountScanner::new(received.count(out));
+    let received = Progress::bytes("Exporting");
+    let mut scanner = AccountScanner::new(received.counting(out));
     match runner
         .client
         .download(Method::POST, &path, &mut scanner)

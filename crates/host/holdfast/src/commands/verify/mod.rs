@@ -15,6 +15,7 @@ use futures::StreamExt;
 use minca_record::content_id::ContentId;
 use store::postgres::RESERVED_CONNECTIONS;
 use store::{IntegrityCheck, Store};
+use terminal::progress;
 
 use super::storage_checks::{check_sqlite_file, find_strays};
 use server::config::{Config, ConfigArgs};
@@ -22,7 +23,6 @@ use server::storage::bucket::CommandBucket;
 use server::storage::database::{Database, DatabaseError};
 use server::storage::ownership::{OpenMode, Ownership};
 
-use super::progress;
 use spaces::SpaceVerifier;
 
 pub use records::RecordReport;

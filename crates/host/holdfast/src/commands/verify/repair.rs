@@ -13,12 +13,12 @@ use server::config::Config;
 use server::roles::RepairWorker;
 use server::storage::database::Database;
 use store::{Control, ScrubStatus};
+use terminal::progress;
 use tokio::time::{Duration, Instant, sleep};
 use units::plural;
 
 use super::{PROGRESS_INTERVAL, Report};
 use crate::admin_client::{AdminClient, CallError};
-use crate::commands::progress;
 
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -13,10 +13,10 @@ use backup::{
 use futures::{StreamExt, TryStreamExt, stream};
 use minca_record::content_id::ContentId;
 use store::{ConcurrencyLimit, Store};
+use terminal::progress;
 use units::plural;
 
 use super::{PROGRESS_INTERVAL, Report};
-use crate::commands::progress;
 
 /// A small space spends most of its time waiting for the bucket.
 const CONCURRENT_SPACES: usize = 16;
