@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use hub_core::{BlobId, NodeId, Projection};
 
 use super::index::{Entry, Index};
-use super::names::split;
+use super::names::{ancestors, split};
 
 /// Says who has made the changes between the checked-out version and a checkout's target. The
 /// defaults attribute every change to another account.
@@ -191,9 +191,13 @@ impl<'a> Changes<'a> {
         Some(&self.list[*self.positions.get(&node)?])
     }
 
-    /// Returns what the old `entry` becomes, or `None` if it leaves the index.
-    pub(super) fn after<'e>(&'e self, entry: &'e Entry) -> Option<&'e Entry> {
-        self.of(entry.node).map_or(Some(entry), |change| change.to)
+    /// Returns the moves of the old `path` and its directories, each with the old and the new entry.
+    pub(super) fn moves_of(
+        &self,
+        path: &str,
+    ) -> impl Iterator<Item = (&'a Entry, &'a Entry, &Change<'a>)> {
+        let changes = ancestors(path).filter_map(|at| self.of(self.old.node_at(at)?));
+        changes.filter_map(|change| change.moved().map(|(from, to)| (from, to, change)))
     }
 }
 

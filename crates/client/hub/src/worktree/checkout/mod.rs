@@ -190,7 +190,7 @@ impl Worktree {
             is_resumed,
         };
         let mut unmoved = RenamedTree::none(index, projection);
-        let mut links = LinkPlan::new(self, &mut rules, &unmoved.index, &changes, mode, blobs)?;
+        let mut links = LinkPlan::new(self, &mut rules, &mut unmoved, &changes, mode, blobs)?;
         if local_changes == LocalChanges::Refuse && !is_resumed {
             let unmoved = RenamedTree::none(index, projection);
             let refused = Plan::new(self, &rules, unmoved, &links.wanted, mode)?.refused();
@@ -213,7 +213,7 @@ impl Worktree {
         let moved = unmoved.apply(
             self,
             &mut rules,
-            &links.wanted,
+            &mut links,
             mode,
             &mut modes,
             &mut before_change,
@@ -234,7 +234,7 @@ impl Worktree {
         // The links depend on the new rules, and an ignore file can itself be a link.
         rules.keep_lost_rules(&changes, &arrivals, &checkout.index);
         rules.hold_arrivals(&arrivals, &checkout.index, blobs);
-        if links.finish(self, &rules, &mut checkout, &mut before_change)? {
+        if links.finish(self, &mut rules, &mut checkout, &mut before_change)? {
             rules.keep_lost_rules(&changes, &arrivals, &checkout.index);
         }
 

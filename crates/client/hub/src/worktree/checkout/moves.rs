@@ -14,13 +14,14 @@ use hub_core::{NodeId, Projection};
 use rustix::io::Errno;
 
 use super::Mode;
+use super::links::LinkPlan;
 use super::permissions::Modes;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::is_absent;
 use crate::worktree::index::{Entry, Form};
 use crate::worktree::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};
 use crate::worktree::occupant::Occupant;
-use crate::worktree::privacy::Privacy;
+use crate::worktree::privacy::{LinkGuard, Privacy, Step};
 use crate::worktree::stat::{Identity, Stat};
 use crate::worktree::{Error, IGNORE_FILE, Index, Reason, STATE_DIRECTORY, Worktree, probes};
 
@@ -53,17 +54,18 @@ impl RenamedTree {
         }
     }
 
-    /// Moves the entries to their paths in `wanted`. `before_change` runs before each change of the
+    /// Moves the entries to their paths in `links.wanted`. `before_change` runs before each change of the
     /// tree.
     pub(super) fn apply(
         mut self,
         worktree: &Worktree,
         rules: &mut Privacy<'_>,
-        wanted: &Index,
+        links: &mut LinkPlan<'_>,
         mode: Mode,
         modes: &mut Modes,
         before_change: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<RenamedTree, Error> {
+        let LinkPlan { wanted, guard, .. } = links;
         let is_resumed = mode.is_resumed;
         let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
 
@@ -116,6 +118,7 @@ impl RenamedTree {
             wanted_nodes: wanted.entries.iter().map(|entry| entry.node).collect(),
             cursor,
             rules,
+            guard,
             modes,
             is_resumed,
             before_change,
@@ -172,7 +175,7 @@ fn changed_mounts(
         .collect()
 }
 
-struct Mover<'a, 'w> {
+struct Mover<'a, 'w, 'c> {
     /// The index entries, keyed by their paths after the renames performed so far.
     entries: BTreeMap<String, Entry>,
     paths: HashMap<NodeId, String>,
@@ -187,6 +190,7 @@ struct Mover<'a, 'w> {
     wanted_nodes: HashSet<NodeId>,
     cursor: Cursor,
     rules: &'a mut Privacy<'w>,
+    guard: &'a mut LinkGuard<'c>,
     modes: &'a mut Modes,
     is_resumed: bool,
     before_change: &'a mut dyn FnMut() -> Result<(), Error>,
@@ -195,7 +199,7 @@ struct Mover<'a, 'w> {
     moved: RenamedTree,
 }
 
-impl Mover<'_, '_> {
+impl Mover<'_, '_, '_> {
     fn visit(&mut self, target: &Entry) -> Result<(), Error> {
         let to = &target.path;
         let from = self.paths.get(&target.node);
@@ -223,10 +227,16 @@ impl Mover<'_, '_> {
         }
 
         if result.is_ok() && occupant.is_some() {
-            result = self.vacate(to)?;
+            // The occupant need not make way for a rename that is refused.
+            result = if self.misleads_link(target) {
+                Err(Reason::OwnLink)
+            } else {
+                self.vacate(to)?
+            };
         }
         if result.is_ok() && self.paths.contains_key(&target.node) {
             result = match self.make_directories(split(to).0)? {
+                Ok(()) if self.misleads_link(target) => Err(Reason::OwnLink),
                 Ok(()) => self.arrive(target)?,
                 failure => failure,
             };
@@ -239,6 +249,29 @@ impl Mover<'_, '_> {
                 .extend(paths.map(|path| (path.clone(), reason)));
         }
         Ok(())
+    }
+
+    /// Whether the rename of `target` would lead a link of the user to something private.
+    fn misleads_link(&mut self, target: &Entry) -> bool {
+        let Some(from) = self.paths.get(&target.node).cloned() else {
+            return false;
+        };
+        let step = Step {
+            from: &from,
+            to: &target.path,
+            target: None,
+        };
+        self.concerns_links(&from)
+            && self.is_present(&from)
+            && !self
+                .guard
+                .permits(&step, self.rules, |path| self.entries.contains_key(path))
+    }
+
+    /// Any link may lead to a shared file, so most renames need no check.
+    fn concerns_links(&self, path: &str) -> bool {
+        let entry = &self.entries[path];
+        entry.is_directory() || entry.is_link() || self.rules.is_held(path)
     }
 
     fn blocked(&self, path: &str) -> Option<Reason> {
@@ -361,19 +394,24 @@ impl Mover<'_, '_> {
         })
     }
 
+    /// Whether the tracked `path` is on disk, as far as that can be known.
+    fn is_present(&mut self, path: &str) -> bool {
+        match self.cursor.metadata(path) {
+            Ok(metadata) => {
+                metadata.is_dir() == self.entries[path].is_directory()
+                    && metadata.is_symlink() == self.entries[path].is_link()
+                    && (!self.is_resumed || self.is_unmoved(path, Stat::of(&metadata).identity))
+            }
+            Err(error) => !Errno::from_io_error(&error).is_some_and(is_absent),
+        }
+    }
+
     /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed
     /// only in the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
         let is_directory = self.entries[from].is_directory();
         let found = self.cursor.metadata(from);
-        let is_present = match &found {
-            Ok(metadata) => {
-                metadata.is_dir() == is_directory
-                    && metadata.is_symlink() == self.entries[from].is_link()
-                    && (!self.is_resumed || self.is_unmoved(from, Stat::of(metadata).identity))
-            }
-            Err(error) => !Errno::from_io_error(error).is_some_and(is_absent),
-        };
+        let is_present = self.is_present(from);
         // A database that is renamed while it is open loses the connection to its journal.
         if is_present && !is_directory && self.cursor.is_locked(from) {
             return Ok(Err(Errno::WOULDBLOCK));
@@ -387,6 +425,9 @@ impl Mover<'_, '_> {
                 return Ok(Err(error));
             }
             self.changed.extend([from.to_owned(), to.to_owned()]);
+            if self.concerns_links(from) {
+                self.guard.note_change(from, to);
+            }
 
             // A rename changes the file's ctime, and a scan hashes every file whose stat differs
             // from the cached one. Update the cached stat, so that the next scan need not hash this

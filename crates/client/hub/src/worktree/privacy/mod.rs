@@ -38,7 +38,9 @@ pub use self::files::{
 use self::holds::{Holds, Kind};
 use self::kept::Kept;
 pub use self::lines::rule_for;
-pub(super) use self::links::{MAX_FOLLOWED, Relative, RouteSearch, WantedLink, stays_in_untracked};
+pub(super) use self::links::{
+    LinkGuard, MAX_FOLLOWED, Step, destination, parse_target, stays_in_untracked,
+};
 use self::matcher::{Compiler, Matcher, Verdict};
 pub(super) use self::sightings::{Found, Sighting};
 use self::sources::Sources;

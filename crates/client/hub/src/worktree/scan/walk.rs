@@ -12,7 +12,7 @@ use minca_client::advanced::replica::mirrors::MARKER;
 
 use crate::worktree::files::read_link;
 use crate::worktree::names::{self, join};
-use crate::worktree::privacy::{Flaw, Found, Privacy, Rule, Sighting};
+use crate::worktree::privacy::{Flaw, Found, Privacy, Rule, Sighting, destination};
 use crate::worktree::reason::MOUNT_CHANGED;
 use crate::worktree::stat::{Identity, Stat};
 use crate::worktree::{Error, Index, Reason, STATE_DIRECTORY, Scope, parallel};
@@ -350,7 +350,9 @@ impl Walker<'_> {
     /// would delete that directory everywhere else.
     fn hides_path(&self, path: &str, old_path: Option<&str>) -> bool {
         let replaced = self.index.entry_at(old_path.unwrap_or(path));
-        let is_synced = |target: Vec<u8>| self.rules.leads_to_synced_path(path, &target);
+        let is_synced = |target: Vec<u8>| {
+            destination(path, &target).is_some_and(|at| !self.rules.leaves_out(&at))
+        };
         self.known.obstructed.contains(path)
             || (replaced.is_some_and(|entry| !entry.is_link())
                 && !read_link(&self.root.join(path)).is_ok_and(is_synced))

@@ -322,6 +322,32 @@ fn directories_that_move_together_keep_the_users_link_to_a_private_file() {
 }
 
 #[test]
+fn a_link_that_is_carried_away_and_back_finds_nothing_private_at_its_old_target() {
+    let mut tree = with_private_key("pub/sub/l>../../w/key");
+    let [public, sub, x, y, z] = ["pub", "pub/sub", "x", "y", "z"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        draft.move_to(x, ROOT, "a").unwrap();
+        draft.move_to(public, x, "pub").unwrap();
+        draft.move_to(y, ROOT, "w").unwrap();
+        draft.move_to(sub, z, "sub").unwrap();
+    });
+    tree.receive(&version);
+    assert_eq!(tree.links(), "a/pub/sub/l>../../w/key");
+}
+
+#[test]
+fn an_exchange_of_directories_does_not_reroute_a_link_in_one_of_them() {
+    let mut tree = with_private_key("x/l>../x/key");
+    let [x, y] = ["x", "y"].map(|path| tree.node(path));
+    let version = tree.remote(|draft, _| {
+        draft.move_to(x, ROOT, "y").unwrap();
+        draft.move_to(y, ROOT, "x").unwrap();
+    });
+    tree.receive(&version);
+    assert_eq!(fs::read_to_string(tree.path("x/l")).unwrap(), "shared");
+}
+
+#[test]
 fn untracking_the_users_link_or_its_directory_does_not_let_a_move_reroute_it() {
     for untracked in ["pub/sub/in/l", "pub/sub/in"] {
         for is_one_checkout in [false, true] {
