@@ -381,8 +381,7 @@ async fn current_summary(session: &Session<'_>, location: &Location) -> Result<(
     let worktree = location.worktree();
     let index = worktree.load_index()?;
     let cached = Summary::load(&location.state_directory());
-    let is_upgraded = worktree.held_before_upgrade().is_none() || Lock::is_held(location);
-    match cached.filter(|summary| !summary.is_outdated() && is_upgraded) {
+    match cached.filter(|summary| !summary.is_outdated()) {
         Some(summary) if summary.target.version == *index.base() => Ok((summary, index)),
         // The cached summary is behind, but another command holds the lock and will update it.
         // Use the summary instead of waiting for that command.
@@ -394,7 +393,6 @@ async fn current_summary(session: &Session<'_>, location: &Location) -> Result<(
         }
         _ => {
             let rebuild = |repository: &mut Repository| {
-                repository.upgrade_held_files()?;
                 Ok((repository.save_caches()?, repository.index().clone()))
             };
             session.with_repository(rebuild).await

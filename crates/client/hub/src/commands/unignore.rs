@@ -39,26 +39,22 @@ impl fmt::Display for UnignoreReport {
 }
 
 pub(super) fn unignore(
-    repository: &mut Repository,
+    repository: &Repository,
     selection: Selection<'_>,
 ) -> Result<UnignoreReport> {
-    repository.upgrade_held_files()?;
     let worktree = repository.worktree();
     let index = repository.index();
-    let (scan, before) = match (worktree.scan(index), selection) {
-        (Err(Error::DamagedIgnoreRules), Selection::All) => {
-            worktree.discard_kept_rules()?;
-            (worktree.scan(index)?, Vec::new())
-        }
-        (scan, _) => {
-            let scan = scan?;
-            let changes = scan.changes();
-            (scan, changes)
-        }
-    };
+    let mut scan = worktree.scan(index);
+    let before = scan.as_ref().map(Scan::changes).unwrap_or_default();
+    if let (Err(Error::DamagedIgnoreRules), Selection::All) = (&scan, selection) {
+        worktree.discard_kept_rules()?;
+        scan = worktree.scan(index);
+    }
 
+    let scan = scan?;
+    let rules = scan.settled_rules();
     match selection {
-        Selection::All => scan.unignore_all()?,
+        Selection::All => rules.unignore_all(index)?,
         Selection::Named(names) | Selection::Rules(names) => {
             let are_rules = matches!(selection, Selection::Rules(_));
             let mut lines = Vec::new();
@@ -69,26 +65,23 @@ pub(super) fn unignore(
                 let is_pattern = are_rules || name.contains(['*', '?', '[', '!']);
                 match path {
                     Some(path) if exists(&path) => paths.push(path),
-                    _ if scan.is_kept_rule(name) => lines.push(name.clone()),
+                    _ if rules.kept_rules().contains(name) => lines.push(name.clone()),
                     Some(path) if !is_pattern => paths.push(path),
-                    _ if is_pattern && !scan.shows_rule(name) => lines.push(name.clone()),
+                    _ if is_pattern && !rules.shows_rule(name) => lines.push(name.clone()),
                     _ => bail!(
                         "{name:?} is not an ignored path, and not a rule that `hub status` lists. To end a \
                          rule, first remove it from its file, or negate it in .hubignore"
                     ),
                 }
             }
-            scan.unignore(&lines, &paths)?;
+            rules.unignore(&lines, &paths)?;
         }
     }
 
-    let after = worktree.scan(index)?.changes();
-    let released = after
-        .into_iter()
-        .filter(|change| before.binary_search(change).is_err());
-    Ok(UnignoreReport {
-        released: released.map(|change| change.path).collect(),
-    })
+    let mut changes = worktree.scan(index)?.changes();
+    changes.retain(|change| before.binary_search(change).is_err());
+    let released = changes.into_iter().map(|change| change.path).collect();
+    Ok(UnignoreReport { released })
 }
 
 /// Returns the path that `name` means, if that path is ignored. `hub status` prints paths with a

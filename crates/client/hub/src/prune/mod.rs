@@ -43,7 +43,7 @@ use crate::sync::{
     ExchangeOutcome, Hosts, Repair, admission, check_hosts, download_in_rounds, exchange_records,
     mirror_problems, missing_contents, recover_withdrawn, supply_mirrors,
 };
-use crate::worktree::LocalChanges;
+use crate::worktree::{LocalChanges, Privacy};
 use destination::{
     Destination, exclusions_for, index_for, scan_working_files, transfer_changes,
     untransferred_contents, untransferred_paths,
@@ -506,7 +506,11 @@ pub(crate) async fn begin_prune(mut repository: Repository, plan: PrunePlan) -> 
     let index = index_for(&mut repository, &new)?;
     let worktree = repository.worktree();
     worktree.discard_replaced_files();
-    worktree.hold_translated(repository.index(), &index, &new.head_tree()?.projection())?;
+    Privacy::load(worktree, repository.index())?.hold_translated(
+        repository.index(),
+        &index,
+        &new.head_tree()?.projection(),
+    )?;
     let exclusions = exclusions_for(&mut repository, &new)?;
     exclusions.save(repository.location())?;
     repository.hold_back_excluded_files(&exclusions, &new.head_tree()?)?;

@@ -16,8 +16,8 @@ use super::open::Repository;
 use super::set_aside::{OldFiles, label};
 use crate::fs::{self, StateError};
 use crate::worktree::{
-    IGNORE_FILE, LocalChanges, MAX_GIT_RULES, Omissions, Reason, Target, has_rules, is_at_or_below,
-    is_ignore_file,
+    IGNORE_FILE, LocalChanges, MAX_GIT_RULES, Omissions, Privacy, Reason, Target, has_rules,
+    is_at_or_below, is_ignore_file,
 };
 
 const FILE: &str = "adoption";
@@ -182,7 +182,7 @@ impl Repository {
             self.read_blob(&blob, &mut content)?;
             files.push((path, content));
         }
-        Ok(self.worktree().adopt_rules(&self.index, &files)?)
+        Ok(Privacy::load(self.worktree(), &self.index)?.adopt(&files)?)
     }
 
     fn match_files(&mut self, adoption: &mut Adoption) -> Result<()> {

@@ -85,7 +85,6 @@ impl Repository {
     /// Completes an interrupted adoption or checkout. Returns the number of files written, moved or
     /// removed.
     pub(crate) fn resume_checkout(&mut self) -> Result<usize> {
-        self.upgrade_held_files()?;
         self.finish_adoption()?;
         let target = self.location().worktree().interrupted_checkout()?;
         target.map_or(Ok(0), |target| self.apply(&target, LocalChanges::Keep))

@@ -11,7 +11,7 @@ use super::conflicts::settle;
 use super::open::Repository;
 use super::record::RecordOptions;
 use super::removal::{remove, untrack};
-use crate::worktree::{is_at_or_below, join, split};
+use crate::worktree::{Privacy, is_at_or_below, join, split};
 
 /// A change that a command makes directly. Paths are relative to the root.
 pub(crate) enum Edit {
@@ -38,9 +38,9 @@ pub(crate) fn apply_edit(repository: &mut Repository, edit: &Edit) -> Result<Vec
                 let (parent, name) = free_place(repository, before, path)?;
                 draft.create(parent, name, Kind::File)?;
                 // The user has asked to share an empty file, and not what fills it later.
-                let worktree = repository.worktree();
-                if worktree.local_path_matcher(&repository.index)?(path, false) {
-                    worktree.hold(&repository.index, &BTreeSet::from([path.clone()]))?;
+                let mut rules = Privacy::load(repository.worktree(), &repository.index)?;
+                if rules.ignores(path, false) {
+                    rules.hold(&BTreeSet::from([path.clone()]))?;
                 }
             }
             Ok(())
@@ -78,7 +78,7 @@ fn move_path(repository: &mut Repository, from: &str, to: &str) -> Result<Vec<Ch
     let renamed = [(from.to_owned(), to.clone())];
     if entry.kind == Kind::Directory
         && !is_at_or_below(&to, from)
-        && (repository.worktree()).copy_rules(&repository.index, &renamed)?
+        && Privacy::load(repository.worktree(), &repository.index)?.copy_rules(&renamed)
     {
         changes.extend(repository.record(RecordOptions::default())?.changes);
     }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use anyhow::Result;
-use hub_core::{BlobId, NodeId, OpId, Payload, Projection, Tree};
+use hub_core::{BlobId, NodeId, Payload, Projection, Tree};
 
 use super::open::Repository;
 use crate::space::Store;
-use crate::worktree::{ancestors, join};
+use crate::worktree::{Privacy, ancestors, join};
 
 impl Repository {
     /// Holds back the files of this device that stay at a path which the checkout of `tree`
@@ -40,50 +40,7 @@ impl Repository {
             })
             .map(|(path, ..)| path.to_owned())
             .collect();
-        Ok(self.worktree().hold(&self.index, &missed)?)
-    }
-
-    /// Upgrades the first format of `.hub/ignore-rules`, which does not say why a file is held
-    /// back. A file that this working directory has recorded at its current path is not private, so
-    /// it is released.
-    pub(crate) fn upgrade_held_files(&mut self) -> Result<()> {
-        let Some(held) = self.worktree().held_before_upgrade() else {
-            return Ok(());
-        };
-        if !self.store.history().has_version(self.index.base()) {
-            return Ok(());
-        }
-        let tree = self.base_tree()?;
-        let history = self.store.history();
-        let own = self.store.recorded_here(&self.replica);
-
-        let mut recordings: HashMap<NodeId, OpId> = HashMap::new();
-        let mut moves: HashMap<NodeId, Vec<OpId>> = HashMap::new();
-        for op in history.closure(tree.version())? {
-            if own.contains(&op.id) {
-                let last = recordings.entry(op.node()).or_insert(op.id);
-                *last = op.id.max(*last);
-            } else if matches!(op.payload, Payload::Move { .. }) {
-                moves.entry(op.node()).or_default().push(op.id);
-            }
-        }
-
-        let is_released = |path: &String| {
-            let Some(node) = self.index.node_at(path) else {
-                return false;
-            };
-            let copies = tree.merged_nodes(node);
-            let mut recorded = copies
-                .iter()
-                .filter_map(|copy| Some((*copy, *recordings.get(copy)?)));
-            recorded.any(|(copy, recording)| {
-                let nodes = tree.ancestors(copy).chain([copy]);
-                let mut moves = nodes.filter_map(|node| moves.get(&node)).flatten();
-                moves.all(|&moved| history.precedes(moved, recording))
-            })
-        };
-        let released: Vec<String> = held.into_iter().filter(is_released).collect();
-        Ok(self.worktree().finish_upgrade(&self.index, &released)?)
+        Ok(Privacy::load(self.worktree(), &self.index)?.hold(&missed)?)
     }
 }
 
@@ -126,14 +83,10 @@ pub(super) fn earlier_contents(
     let mut contents = BTreeSet::new();
     for (node, blob) in edits.chain(last) {
         for path in paths.get(&node).into_iter().flatten() {
-            if !ancestors(path).any(|at| untracked.contains(at)) {
-                contents.extend(
-                    store
-                        .blob_size(&blob)
-                        .map(|size| (path.clone(), blob, size)),
-                );
-            }
+            let size = store.blob_size(&blob);
+            contents.extend(size.map(|size| (path.clone(), blob, size)));
         }
     }
+    contents.retain(|(path, ..)| !ancestors(path).any(|at| untracked.contains(at)));
     Ok(contents.into_iter().collect())
 }

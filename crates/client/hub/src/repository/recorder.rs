@@ -16,7 +16,7 @@ use super::location::Login;
 use super::new_rules::announce_new_rules;
 use crate::space::{BatchWriter, Store, check_writable};
 use crate::text::path_word;
-use crate::worktree::{Change, Index, RecordOutcome, Scan, Scope, Worktree, has_rules};
+use crate::worktree::{Change, Index, Privacy, RecordOutcome, Scan, Scope, Worktree, has_rules};
 
 pub(super) struct Recorder<'a> {
     pub(super) login: &'a Login,
@@ -39,7 +39,7 @@ impl Recorder<'_> {
         let renamed = scan.renamed_directories();
         if !renamed.is_empty()
             && check_writable(self.replica).is_ok()
-            && worktree.copy_rules(index, &renamed)?
+            && Privacy::load(worktree, index)?.copy_rules(&renamed)
         {
             scan = self.scan_once(worktree, index, scope)?;
         }

@@ -16,8 +16,8 @@ use super::files::list_files;
 use super::open::Repository;
 use super::record::RecordOptions;
 use crate::worktree::{
-    ChangeKind, IGNORE_FILE, MAX_RULES, Scan, ScannedPath, SkipReason, SkippedPath, has_rules,
-    join, rule_for, split,
+    ChangeKind, IGNORE_FILE, MAX_RULES, Privacy, Scan, ScannedPath, SkipReason, SkippedPath,
+    has_rules, join, rule_for, split,
 };
 
 /// The paths that a command's arguments select.
@@ -104,7 +104,8 @@ pub(super) fn untrack(repository: &mut Repository, arguments: &[String]) -> Resu
     changes.extend(commit(repository, &selection, |draft, node| {
         draft.untrack(node)
     })?);
-    (repository.worktree()).hold_untracked(&repository.index, &roots)?;
+    let mut rules = Privacy::load(repository.worktree(), &repository.index)?;
+    rules.hold_untracked(roots.iter().map(String::as_str))?;
     Ok(changes)
 }
 
@@ -219,7 +220,7 @@ fn excluded_files(
 /// next recording would track the path again.
 fn add_rules(repository: &Repository, tree: &Tree, roots: &BTreeSet<String>) -> Result<()> {
     let worktree = repository.worktree();
-    let ignores = worktree.ignore_matcher(&repository.index)?;
+    let rules = Privacy::load(worktree, &repository.index)?;
     let projection = tree.projection();
     let is_directory = |path: &str| match worktree.root().join(path).symlink_metadata() {
         Ok(metadata) => metadata.is_dir(),
@@ -227,7 +228,9 @@ fn add_rules(repository: &Repository, tree: &Tree, roots: &BTreeSet<String>) -> 
     };
     let mut lines: String = roots
         .iter()
-        .filter(|path| !is_within(split(path).0, roots) && !ignores(path, is_directory(path)))
+        .filter(|path| {
+            !is_within(split(path).0, roots) && !rules.ignores_everywhere(path, is_directory(path))
+        })
         .map(|path| rule_for(path) + "\n")
         .collect();
     if lines.is_empty() {

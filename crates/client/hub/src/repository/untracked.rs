@@ -7,10 +7,10 @@
 use std::collections::{HashMap, HashSet};
 
 use anyhow::Result;
-use hub_core::{Kind, NodeId, Payload, Projection, Tree};
+use hub_core::{Kind, NodeId, Op, Payload, Projection, Tree};
 
 use super::open::Repository;
-use crate::worktree::{Scan, ancestors};
+use crate::worktree::{Privacy, Scan, ancestors};
 
 /// The untracked nodes, and their paths in the version from which the caller works.
 #[derive(Default)]
@@ -72,11 +72,11 @@ impl Repository {
     /// Returns the untracked nodes of `tree` whose rules this device's user has not ended.
     /// `current` is the projection of `tree`.
     pub(crate) fn untracked(&self, tree: &Tree, current: &Projection) -> Result<Untracked> {
-        let is_ignored = self.worktree().local_path_matcher(&self.index)?;
+        let rules = Privacy::load(self.worktree(), &self.index)?;
         let mut untracked = Untracked::default();
         for node in tree.nodes().filter(|node| current.is_untracked(node.id)) {
             let path = tree.last_path(node.id).unwrap_or_default();
-            if is_ignored(&path, node.kind == Kind::Directory) {
+            if rules.ignores(&path, node.kind == Kind::Directory) {
                 untracked.add(node.id, current.get(&path).is_none().then_some(path));
             }
         }
@@ -87,10 +87,8 @@ impl Repository {
     pub(super) fn head_if_untracking(&mut self) -> Result<Option<Projection>> {
         let history = self.store.history();
         let ops = history.difference(self.store.head(), self.index.base())?;
-        if !ops
-            .iter()
-            .any(|op| matches!(op.payload, Payload::Untrack { .. }))
-        {
+        let is_untracking = |op: &&Op| matches!(op.payload, Payload::Untrack { .. });
+        if !ops.iter().any(is_untracking) {
             return Ok(None);
         }
         Ok(Some(self.head_tree()?.projection()))

@@ -29,15 +29,9 @@ pub(super) fn restore_own_links(
     use Reason::{IgnoredLink, LinksUnsupported, OwnLink, UnsafeLink};
 
     let named: HashSet<&str> = scope.named().collect();
-    let outdated = repository.index().unmaterialized();
-    let unwritten: Vec<(String, Reason)> = outdated
-        .filter(|(path, _)| scope.contains(path))
-        .filter(|(_, reason)| {
-            matches!(
-                reason,
-                UnsafeLink | IgnoredLink | OwnLink | LinksUnsupported
-            )
-        })
+    let reasons = [UnsafeLink, IgnoredLink, OwnLink, LinksUnsupported];
+    let unwritten: Vec<(String, Reason)> = (repository.index().unmaterialized())
+        .filter(|(path, reason)| scope.contains(path) && reasons.contains(reason))
         .map(|(path, reason)| (path.to_owned(), reason))
         .collect();
     let mut links = RestoredLinks::default();
@@ -90,13 +84,9 @@ fn write_link(
         )));
     }
 
-    let worktree = repository.worktree();
-    Ok(
-        match worktree.write_own_link(repository.index(), path, &target)? {
-            Ok(()) => Ok(String::from_utf8_lossy(&target).into_owned()),
-            Err(reason) => Err(reason.to_string()),
-        },
-    )
+    let written = (repository.worktree()).write_own_link(repository.index(), path, &target)?;
+    let text = String::from_utf8_lossy(&target).into_owned();
+    Ok(written.map(|()| text).map_err(|reason| reason.to_string()))
 }
 
 /// Whether this account alone has chosen the place of `link`, and what `target` means there.

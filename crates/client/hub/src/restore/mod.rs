@@ -17,7 +17,7 @@ use crate::repository::{Change, DiskSpace, ProblemReport, RecordOptions, Reposit
 use crate::space::BatchWriter;
 use crate::sync::{complete_checkout, download_and_write, download_available};
 use crate::text::{path_word, short_id};
-use crate::worktree::{LocalChanges, has_rules, is_at_or_below, split};
+use crate::worktree::{LocalChanges, Privacy, has_rules, is_at_or_below, split};
 use links::{RestoredLinks, restore_own_links};
 use placement::Placement;
 use scope::{Scope, ancestors};
@@ -253,7 +253,9 @@ async fn commit(
     download_and_write(repository, &version, LocalChanges::Keep, write).await?;
 
     let moved: Vec<_> = changes.iter().filter_map(Change::moved_directory).collect();
-    if (repository.worktree()).copy_rules(repository.index(), &moved)? {
+    if !moved.is_empty()
+        && Privacy::load(repository.worktree(), repository.index())?.copy_rules(&moved)
+    {
         changes.extend(repository.record(RecordOptions::default())?.changes);
     }
     Ok(changes)

@@ -178,17 +178,6 @@ impl Store {
     }
 }
 
-/// Returns the replica ids of the batches that carry changes from an earlier space.
-pub(super) fn transfer_batches(replica: &Replica) -> HashSet<ReplicaId> {
-    let mut batches = HashSet::new();
-    for version in replica.store().versions_in(COLLECTION) {
-        if let Ok(Some(record)) = open_body::<LedgerRecord>(replica, &version) {
-            batches.extend(record.batch);
-        }
-    }
-    batches
-}
-
 #[test]
 fn stored_bytes_are_unchanged() {
     use crate::fs::stored_samples::assert_unchanged;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{open_body, retained_write};
 use super::receive::is_standing;
-use super::{Batch, SpaceError, Store, ledger};
+use super::{Batch, SpaceError, Store};
 use crate::file_time::FileTime;
 
 pub(super) const COLLECTION: &str = "hub.times";
@@ -108,23 +108,6 @@ impl Store {
             }
         }
         times
-    }
-
-    /// Returns the operations with which this device has recorded a file from its disk. Apart from
-    /// a prune's transfer, no other operation has a time: a merge or a restore has none.
-    pub fn recorded_here(&self, replica: &Replica) -> HashSet<OpId> {
-        let transfers = ledger::transfer_batches(replica);
-        let batches: HashMap<ReplicaId, &Batch> = self
-            .batches()
-            .filter(|batch| batch.is_from_device(replica) && !transfers.contains(&batch.replica))
-            .map(|batch| (batch.replica, batch))
-            .collect();
-        let mut ops = HashSet::new();
-        for record in records_of(replica, &batches) {
-            let counters = record.times.iter().map(|(counter, _)| *counter);
-            ops.extend(counters.map(|counter| OpId::new(counter, record.batch)));
-        }
-        ops
     }
 
     /// Finds the last operation that gave each of `files` its content. Returns the file of each

@@ -66,6 +66,8 @@ pub(super) struct Change<'a> {
     pub(super) cause: Cause,
     /// Whether the node gets another name or parent, as opposed to moving with its directory.
     pub(super) is_renamed: bool,
+    /// Whether the node is in the same directory afterwards, wherever that directory then is.
+    pub(super) keeps_parent: bool,
     /// Whether the node leaves the index, but stays on disk.
     pub(super) is_untracked: bool,
 }
@@ -129,6 +131,7 @@ impl<'a> Changes<'a> {
                 to: None,
                 cause: Cause::Other,
                 is_renamed: false,
+                keeps_parent: false,
                 is_untracked: false,
             });
         }
@@ -178,6 +181,7 @@ impl<'a> Changes<'a> {
             let change = &mut self.list[position];
             change.cause = own_cause.max(inherited).unwrap_or(Cause::Other);
             change.is_renamed = is_renamed;
+            change.keeps_parent = keeps_parent;
             change.is_untracked = is_untracked;
         }
     }
@@ -189,6 +193,11 @@ impl<'a> Changes<'a> {
     /// Returns the change of `node`, or `None` if it stays as it is.
     pub(super) fn of(&self, node: NodeId) -> Option<&Change<'a>> {
         Some(&self.list[*self.positions.get(&node)?])
+    }
+
+    /// Returns what the old `entry` becomes, or `None` if it leaves the index.
+    pub(super) fn after(&self, entry: &'a Entry) -> Option<&'a Entry> {
+        self.of(entry.node).map_or(Some(entry), |change| change.to)
     }
 
     /// Returns the moves of the old `path` and its directories, each with the old and the new entry.

@@ -317,6 +317,13 @@ impl Index {
         }
     }
 
+    /// Restores the order after paths have been appended. A path keeps its first reason.
+    pub(super) fn sort(&mut self) {
+        self.entries.sort_by(|a, b| a.path.cmp(&b.path));
+        self.unmaterialized.sort_by(|a, b| a.0.cmp(&b.0));
+        self.unmaterialized.dedup_by(|a, b| a.0 == b.0);
+    }
+
     /// The file or directory entry with this path.
     pub(super) fn entry_at(&self, path: &str) -> Option<&Entry> {
         let found = self

@@ -17,9 +17,7 @@ use std::time::SystemTime;
 
 use durable_fs::SyncBatch;
 use hub_core::{BlobId, NodeId};
-use rustix::fs::{
-    AtFlags, FileType, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, unlinkat,
-};
+use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags, openat, renameat, renameat_with, unlinkat};
 use rustix::io::Errno;
 use terminal::progress::Progress;
 
@@ -136,12 +134,8 @@ fn keep_old_entries(checkout: &mut Checkout, old: &Index, outdated: &[String]) {
     }
     index.kept.retain(|path| !kept.contains_key(path.as_str()));
     index.kept.sort();
-    if !kept.is_empty() {
-        index.entries.extend(kept.into_values());
-        index.entries.sort_by(|a, b| a.path.cmp(&b.path));
-    }
-    index.unmaterialized.sort_by(|a, b| a.0.cmp(&b.0));
-    index.unmaterialized.dedup_by(|a, b| a.0 == b.0);
+    index.entries.extend(kept.into_values());
+    index.sort();
 }
 
 /// A private directory for files that will be renamed into the tree. Each file's name is the
@@ -498,14 +492,13 @@ impl Applier<'_, '_> {
 
     fn set_aside(&mut self, path: &str) -> Result<(), Reason> {
         let (parent, name) = split(path);
-        let is_directory = self.cursor.file_type(path)?.is_some_and(FileType::is_dir);
         for attempt in 1u64.. {
             let aside = join(parent, &unrecorded_name(name, attempt));
             if self.cursor.file_type(&aside)?.is_some() {
                 continue;
             }
             self.rules
-                .hold_renamed(path, &aside, is_directory)
+                .hold_renamed(path, &aside)
                 .map_err(|_| Errno::IO)?;
             match self.cursor.rename(path, &aside) {
                 Err(Errno::EXIST) => continue,

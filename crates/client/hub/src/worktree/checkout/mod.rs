@@ -207,7 +207,8 @@ impl Worktree {
             }
             between_steps()
         };
-        let arrivals = rules.begin_checkout(&changes)?;
+        let arrivals = rules.arrivals(&changes);
+        rules.hold_departures(&changes)?;
         links.prepare(self, &mut unmoved, &mut before_change)?;
         let mut modes = Modes::new(&changes, blobs);
         let moved = unmoved.apply(
@@ -257,7 +258,8 @@ impl Worktree {
             let recovered = self.recover_late_writes(&checkout.index)?;
             checkout.set_aside.extend(recovered);
         }
-        checkout.relaxations = rules.lost_rules(&earlier_rules);
+        checkout.relaxations.extend(rules.lost_rules());
+        (checkout.relaxations).retain(|rule| !earlier_rules.contains(rule.name()));
         Ok(checkout)
     }
 }

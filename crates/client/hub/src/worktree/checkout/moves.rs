@@ -21,7 +21,7 @@ use crate::worktree::files::is_absent;
 use crate::worktree::index::{Entry, Form};
 use crate::worktree::names::{Folding, MAX_NAME, ancestors, fold_case, join, split};
 use crate::worktree::occupant::Occupant;
-use crate::worktree::privacy::{LinkGuard, Privacy, Step};
+use crate::worktree::privacy::{LinkGuard, Privacy};
 use crate::worktree::stat::{Identity, Stat};
 use crate::worktree::{Error, IGNORE_FILE, Index, Reason, STATE_DIRECTORY, Worktree, probes};
 
@@ -256,16 +256,11 @@ impl Mover<'_, '_, '_> {
         let Some(from) = self.paths.get(&target.node).cloned() else {
             return false;
         };
-        let step = Step {
-            from: &from,
-            to: &target.path,
-            target: None,
-        };
-        self.concerns_links(&from)
-            && self.is_present(&from)
-            && !self
-                .guard
-                .permits(&step, self.rules, |path| self.entries.contains_key(path))
+        if !self.concerns_links(&from) || !self.is_present(&from) {
+            return false;
+        }
+        let is_tracked = |path: &str| self.entries.contains_key(path);
+        !(self.guard).permits(&from, &target.path, None, self.rules, is_tracked)
     }
 
     /// Any link may lead to a shared file, so most renames need no check.
@@ -419,7 +414,7 @@ impl Mover<'_, '_, '_> {
 
         if is_present {
             (self.before_change)()?;
-            self.rules.hold_renamed(from, to, is_directory)?;
+            self.rules.hold_renamed(from, to)?;
             let time = std::time::SystemTime::now();
             if let Err(error) = self.cursor.rename(from, to) {
                 return Ok(Err(error));

@@ -132,7 +132,7 @@ impl Worktree {
             held_back_paths
                 .extend(roots.filter(|path| self.root().join(path).symlink_metadata().is_ok()));
         }
-        self.hold(index, &held_back_paths)?;
+        Privacy::load(self, index)?.hold(&held_back_paths)?;
         Ok(held_back_paths)
     }
 

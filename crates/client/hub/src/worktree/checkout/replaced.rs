@@ -20,6 +20,7 @@ use crate::fs::{read_state, write_state};
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::rename_new;
 use crate::worktree::names::unrecorded_name;
+use crate::worktree::privacy::Privacy;
 use crate::worktree::stat::{self, Stat};
 use crate::worktree::writers::OpenWriters;
 use crate::worktree::{Error, Index, Worktree, ancestors, join, open_regular, split};
@@ -195,7 +196,7 @@ impl Worktree {
             path = join(parent.unwrap_or(""), &unrecorded_name(name, attempt));
         }
         if file.old.is_private || file.old.is_excluded {
-            self.hold(index, &[path.clone()].into())?;
+            Privacy::load(self, index)?.hold(&[path.clone()].into())?;
         }
 
         let mut rename = || -> std::io::Result<()> {

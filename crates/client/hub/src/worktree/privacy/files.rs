@@ -4,15 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::{fmt, fs, io};
+use std::sync::LazyLock;
+use std::{fs, io};
 
-use ignore::Match;
 use ignore::gitignore::gitconfig_excludes_path;
 
 use super::RuleName;
-use super::lines::{lines_below, without_catch_alls};
-use super::patterns::Patterns;
+use super::lines::{ignores_all_in, lines_below, patterns_in, retain_rules};
+use super::patterns::{Patterns, ignores_directory};
 use crate::worktree::files::read_regular;
 use crate::worktree::names::{IGNORE_FILE, ancestors, split};
 
@@ -33,32 +32,23 @@ pub const MAX_GIT_RULES: u64 = 1024 * 1024;
 pub(super) type Texts = BTreeMap<String, String>;
 
 /// Why an ignore file cannot be read as it was meant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Flaw {
     /// It is no regular file, or the system refused to read it.
+    #[error("it is not a readable, regular file")]
     Unreadable,
     /// It exceeds this number of bytes.
+    #[error("it has over {0} bytes")]
     TooLarge(u64),
     /// Its patterns cannot be compiled.
+    #[error("its patterns are too complex")]
     TooComplex,
     /// It has a NUL byte, as UTF-16 does.
+    #[error("it has a NUL byte (save it as UTF-8)")]
     NulByte,
     /// It has carriage returns and no line feed.
+    #[error("its lines end with CR (save it with LF or CRLF)")]
     CarriageReturns,
-}
-
-impl fmt::Display for Flaw {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreadable => formatter.write_str("it is not a readable, regular file"),
-            Self::TooLarge(limit) => write!(formatter, "it has over {limit} bytes"),
-            Self::TooComplex => formatter.write_str("its patterns are too complex"),
-            Self::NulByte => formatter.write_str("it has a NUL byte (save it as UTF-8)"),
-            Self::CarriageReturns => {
-                formatter.write_str("its lines end with CR (save it with LF or CRLF)")
-            }
-        }
-    }
 }
 
 /// Returns whether the file at `path` supplies hub's own rules: `.hubignore` or a file whose name
@@ -84,19 +74,14 @@ pub fn is_local_ignore_file(file: &str) -> bool {
 impl RuleName {
     /// Returns the path of the line's file, as the user would look for it.
     pub fn source(&self) -> String {
-        let global = self
-            .file
-            .ends_with(GLOBAL_FILE_NAME)
-            .then(global_file)
-            .flatten();
-        global.map_or_else(|| self.file.clone(), |file| file.display().to_string())
+        match &*GLOBAL_FILE {
+            Some(file) if self.file.ends_with(GLOBAL_FILE_NAME) => file.display().to_string(),
+            _ => self.file.clone(),
+        }
     }
 }
 
-fn global_file() -> Option<&'static Path> {
-    static FILE: OnceLock<Option<PathBuf>> = OnceLock::new();
-    FILE.get_or_init(gitconfig_excludes_path).as_deref()
-}
+static GLOBAL_FILE: LazyLock<Option<PathBuf>> = LazyLock::new(gitconfig_excludes_path);
 
 /// Returns the directory to which the lines of `file` are relative, once they are read.
 pub(super) fn directory_of(file: &str) -> &str {
@@ -114,9 +99,8 @@ pub(super) fn directory_of(file: &str) -> &str {
 /// be a symlink, as it often is among dotfiles.
 pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
     let file = match name {
-        GLOBAL_FILE_NAME => {
-            (global_file().map(Path::to_owned)).filter(|_| directory.join(".git").exists())
-        }
+        GLOBAL_FILE_NAME if directory.join(".git").exists() => GLOBAL_FILE.clone(),
+        GLOBAL_FILE_NAME => None,
         EXCLUDE_FILE_NAME => exclude_file(directory),
         _ => Some(directory.join(name)),
     };
@@ -161,18 +145,12 @@ pub(super) fn with_literal_braces(text: &str) -> String {
 
 /// Returns the text of an ignore file, which is empty if the file is missing.
 fn read(file: &Path, limit: u64) -> Result<String, Flaw> {
-    let bytes = match read_regular(file, limit) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
-            return Err(Flaw::TooLarge(limit));
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(_) if file.symlink_metadata().is_ok_and(|found| !found.is_dir()) => {
-            return Err(Flaw::Unreadable);
-        }
-        Err(_) => Vec::new(),
-    };
-
+    let is_present = || file.symlink_metadata().is_ok_and(|found| !found.is_dir());
+    let bytes = read_regular(file, limit).or_else(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Err(Flaw::TooLarge(limit)),
+        kind if kind != io::ErrorKind::NotFound && is_present() => Err(Flaw::Unreadable),
+        _ => Ok(Vec::new()),
+    })?;
     if bytes.contains(&0) {
         Err(Flaw::NulByte)
     } else if bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
@@ -189,22 +167,20 @@ pub(super) fn text_of(bytes: &[u8]) -> String {
 
 /// Reads `.hubignore`, followed by the files named `.hubignore~SUFFIX` without their negations.
 /// Such a file appears when two synced files are both named `.hubignore`, and one of them gets a
-/// suffix. The error names the file that has a flaw.
-pub(super) fn read_own(root: &Path) -> Result<String, (String, Flaw)> {
-    let read = |name: &str| read(&root.join(name), MAX_RULES).map_err(|flaw| (name.into(), flaw));
+/// suffix. Returns the name of `.hubignore`, or of the file that has a flaw.
+pub(super) fn read_own(root: &Path) -> (String, Result<String, Flaw>) {
     let children = fs::read_dir(root).into_iter().flatten().flatten();
     let names = children.filter_map(|child| child.file_name().into_string().ok());
-    let colliding: BTreeSet<String> = names
-        .filter(|name| name != IGNORE_FILE && has_rules(name))
-        .collect();
-
-    let mut text = read(IGNORE_FILE)?;
-    for name in colliding {
-        let other = read(&name)?;
-        let lines = other.lines().filter(|line| !line.starts_with('!'));
-        text.extend(lines.flat_map(|line| ["\n", line]));
+    let names = names.filter(|name| has_rules(name));
+    let mut text = String::new();
+    for name in BTreeSet::from_iter(names.chain([IGNORE_FILE.to_owned()])) {
+        match read(&root.join(&name), MAX_RULES) {
+            Ok(own) if name == IGNORE_FILE => text = own,
+            Ok(other) => text.extend(patterns_in(&other).flat_map(|line| ["\n", line])),
+            Err(flaw) => return (name, Err(flaw)),
+        }
     }
-    Ok(without_leading_dots(&text))
+    (IGNORE_FILE.to_owned(), Ok(without_leading_dots(&text)))
 }
 
 /// Replaces `./name` by `/name` in each line of `text`. In git, such a line matches nothing.
@@ -231,11 +207,10 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
         for name in GIT_FILE_NAMES.into_iter().rev() {
             let text = read_git(parent, name).and_then(|text| {
-                let patterns = Patterns::compile(false, text.lines(), folds_case);
-                let patterns = patterns.ok_or(Flaw::TooComplex)?;
+                let patterns = Patterns::compile(&text, folds_case).ok_or(Flaw::TooComplex)?;
                 for (level, directory) in ancestors(&below).enumerate() {
                     let matched = patterns.matched(directory, true);
-                    if !matches!(matched, Match::None) {
+                    if !matched.is_none() {
                         is_ignored.entry(level).or_insert(matched.is_ignore());
                     }
                 }
@@ -247,27 +222,16 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result
 
     let is_root_ignored = is_ignored.into_values().any(|is_ignored| is_ignored);
     let files = files.into_iter().map(|(file, below, text)| {
-        let text = text.map(|mut text| {
-            if is_root_ignored {
-                text = without_lines_for(&text, &below, folds_case);
-            }
-            lines_below(&text, &below, folds_case)
-        });
-        (file, text)
+        let covers_root = |pattern: &str| {
+            ignores_all_in(pattern, &below, folds_case)
+                || ancestors(&below).any(|at| ignores_directory(pattern, at, folds_case))
+        };
+        let stays = |pattern: &str| !(is_root_ignored && covers_root(pattern));
+        let text = text.map(|text| retain_rules(&text, stays));
+        (
+            file,
+            text.map(|text| lines_below(&text, "", &below, folds_case)),
+        )
     });
     files.collect()
-}
-
-/// Returns the rules of `text`, except those that ignore `directory`, one of its parents, or every
-/// name in it.
-fn without_lines_for(text: &str, directory: &str, folds_case: bool) -> String {
-    let ignores_directory = |line: &str| {
-        Patterns::compile(false, line.lines(), folds_case).is_some_and(|patterns| {
-            ancestors(directory).any(|at| patterns.matched(at, true).is_ignore())
-        })
-    };
-    without_catch_alls(text, directory, folds_case)
-        .split_inclusive('\n')
-        .filter(|line| !ignores_directory(line))
-        .collect()
 }

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use serde::{Deserialize, Serialize};
 
 use super::Privacy;
-use super::patterns::{normalize, strip_directory};
-use crate::worktree::names::{ancestors, join};
-use crate::worktree::{Error, Index, Worktree};
+use super::patterns::normalize;
+use crate::worktree::names::{ancestors, is_at_or_below, join, split};
+use crate::worktree::{Error, Index};
 
 /// The time, in seconds, for which an ignored path is remembered after it has gone.
 const ABSENCE: u64 = 30 * 24 * 3600;
@@ -61,9 +61,6 @@ impl Holds {
     }
 
     pub(super) fn get(&self, path: &str) -> Option<&Hold> {
-        if self.by_key.is_empty() {
-            return None;
-        }
         self.by_key.get(&*normalize(path, self.folds_case))
     }
 
@@ -91,24 +88,17 @@ impl Holds {
     /// Holds at and below `to` what is held at and below `from`. Returns whether there is any such
     /// path.
     pub(super) fn copy(&mut self, from: &str, to: &str) -> bool {
-        let prefix = join(&normalize(from, self.folds_case), "");
-        let below = self.by_key.range(prefix.clone()..);
-        let below = below.take_while(|(key, _)| key.starts_with(&prefix));
-        let below = below.filter_map(|(_, hold)| {
-            let rest = strip_directory(&hold.path, from, self.folds_case)?;
-            Some((join(to, rest), hold))
-        });
-        let own = self.get(from).map(|hold| (to.to_owned(), hold));
-        let copies: Vec<Hold> = (below.chain(own))
-            .map(|(path, hold)| Hold {
-                path,
-                ..hold.clone()
-            })
-            .collect();
-
-        let has_copies = !copies.is_empty();
-        copies.into_iter().for_each(|hold| self.insert(hold));
-        has_copies
+        let start = normalize(from, self.folds_case);
+        let near = self.by_key.range(start.to_string()..);
+        let near = near.take_while(|(key, _)| key.starts_with(&*start));
+        let below = near.filter(|(key, _)| is_at_or_below(key, &start));
+        let copies: Vec<Hold> = below.map(|(_, hold)| hold.clone()).collect();
+        for hold in &copies {
+            let rest = hold.path.split('/').skip(from.split('/').count());
+            let path = rest.fold(to.to_owned(), |at, name| join(&at, name));
+            self.insert(Hold { path, ..*hold });
+        }
+        !copies.is_empty()
     }
 
     /// Adapts the holds to a new `index`. A file that has left it counts as ignored, and an ignored
@@ -144,34 +134,31 @@ impl Holds {
 }
 
 impl Privacy<'_> {
-    /// Holds `paths`, which `hub rm --cached` has untracked, and ends the inclusions below them.
-    pub(super) fn hold_untracked(&mut self, paths: &HashSet<&str>) {
+    /// Keeps `paths` on this device until `hub unignore`, and their contents if they are tracked.
+    pub(crate) fn hold(&mut self, paths: &BTreeSet<String>) -> Result<(), Error> {
+        for path in paths {
+            self.holds.add(path, Kind::Edits);
+        }
+        self.save()
+    }
+
+    /// Holds the outermost `paths`, which `hub rm --cached` has untracked, whatever becomes of their
+    /// rules. Ends the inclusions below them.
+    pub(crate) fn hold_untracked<'p>(
+        &mut self,
+        paths: impl Iterator<Item = &'p str>,
+    ) -> Result<(), Error> {
+        let paths: HashSet<&str> = paths.collect();
         let included = &mut self.state.included;
         included.retain(|path| !ancestors(path).any(|at| paths.contains(at)));
-        for &path in paths.iter().filter(|path| !super::has_rules(path)) {
-            self.holds.add(path, Kind::Untracked);
-            let identity = self.identity(path);
-            let followed = identity.map(|identity| (identity, path.to_owned()));
-            self.state.followed.extend(followed);
+        for &path in &paths {
+            if !paths.contains(split(path).0) && !super::has_rules(path) {
+                self.holds.add(path, Kind::Untracked);
+                let followed = self.identity(path).zip(Some(path.to_owned()));
+                self.state.followed.extend(followed);
+            }
         }
-    }
-}
-
-impl Worktree {
-    /// Keeps `paths` on this device until `hub unignore`, and their contents if they are tracked.
-    pub fn hold(&self, index: &Index, paths: &BTreeSet<String>) -> Result<(), Error> {
-        let mut rules = Privacy::load(self, index)?;
-        for path in paths {
-            rules.holds.add(path, Kind::Edits);
-        }
-        rules.save()
-    }
-
-    /// Keeps the arguments of `hub rm --cached` on this device, whatever becomes of their rules.
-    pub fn hold_untracked(&self, index: &Index, paths: &BTreeSet<String>) -> Result<(), Error> {
-        let mut rules = Privacy::load(self, index)?;
-        rules.hold_untracked(&paths.iter().map(String::as_str).collect());
-        rules.save()
+        self.save()
     }
 }
 

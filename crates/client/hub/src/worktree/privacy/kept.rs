@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::lines::{from_above, lines_below, rules_in};
+use super::lines::{from_above, lines_below, patterns_in, retain_rules, rules_in};
 use crate::worktree::names::{is_at_or_below, relocate};
 
 /// The most bytes of all texts together.
@@ -25,13 +25,11 @@ pub(super) struct KeptText {
 }
 
 impl KeptText {
-    /// Returns the sign and the pattern of each line by which the user knows this text.
-    fn names(&self) -> Vec<(&str, &str)> {
-        if self.overrides.is_empty() {
-            let rules = rules_in(&self.rules);
-            rules.filter(|(sign, _)| sign.is_empty()).collect()
-        } else {
-            self.overrides.lines().map(|line| ("!", line)).collect()
+    /// Returns the sign and the lines by which the user knows this text.
+    pub(super) fn named(&self) -> (&'static str, &str) {
+        match &*self.overrides {
+            "" => ("", &self.rules),
+            overrides => ("!", overrides),
         }
     }
 
@@ -43,7 +41,7 @@ impl KeptText {
 
 /// The kept texts by directory, which is empty for the root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept(BTreeMap<String, Vec<KeptText>>);
+pub(super) struct Kept(pub(super) BTreeMap<String, Vec<KeptText>>);
 
 impl Kept {
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &KeptText)> {
@@ -51,19 +49,10 @@ impl Kept {
             .flat_map(|(directory, texts)| texts.iter().map(|text| (directory.as_str(), text)))
     }
 
-    /// Returns the directory, the sign and the pattern of each removed rule and each overriding
-    /// negation.
-    pub(super) fn lines(&self) -> impl Iterator<Item = (&str, &str, &str)> {
-        self.iter().flat_map(|(directory, text)| {
-            let names = text.names().into_iter();
-            names.map(move |(sign, pattern)| (directory, sign, pattern))
-        })
-    }
-
     /// Keeps `rules` in force below `directory`. See [`KeptText`].
     pub(super) fn add(&mut self, directory: &str, rules: String, overrides: String) {
         let mut new = KeptText { rules, overrides };
-        if rules_in(&new.rules).all(|(sign, _)| !sign.is_empty()) {
+        if patterns_in(&new.rules).next().is_none() {
             return;
         }
         let size = |text: &KeptText| text.rules.len() + text.overrides.len();
@@ -117,24 +106,17 @@ impl Kept {
             .map(|(directory, text)| (directory.to_owned(), text.clone()))
             .collect();
 
-        for (directory, text) in texts {
+        for (directory, KeptText { rules, overrides }) in texts {
+            let below = |text: &str, path| lines_below(text, &directory, path, folds_case);
             if let Some(moved) = relocate(&directory, from, to) {
-                self.add(&moved, text.rules, text.overrides);
-                continue;
-            }
-            let [old, new] = [from, to].map(|path| {
-                let below = path.strip_prefix(&directory);
-                let below = below.filter(|_| is_at_or_below(path, &directory));
-                [&text.rules, &text.overrides].map(|text| match below {
-                    Some(below) => lines_below(text, below.trim_start_matches('/'), folds_case),
-                    None => String::new(),
-                })
-            });
-            if text.overrides.is_empty() {
-                self.add_difference(to, &old[0], &new[0]);
-            } else if old != new && !old[1].is_empty() {
-                let [rules, overrides] = old;
-                self.add(to, rules, overrides);
+                self.add(&moved, rules, overrides);
+            } else if overrides.is_empty() {
+                self.add_difference(to, &below(&rules, from), &below(&rules, to));
+            } else {
+                let [old, new] = [from, to].map(|at| (below(&rules, at), below(&overrides, at)));
+                if old != new && !old.1.is_empty() {
+                    self.add(to, old.0, old.1);
+                }
             }
         }
     }
@@ -142,19 +124,15 @@ impl Kept {
     /// Ends the lines whose [`name`] `is_ended` accepts.
     pub(super) fn end(&mut self, is_ended: impl Fn(&str) -> bool) {
         self.0.retain(|directory, texts| {
-            let stays = |sign: &str, pattern: &str| !is_ended(&name(directory, sign, pattern));
             texts.retain_mut(|text| {
-                if text.overrides.is_empty() {
-                    let rules = rules_in(&text.rules)
-                        .filter(|(sign, pattern)| !sign.is_empty() || stays(sign, pattern));
-                    let rules = rules.flat_map(|(sign, pattern)| [sign, pattern, "\n"]);
-                    text.rules = rules.collect();
-                    !text.names().is_empty()
-                } else {
-                    let lines = text.overrides.lines().filter(|line| stays("!", line));
-                    text.overrides = lines.flat_map(|line| [line, "\n"]).collect();
-                    !text.overrides.is_empty()
+                let (sign, lines) = text.named();
+                let rest = retain_rules(lines, |line| !is_ended(&name(directory, sign, line)));
+                let stays = patterns_in(&rest).next().is_some();
+                match sign {
+                    "" => text.rules = rest,
+                    _ => text.overrides = rest,
                 }
+                stays
             });
             !texts.is_empty()
         });
@@ -186,12 +164,8 @@ fn new_negations(before: &str, after: &str) -> String {
             ("", _) => latest_rule = latest_rule.max(position),
             (_, pattern) if position < latest_rule => {
                 // As a line of its own, the pattern must not turn into a comment or a negation.
-                let escape = if pattern.starts_with(['#', '!']) {
-                    "\\"
-                } else {
-                    ""
-                };
-                negations.extend([escape, pattern, "\n"]);
+                negations.extend(pattern.starts_with(['#', '!']).then_some('\\'));
+                negations.extend([pattern, "\n"]);
             }
             _ => {}
         }
@@ -206,11 +180,12 @@ mod tests {
 
     use super::*;
     use crate::worktree::privacy::files::Texts;
-    use crate::worktree::privacy::matcher::{Compiler, Matcher};
+    use crate::worktree::privacy::matcher::Matcher;
 
     fn ignores(text: &str, kept: &Kept, path: &str) -> bool {
         let texts = Texts::from([(".gitignore".to_owned(), text.to_owned())]);
-        let matcher = Matcher::new(&texts, kept, &Compiler::new(false));
+        let mut matcher = Matcher::default();
+        matcher.set(&texts, kept);
         matcher.decide(path, false, None, || false).is_some()
     }
 

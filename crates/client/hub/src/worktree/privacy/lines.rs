@@ -1,15 +1,27 @@
 //! Works on the lines of ignore files, in git's syntax.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use super::patterns::{Patterns, normalize};
+use super::patterns::{ignores_directory, normalize};
 
 /// Returns the sign, which is `!` or empty, and the pattern of each rule in `text`.
-pub(super) fn rules_in(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+pub(super) fn rules_in(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let lines = text.lines().map(trim_line);
     lines
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
         .map(|line| line.split_at(usize::from(line.starts_with('!'))))
+}
+
+/// Returns the patterns of the rules in `text` that are no negations.
+pub(super) fn patterns_in(text: &str) -> impl Iterator<Item = &str> {
+    rules_in(text).filter_map(|(sign, pattern)| sign.is_empty().then_some(pattern))
+}
+
+/// Returns the negations of `text`, and those other rules whose patterns `stays` accepts.
+pub(super) fn retain_rules(text: &str, stays: impl Fn(&str) -> bool) -> String {
+    let rules = rules_in(text).filter(|(sign, pattern)| !sign.is_empty() || stays(pattern));
+    rules.flat_map(|(sign, line)| [sign, line, "\n"]).collect()
 }
 
 /// Returns whether `pattern` is relative to its file's directory, instead of matching at any depth.
@@ -45,12 +57,15 @@ pub fn rule_for(path: &str) -> String {
     format!("/{rule}")
 }
 
-/// Returns lines, relative to `directory`, that have the effect of `text` below it.
-pub(super) fn lines_below(text: &str, directory: &str, folds_case: bool) -> String {
+/// Returns lines, relative to `directory`, that have the effect of the `text` of `base` below it.
+pub(super) fn lines_below(text: &str, base: &str, directory: &str, folds_case: bool) -> String {
     let mut lines = String::new();
+    let Some(below) = relative_to(directory, base) else {
+        return lines;
+    };
     for (sign, pattern) in rules_in(text) {
         if is_anchored(pattern) {
-            for rest in remainders(pattern, directory, folds_case) {
+            for rest in remainders(pattern, below, folds_case) {
                 lines.extend([sign, &rest, "\n"]);
             }
         } else {
@@ -60,24 +75,17 @@ pub(super) fn lines_below(text: &str, directory: &str, folds_case: bool) -> Stri
     lines
 }
 
-/// Like [`remainders`], but `directory` may be empty.
-fn relative_to(pattern: &str, directory: &str, folds_case: bool) -> Vec<String> {
-    match directory {
-        "" => vec![pattern.to_owned()],
-        _ => remainders(pattern, directory, folds_case).collect(),
-    }
+/// Returns `path` relative to `directory`, if it is at or below it.
+pub(super) fn relative_to<'p>(path: &'p str, directory: &str) -> Option<&'p str> {
+    Path::new(path).strip_prefix(directory).ok()?.to_str()
 }
 
-/// Returns the rules of `text`, except those that ignore every name in `directory`.
-pub(super) fn without_catch_alls(text: &str, directory: &str, folds_case: bool) -> String {
-    let ignores_all = |pattern: &str| {
-        let mut rests = relative_to(pattern, directory, folds_case).into_iter();
-        rests.any(|rest| anchored(&rest).chars().all(|c| matches!(c, '*' | '/')))
-    };
-    rules_in(text)
-        .filter(|(sign, pattern)| !sign.is_empty() || !ignores_all(pattern))
-        .flat_map(|(sign, pattern)| [sign, pattern, "\n"])
-        .collect()
+/// Returns whether `pattern` ignores every name in `directory`.
+pub(super) fn ignores_all_in(pattern: &str, directory: &str, folds_case: bool) -> bool {
+    let rests = remainders(pattern, directory, folds_case);
+    rests
+        .iter()
+        .any(|rest| rest.chars().all(|c| matches!(c, '*' | '/')))
 }
 
 /// Returns whether `pattern` matches every name in the directories that it reaches.
@@ -101,7 +109,7 @@ pub(super) fn is_literal(pattern: &str) -> bool {
 }
 
 /// Drops trailing spaces unless they are escaped, and no other whitespace, as the matcher does.
-pub(super) fn trim_line(line: &str) -> &str {
+fn trim_line(line: &str) -> &str {
     if line.contains('\\') {
         line
     } else {
@@ -110,21 +118,13 @@ pub(super) fn trim_line(line: &str) -> &str {
 }
 
 /// Returns the patterns, relative to `directory`, that match below it what `pattern` matches there.
-pub(super) fn remainders(
-    pattern: &str,
-    directory: &str,
-    folds_case: bool,
-) -> impl Iterator<Item = String> {
+pub(super) fn remainders(pattern: &str, directory: &str, folds_case: bool) -> Vec<String> {
     let suffix = if pattern.ends_with('/') { "/" } else { "" };
-    let pattern = pattern.strip_suffix('/').unwrap_or(pattern);
-    let components: Vec<&str> = if pattern.contains('/') {
-        pattern.trim_start_matches('/').split('/').collect()
-    } else {
-        vec!["**", pattern]
-    };
+    let pattern = anchored(pattern.strip_suffix('/').unwrap_or(pattern));
+    let components: Vec<&str> = pattern[1..].split('/').collect();
     // The positions in `components` at which a match can continue.
     let mut positions = BTreeSet::from([0]);
-    for name in directory.split('/') {
+    for name in directory.split_terminator('/') {
         let mut next = BTreeSet::new();
         for mut position in positions {
             while components.get(position) == Some(&"**") {
@@ -139,18 +139,14 @@ pub(super) fn remainders(
         }
         positions = next;
     }
-    positions
-        .into_iter()
-        .map(move |position| format!("/{}{suffix}", components[position..].join("/")))
+    let rest = |position| format!("/{}{suffix}", components[position..].join("/"));
+    positions.into_iter().map(rest).collect()
 }
 
 fn matches_name(component: &str, name: &str, folds_case: bool) -> bool {
-    if !component.contains(WILDCARDS) {
-        return normalize(component, folds_case) == normalize(name, folds_case);
+    if component.contains(['*', '?', '[', ']', '{', '}', '\\']) {
+        ignores_directory(&format!("/{component}"), name, folds_case)
+    } else {
+        normalize(component, folds_case) == normalize(name, folds_case)
     }
-    let line = format!("/{component}");
-    Patterns::compile(false, line.lines(), folds_case)
-        .is_some_and(|matcher| matcher.matched(name, true).is_ignore())
 }
-
-const WILDCARDS: [char; 7] = ['*', '?', '[', ']', '{', '}', '\\'];

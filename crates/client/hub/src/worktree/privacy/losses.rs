@@ -3,17 +3,18 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::Privacy;
-use super::arrivals::Arrivals;
-use super::editors::EDITOR_NAMES;
+use super::arrivals::Arrival;
 use super::files::{Texts, directory_of, has_rules, is_ignore_file, is_local_ignore_file};
 use super::files::{text_of, with_literal_braces};
-use super::lines::{anchored, from_above, lines_below, rules_in};
-use super::patterns::DEFAULTS;
-use super::sources::{Sources, may_lose_rules};
+use super::lines::{
+    anchored, from_above, lines_below, patterns_in, relative_to, retain_rules, rules_in,
+};
+use super::patterns::default_rules;
+use super::sources::loosened_files;
+use super::{Privacy, Relaxation, kept};
 use crate::worktree::changes::Changes;
 use crate::worktree::names::{IGNORE_FILE, ancestors, is_at_or_below, relocate};
-use crate::worktree::{Error, Index, Worktree};
+use crate::worktree::{Error, Index};
 
 /// Orders the ignore files by precedence, weakest first.
 fn rank(file: &str) -> (bool, usize, &str) {
@@ -28,36 +29,28 @@ fn flatten<'t>(
     is_selected: impl Fn(&str) -> bool,
     folds_case: bool,
 ) -> String {
-    let files = files.map(|(file, text)| (file.as_str(), text.as_str()));
-    let mut files: Vec<(&str, &str)> = files
-        .filter(|(file, _)| {
-            let base = directory_of(file);
-            is_at_or_below(base, directory) || is_at_or_below(directory, base)
-        })
-        .collect();
     // The default rules precede `.hubignore`, even if that is missing.
-    let defaults = [DEFAULTS.join("\n"), EDITOR_NAMES.join("\n")].join("\n");
-    files.insert(0, (IGNORE_FILE, &defaults));
-    files.sort_by_key(|(file, _)| rank(file));
+    let defaults = default_rules();
+    let files = files.map(|(file, text)| (file.as_str(), text));
+    let mut related = Vec::from_iter([(IGNORE_FILE, &defaults)].into_iter().chain(files));
+    related.retain(|(file, _)| {
+        let base = directory_of(file);
+        is_at_or_below(base, directory) || is_at_or_below(directory, base)
+    });
+    related.sort_by_key(|(file, _)| rank(file));
 
     let mut flat = String::new();
-    for (file, text) in files {
+    for (file, text) in related {
         let base = directory_of(file);
-        let has_rules = is_selected(file);
-        let lines = rules_in(text).filter(|(sign, _)| has_rules || !sign.is_empty());
-        if base.len() < directory.len() {
-            let text: String = lines.flat_map(|(sign, line)| [sign, line, "\n"]).collect();
-            let below = directory[base.len()..].trim_start_matches('/');
-            flat.push_str(&lines_below(&text, below, folds_case));
-            continue;
-        }
-        let inner = base[directory.len()..].trim_start_matches('/');
-        for (sign, pattern) in lines {
-            let pattern = match base {
-                "" => pattern.to_owned(),
-                _ => from_above(&anchored(pattern), inner),
-            };
-            flat.extend([sign, &pattern, "\n"]);
+        let text = retain_rules(text, |_| is_selected(file));
+        match relative_to(base, directory) {
+            None => flat += &lines_below(&text, base, directory, folds_case),
+            Some(_) if base.is_empty() => flat += &text,
+            Some(inner) => {
+                for (sign, pattern) in rules_in(&text) {
+                    flat.extend([sign, &from_above(&anchored(pattern), inner), "\n"]);
+                }
+            }
         }
     }
     flat
@@ -68,26 +61,25 @@ fn flatten<'t>(
 fn changed_files<'a>(changes: &Changes<'a>) -> HashMap<&'a str, bool> {
     let mut files = HashMap::new();
     for change in changes.iter() {
-        let paths = change.from.into_iter().chain(change.to);
-        for path in paths.map(|entry| entry.path.as_str()) {
-            if is_ignore_file(path) {
-                let file = if has_rules(path) { IGNORE_FILE } else { path };
-                *files.entry(file).or_insert(true) &= change.cause.is_own();
-            }
+        let entries = change.from.into_iter().chain(change.to);
+        for path in entries.map(|at| &*at.path).filter(|at| is_ignore_file(at)) {
+            let file = if has_rules(path) { IGNORE_FILE } else { path };
+            *files.entry(file).or_insert(true) &= change.cause.is_own();
         }
     }
     files
 }
 
+/// Returns where the innermost of the `renamed` directories above `path` carries it.
+pub(super) fn carried(path: &str, renamed: &HashMap<&str, &str>) -> Option<String> {
+    ancestors(path).find_map(|at| relocate(path, at, renamed.get(at)?))
+}
+
 /// Returns `texts` with a copy of each file that one of the `renamed` directories carries along.
 fn with_carried_files(texts: &Texts, renamed: &HashMap<&str, &str>) -> Texts {
-    let mut carried = texts.clone();
-    for (file, text) in texts {
-        let mut directories = ancestors(directory_of(file));
-        let moved = directories.find_map(|at| relocate(file, at, renamed.get(at)?));
-        carried.extend(moved.map(|moved| (moved, text.clone())));
-    }
-    carried
+    let copies =
+        (texts.iter()).filter_map(|(file, text)| Some((carried(file, renamed)?, text.clone())));
+    texts.clone().into_iter().chain(copies).collect()
 }
 
 impl Privacy<'_> {
@@ -96,21 +88,23 @@ impl Privacy<'_> {
     pub(in crate::worktree) fn keep_lost_rules(
         &mut self,
         changes: &Changes<'_>,
-        arrivals: &Arrivals<'_>,
+        arrivals: &[Arrival<'_>],
         index: &Index,
     ) {
-        let mut renames = arrivals.directories.clone();
-        renames.retain(|rename| index.node_at(rename.to) == changes.wanted.node_at(rename.to));
-        let renamed = renames.iter().map(|rename| (rename.from, rename.to));
-        let renamed: HashMap<&str, &str> = renamed.collect();
+        let has_arrived = |path| index.node_at(path) == changes.wanted.node_at(path);
+        let renames = arrivals.iter().filter_map(|arrival| {
+            let to = arrival.entry.path.as_str();
+            Some((arrival.renamed_from?, to, arrival)).filter(|_| has_arrived(to))
+        });
+        let renamed = renames.clone().map(|(from, to, _)| (from, to)).collect();
 
         let mut after = with_carried_files(&self.state.seen, &renamed);
         self.is_frozen = index.is_pinned();
         if self.is_frozen {
-            self.sources = Sources::known(self.state.seen.clone());
+            self.read_files(&self.state.seen.clone(), index);
         } else {
-            self.sources = self.read_sources(&after, index);
-            after.clone_from(&self.sources.texts);
+            self.read_files(&after, index);
+            after.clone_from(&self.texts);
         }
 
         // The checkout that left an old version is not the one that changed its ignore files.
@@ -123,31 +117,23 @@ impl Privacy<'_> {
         };
         let before = merge(&self.state.seen, &after, is_own);
 
-        for rename in &renames {
-            self.state
-                .kept
-                .copy(rename.from, rename.to, self.folds_case);
+        for (from, to, rename) in renames {
+            self.state.kept.copy(from, to, self.folds_case);
             if rename.is_own {
                 continue;
             }
-            if rename.was_ignored && !self.has_verdict(rename.to, true) {
-                let everything = "/**\n".to_owned();
-                self.state.kept.add(rename.to, everything, String::new());
+            if rename.was_ignored && !self.has_verdict(to, true) {
+                self.state.kept.add(to, "/**\n".to_owned(), String::new());
             }
-            self.keep_escaped_rules(&before, &after, rename.from, rename.to);
+            self.keep_escaped_rules(&before, &after, from, to);
         }
 
         let carried = merge(&with_carried_files(&before, &renamed), &after, is_own);
-        for file in before
-            .keys()
-            .filter(|file| before.get(*file) != carried.get(*file))
-        {
-            self.keep_rules_of(file, &before, after.get(file));
-        }
-        let files: BTreeSet<&String> = carried.keys().chain(after.keys()).collect();
-        for file in files {
-            self.keep_rules_of(file, &carried, after.get(file));
-        }
+        // A carried file can take the place of another.
+        let mut remaining = merge(&before, &after, |at| before.get(at) != carried.get(at));
+        remaining.retain(|file, _| before.contains_key(file));
+        self.keep_differences(&before, &remaining);
+        self.keep_differences(&carried, &after);
 
         // What this account has removed remains a previous rule, until a scan has applied it.
         if !index.is_pinned() {
@@ -172,74 +158,59 @@ impl Privacy<'_> {
         }
     }
 
-    /// Keeps what `texts` would stop ignoring if `file` had the text `new`.
-    fn keep_rules_of(&mut self, file: &String, texts: &Texts, new: Option<&String>) {
-        if !may_lose_rules(texts.get(file), new) {
-            return;
+    /// Keeps what the `old` files would stop ignoring if any one of them had its `new` text.
+    fn keep_differences(&mut self, old: &Texts, new: &Texts) {
+        for file in loosened_files(old, new) {
+            let directory = directory_of(file);
+            let is_weaker = |other: &str| rank(other) <= rank(file);
+            let others = old.iter().filter(|(other, _)| *other != file);
+            let changed = others.chain(new.get_key_value(file));
+            let before = flatten(old.iter(), directory, is_weaker, self.folds_case);
+            let after = flatten(changed, directory, is_weaker, self.folds_case);
+            self.state.kept.add_difference(directory, &before, &after);
         }
-        let directory = directory_of(file);
-        let is_weaker = |other: &str| rank(other) <= rank(file);
-        let others = texts.iter().filter(|(other, _)| *other != file);
-        let changed = others.chain(new.map(|text| (file, text)));
-        let before = flatten(texts.iter(), directory, is_weaker, self.folds_case);
-        let after = flatten(changed, directory, is_weaker, self.folds_case);
-        self.state.kept.add_difference(directory, &before, &after);
     }
 
     /// Keeps the rules that an unfinished checkout has taken away, whoever caused that.
     pub(in crate::worktree) fn abandon_checkout(mut self, index: &Index) -> Result<(), Error> {
-        if !index.is_pinned() {
-            let before = self.state.seen.clone();
-            let after = self.read_sources(&before, index).texts;
-            for file in before.keys().chain(after.keys()) {
-                self.keep_rules_of(file, &before, after.get(file));
-            }
-        }
+        let before = self.state.seen.clone();
+        self.is_frozen = index.is_pinned();
+        self.read_files(&before, index);
+        self.keep_differences(&before, &self.texts.clone());
         self.save()
     }
 
-    /// Returns the kept rules that the ignore files of their directory do not show.
-    pub(super) fn invisible_rules(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mut shown: Option<(&str, Option<BTreeSet<String>>)> = None;
-        let lines = self.state.kept.lines();
-        lines.filter_map(move |(directory, sign, pattern)| {
-            if shown.as_ref().is_none_or(|(known, _)| *known != directory) {
-                let lines = self.exists(directory).then(|| {
-                    let texts = self.sources.texts.iter();
-                    let flat = flatten(texts, directory, |_| true, self.folds_case);
-                    flat.lines().map(anchored).collect()
-                });
-                shown = Some((directory, lines));
-            }
-            let lines = shown.as_ref()?.1.as_ref()?;
-            (sign.is_empty() && !lines.contains(&anchored(pattern))).then_some((directory, pattern))
-        })
+    /// Applies the folder's versions of `.gitignore` files, given by path and content, in addition
+    /// to those on disk.
+    pub(crate) fn adopt(mut self, files: &[(String, Vec<u8>)]) -> Result<(), Error> {
+        let mut texts = self.texts.clone();
+        for (path, content) in files {
+            texts.insert(path.clone(), with_literal_braces(&text_of(content)));
+        }
+        self.keep_differences(&texts, &self.texts.clone());
+        self.save()
+    }
+
+    /// Returns the kept rules that the ignore files of their directory do not show. The rules of a
+    /// directory are omitted while it is missing.
+    pub(in crate::worktree) fn lost_rules(&self) -> BTreeSet<Relaxation> {
+        let mut lost = BTreeSet::new();
+        for (directory, texts) in self.state.kept.0.iter().filter(|(at, _)| self.exists(at)) {
+            let flat = flatten(self.texts.iter(), directory, |_| true, self.folds_case);
+            let shown: BTreeSet<String> = flat.lines().map(anchored).collect();
+            let removed = texts.iter().filter(|text| text.overrides.is_empty());
+            let rules = removed.flat_map(|text| patterns_in(&text.rules));
+            let rules = rules.filter(|rule| !shown.contains(&anchored(rule)));
+            lost.extend(rules.map(|rule| Relaxation::Rule(kept::name(directory, "", rule))));
+        }
+        lost
     }
 }
 
 /// Returns `old`, but with the files that `is_updated` accepts as they are in `new`.
 fn merge(old: &Texts, new: &Texts, is_updated: impl Fn(&str) -> bool) -> Texts {
-    let staying = old.iter().filter(|(file, _)| !is_updated(file));
-    let updated = new.iter().filter(|(file, _)| is_updated(file));
-    let files = staying.chain(updated);
-    files
-        .map(|(file, text)| (file.clone(), text.clone()))
-        .collect()
-}
-
-impl Worktree {
-    /// Applies the folder's versions of `.gitignore` files, given by path and content, in addition
-    /// to those on disk.
-    pub fn adopt_rules(&self, index: &Index, files: &[(String, Vec<u8>)]) -> Result<(), Error> {
-        let mut rules = Privacy::load(self, index)?;
-        let on_disk = rules.sources.texts.clone();
-        let mut texts = on_disk.clone();
-        for (path, content) in files {
-            texts.insert(path.clone(), with_literal_braces(&text_of(content)));
-        }
-        for (path, _) in files {
-            rules.keep_rules_of(path, &texts, on_disk.get(path));
-        }
-        rules.save()
-    }
+    let mut merged = old.clone();
+    merged.retain(|file, _| !is_updated(file));
+    merged.extend(new.clone().into_iter().filter(|(file, _)| is_updated(file)));
+    merged
 }

@@ -25,28 +25,29 @@ mod sources;
 mod state;
 mod unignore;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs;
 
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::editors::is_being_saved;
 use self::editors::is_editor_file;
-use self::files::directory_of;
 pub use self::files::{
     Flaw, MAX_GIT_RULES, MAX_RULES, has_rules, is_ignore_file, is_local_ignore_file,
 };
+use self::files::{Texts, directory_of};
 use self::holds::{Holds, Kind};
 use self::kept::Kept;
 pub use self::lines::rule_for;
 pub(super) use self::links::{
-    LinkGuard, MAX_FOLLOWED, Step, destination, parse_target, stays_in_untracked,
+    LinkGuard, MAX_FOLLOWED, destination, parse_target, stays_in_untracked,
 };
-use self::matcher::{Compiler, Matcher, Verdict};
+use self::matcher::{Matcher, Verdict};
 pub(super) use self::sightings::{Found, Sighting};
-use self::sources::Sources;
+use self::sources::loosened_files;
 use self::state::State;
 pub use self::unignore::Relaxation;
-use super::names::{ancestors, join, split};
+use super::names::{ancestors, is_at_or_below, join, split};
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Worktree, probes};
 
@@ -75,10 +76,15 @@ impl Rule {
     pub fn is_invisible(self) -> bool {
         matches!(self, Self::Kept | Self::Held)
     }
+
+    /// Whether the line is one of hub's own, as opposed to git's or a kept one.
+    fn is_hubs(self) -> bool {
+        matches!(self, Self::Default | Self::User)
+    }
 }
 
 /// A line of an ignore file.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RuleName {
     /// The file's path from the root.
     pub file: String,
@@ -86,24 +92,24 @@ pub struct RuleName {
     pub line: String,
 }
 
-/// The rules in force in one working tree.
+/// The rules in force in one working tree. The methods that save them need the repository's lock.
 #[derive(Clone)]
-pub(super) struct Privacy<'a> {
+pub(crate) struct Privacy<'a> {
     worktree: &'a Worktree,
     folds_case: bool,
     /// Whether the ignore files on disk do not count, because they belong to an old version or to
     /// an unfinished checkout. The last known ones apply instead.
     is_frozen: bool,
     /// `holds` has this state's holds while it is loaded.
-    state: State,
+    pub(super) state: State,
     holds: Holds,
-    sources: Sources,
-    /// The directories that the user has replaced since the last scan. The ignore files of the old
-    /// ones say nothing about them.
-    replaced: HashSet<String>,
+    /// The ignore files on disk. A file with a flaw keeps its last usable text.
+    texts: Texts,
+    flaws: BTreeMap<String, Flaw>,
+    /// The directories in which git's ignore files have been looked for.
+    visited: HashSet<String>,
 
     // The rest is derived.
-    compiler: Compiler,
     matcher: Matcher,
     /// The previous scan's rules, if they may ignore more than the current ones.
     previous: Option<Matcher>,
@@ -113,30 +119,40 @@ pub(super) struct Privacy<'a> {
 impl<'a> Privacy<'a> {
     /// Reads the state, and the ignore files that are known or tracked. See
     /// [`discover`](Self::discover) for the others.
-    pub(super) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
+    pub(crate) fn load(worktree: &'a Worktree, index: &Index) -> Result<Self, Error> {
         let folds_case =
             probes::folds_case(worktree) || probes::any_mount_folds_case(worktree, index);
         let saved = State::read(&worktree.state_path(STATE))?;
         let is_first_use = saved.is_none();
-        let mut state = saved.unwrap_or_else(State::unused);
+        let mut state = saved.unwrap_or_default();
+        state.is_unused |= is_first_use;
         let is_checked_out = matches!(worktree.interrupted_checkout(), Ok(None));
-        let compiler = Compiler::new(folds_case);
+        let seen = state.seen.clone();
         let mut rules = Self {
             worktree,
             folds_case,
             is_frozen: !is_first_use && (index.is_pinned() || !is_checked_out),
             holds: Holds::new(std::mem::take(&mut state.holds), folds_case),
-            sources: Sources::known(state.seen.clone()),
-            replaced: HashSet::new(),
-            matcher: Matcher::new(&state.seen, &Kept::default(), &compiler),
-            compiler,
+            texts: Texts::new(),
+            flaws: BTreeMap::new(),
+            visited: HashSet::new(),
+            matcher: Matcher::default(),
             previous: None,
             followed: state.followed.iter().cloned().collect(),
             state,
         };
-        if !rules.is_frozen {
-            rules.sources = rules.read_sources(&rules.state.seen, index);
-            rules.replaced = rules.replaced_directories(index);
+        rules.matcher.folds_case = folds_case;
+        rules.read_files(&seen, index);
+
+        // The ignore file of a directory that the user has replaced says nothing about the new one.
+        for (file, text) in seen {
+            let directory = directory_of(&file);
+            if rules.texts.get(&file) != Some(&text)
+                && let Some((old, new)) = index.entry_at(directory).zip(rules.identity(directory))
+                && new.has_other_birth_time(old.stat.identity)
+            {
+                rules.state.seen.insert(file, String::new());
+            }
         }
         rules.compile();
 
@@ -147,55 +163,32 @@ impl<'a> Privacy<'a> {
         Ok(rules)
     }
 
-    /// Adds the rules of git's ignore files in `directories`.
-    pub(super) fn discover<'d>(&mut self, directories: impl Iterator<Item = &'d str>) {
-        let root = self.worktree.root();
-        if !self.is_frozen && self.sources.discover(root, directories, &self.compiler) {
-            self.compile();
-        }
-    }
-
-    fn replaced_directories(&self, index: &Index) -> HashSet<String> {
-        let seen = self.state.seen.iter();
-        let changed = seen.filter(|(file, text)| self.sources.texts.get(*file) != Some(text));
-        let directories = changed.map(|(file, _)| directory_of(file));
-        let replaced = directories.filter(|directory| {
-            let pair = index.entry_at(directory).zip(self.identity(directory));
-            pair.is_some_and(|(entry, found)| found.has_other_birth_time(entry.stat.identity))
-        });
-        replaced.map(str::to_owned).collect()
-    }
-
     fn compile(&mut self) {
         let State { seen, kept, .. } = &self.state;
-        self.matcher = Matcher::new(&self.sources.texts, kept, &self.compiler);
-        let has_lost = !self.state.is_unused && self.sources.may_ignore_less_than(seen);
-        self.previous = has_lost.then(|| Matcher::new(seen, &Kept::default(), &self.compiler));
+        let has_lost = !self.state.is_unused && !loosened_files(seen, &self.texts).is_empty();
+        self.previous = has_lost.then(|| {
+            self.matcher.set(seen, &Kept::default());
+            self.matcher.clone()
+        });
+        self.matcher.set(&self.texts, kept);
     }
 
-    /// Writes the state file if its contents have changed. The caller must hold the repository's
-    /// lock.
+    /// Writes the state file if its contents have changed.
     pub(super) fn save(&mut self) -> Result<(), Error> {
-        let file = self.worktree.state_path(STATE);
         self.state.holds = self.holds.iter().cloned().collect();
-        let saved = State::read(&file).ok().flatten();
-        if saved.as_ref() != Some(&self.state) {
-            self.state.write(&file)?;
-        }
-        Ok(())
+        self.state.update(&self.worktree.state_path(STATE))
     }
 
     /// Returns the ignore files that cannot be used, apart from those in ignored directories. Every
     /// new path below the directory of such a file is ignored. A scan continues, because the user
     /// must be able to record the corrected file.
     pub(super) fn flaws(&self) -> impl Iterator<Item = (&str, Flaw)> {
-        let flaws = self.sources.flaws.iter();
-        let flaws = flaws.map(|(file, flaw)| (file.as_str(), *flaw));
+        let flaws = self.flaws.iter().map(|(file, flaw)| (file.as_str(), *flaw));
         flaws.filter(|(file, _)| !self.matches(directory_of(file), true))
     }
 
     /// Whether `path` stays on this device, because of itself or one of its directories.
-    pub(super) fn ignores(&self, path: &str, is_directory: bool) -> bool {
+    pub(crate) fn ignores(&self, path: &str, is_directory: bool) -> bool {
         self.matches(path, is_directory)
             || (self.scope(path, is_directory)).any(|(at, _)| self.awaits_usable_rules(at))
     }
@@ -204,6 +197,14 @@ impl<'a> Privacy<'a> {
     fn matches(&self, path: &str, is_directory: bool) -> bool {
         let mut scope = self.scope(path, is_directory);
         scope.any(|(at, is_directory)| self.rule(at, is_directory).is_some())
+    }
+
+    /// Whether `.hubignore` or a default rule matches `path` or one of its directories, as on every
+    /// device.
+    pub(crate) fn ignores_everywhere(&self, path: &str, is_directory: bool) -> bool {
+        let decide = |at| (self.matcher).decide(at, at != path || is_directory, None, || false);
+        let mut verdicts = ancestors(path).filter_map(decide);
+        verdicts.any(|verdict| verdict.rule.is_hubs())
     }
 
     /// Whether the rules would match a new file in `directory`, whatever its name.
@@ -219,7 +220,7 @@ impl<'a> Privacy<'a> {
         self.scope(path, is_directory).any(|(at, is_directory)| {
             let is_sibling = || !is_directory && arrivals::original_of(at).is_some();
             let verdict = self.verdict(at, is_directory);
-            (verdict.is_some_and(|verdict| verdict.is_hubs()) && !is_sibling())
+            (verdict.is_some_and(|verdict| verdict.rule.is_hubs()) && !is_sibling())
                 || self.holds_edits(at)
         })
     }
@@ -243,32 +244,20 @@ impl<'a> Privacy<'a> {
         below.any(|path| self.exists(path))
     }
 
-    /// The paths that the user has included despite a rule.
-    pub(super) fn inclusions(&self) -> &BTreeSet<String> {
-        &self.state.included
-    }
-
     /// Returns the kind of rule that ignores `path` itself.
     fn rule(&self, path: &str, is_directory: bool) -> Option<Rule> {
         if let Some(verdict) = self.verdict(path, is_directory) {
             return Some(verdict.rule);
         }
-        if self.is_held(path) {
-            return Some(Rule::Held);
-        }
-        let verdict = self.decide(self.previous.as_ref()?, path, is_directory)?;
-        (!self.replaced.contains(directory_of(&verdict.file))).then_some(Rule::Held)
+        let was_ignored = |previous| self.decide(previous, path, is_directory).is_some();
+        (self.is_held(path) || self.previous.iter().any(was_ignored)).then_some(Rule::Held)
     }
 
     /// Whether an ignore file above `path` has a flaw.
     fn awaits_usable_rules(&self, path: &str) -> bool {
-        let flaws = &self.sources.flaws;
-        let is_above = |file: &String| {
-            let mut directories = ancestors(split(path).0).chain([""]);
-            directories.any(|directory| directory == directory_of(file))
-        };
-        flaws.keys().any(is_above)
-            && !(has_rules(path) || flaws.contains_key(path) || self.is_included(path))
+        let is_above = |file: &String| is_at_or_below(split(path).0, directory_of(file));
+        self.flaws.keys().any(is_above)
+            && !(has_rules(path) || self.flaws.contains_key(path) || self.is_included(path))
     }
 
     /// Returns `path` and those of its ancestors whose rules it inherits, each with whether it is a
@@ -303,8 +292,7 @@ impl<'a> Privacy<'a> {
         if (!is_directory && has_rules(path)) || self.is_included(path) {
             return None;
         }
-        let directories = ancestors(split(path).0).chain([""]);
-        let mut directories = directories.take_while(|_| !self.state.included.is_empty());
+        let mut directories = ancestors(split(path).0).chain([""]);
         let included = directories.find(|at| self.is_included(at));
         let is_editor_file = || !is_directory && is_editor_file(self.worktree.root(), path);
         matcher.decide(path, is_directory, included, is_editor_file)
@@ -324,33 +312,26 @@ impl<'a> Privacy<'a> {
         self.worktree.root().join(path).symlink_metadata().is_ok()
     }
 
+    /// A missing path may be a directory.
+    pub(super) fn may_be_directory(&self, path: &str) -> bool {
+        !self.worktree.root().join(path).is_file()
+    }
+
     fn is_directory(&self, path: &str) -> bool {
         let metadata = self.worktree.root().join(path).symlink_metadata();
         metadata.is_ok_and(|metadata| metadata.is_dir())
     }
+
+    /// Returns the paths in `directory`, unless that is a symlink.
+    fn children(&self, directory: &str) -> Vec<String> {
+        let path = (self.is_directory(directory)).then(|| self.worktree.root().join(directory));
+        let children = path.into_iter().flat_map(fs::read_dir).flatten().flatten();
+        let paths = children.map(|child| join(directory, &child.file_name().to_string_lossy()));
+        paths.collect()
+    }
 }
 
 impl Worktree {
-    /// Returns a function that tells whether `.hubignore` or a default rule matches a path or one
-    /// of its directories, as on every device. Its second argument says whether the path is a
-    /// directory.
-    pub fn ignore_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
-        let rules = Privacy::load(self, index)?;
-        Ok(move |path: &str, is_directory: bool| {
-            ancestors(path).any(|at| {
-                let is_directory = at != path || is_directory;
-                let verdict = rules.matcher.decide(at, is_directory, None, || false);
-                verdict.is_some_and(|verdict| verdict.is_hubs())
-            })
-        })
-    }
-
-    /// Like [`ignore_matcher`](Self::ignore_matcher), but for every rule in force on this device.
-    pub fn local_path_matcher(&self, index: &Index) -> Result<impl Fn(&str, bool) -> bool, Error> {
-        let rules = Privacy::load(self, index)?;
-        Ok(move |path: &str, is_directory| rules.ignores(path, is_directory))
-    }
-
     /// Recovers from [`Error::DamagedIgnoreRules`]. Only the ignore files and the default rules apply
     /// afterwards.
     pub fn discard_kept_rules(&self) -> Result<(), Error> {

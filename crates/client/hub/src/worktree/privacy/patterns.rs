@@ -3,10 +3,11 @@
 use std::borrow::Cow;
 
 use ignore::Match;
-use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::worktree::names::{IGNORE_FILE, fold_case};
+use super::editors::EDITOR_NAMES;
+use crate::worktree::names::fold_case;
 
 pub(super) const DEFAULTS: [&str; 15] = [
     "*.swp",
@@ -30,8 +31,12 @@ pub(super) const DEFAULTS: [&str; 15] = [
     ".git",
 ];
 
+/// Returns the default rules, with the names that editors' files can have.
+pub(super) fn default_rules() -> String {
+    [&DEFAULTS[..], &EDITOR_NAMES].concat().join("\n")
+}
+
 /// Compiled lines of an ignore file.
-#[derive(Clone)]
 pub(super) struct Patterns {
     normalized: Gitignore,
     /// The lines as written, unless they equal the normalized ones.
@@ -40,46 +45,41 @@ pub(super) struct Patterns {
 }
 
 impl Patterns {
-    /// Compiles `lines`, after the default rules if `has_defaults` is set. Returns `None` if they
-    /// are too complex.
-    pub(super) fn compile<'l>(
-        has_defaults: bool,
-        lines: impl Iterator<Item = &'l str>,
-        folds_case: bool,
-    ) -> Option<Self> {
-        let defaults = DEFAULTS
-            .into_iter()
-            .filter(|_| has_defaults)
-            .map(|line| (None, line));
-        let mut normalized = GitignoreBuilder::new(".");
-        let mut literal = GitignoreBuilder::new(".");
-        let mut differs = false;
-        for (source, line) in defaults.chain(lines.map(|line| (Some(IGNORE_FILE), line))) {
-            let normal = normalize(line, folds_case);
-            differs |= normal != line;
-            // As in git, a malformed pattern matches nothing.
-            normalized.add_line(source.map(Into::into), &normal).ok();
-            literal.add_line(source.map(Into::into), line).ok();
-        }
+    /// Returns `None` if the lines of `text` are too complex.
+    pub(super) fn compile(text: &str, folds_case: bool) -> Option<Self> {
+        let build = |text: &str| {
+            let mut builder = GitignoreBuilder::new(".");
+            for line in text.lines() {
+                // As in git, a malformed pattern matches nothing.
+                builder.add_line(None, line).ok();
+            }
+            builder.build()
+        };
+        let normal = normalize(text, folds_case);
         Some(Self {
-            normalized: normalized.build().ok()?,
-            literal: differs.then(|| literal.build()).transpose().ok()?,
+            normalized: build(&normal).ok()?,
+            literal: (normal != text).then(|| build(text)).transpose().ok()?,
             folds_case,
         })
     }
 
-    pub(super) fn matched(&self, path: &str, is_directory: bool) -> Match<&Glob> {
+    /// Returns the line that decides about `path`.
+    pub(super) fn matched(&self, path: &str, is_directory: bool) -> Match<&str> {
         let normal = normalize(path, self.folds_case);
-        match self.normalized.matched(&*normal, is_directory) {
-            // A pattern such as `[!a-z]*` can match a name only as it is written.
-            Match::None if self.literal.is_some() || normal != path => self
-                .literal
-                .as_ref()
-                .unwrap_or(&self.normalized)
-                .matched(path, is_directory),
-            matched => matched,
+        let mut matched = self.normalized.matched(&*normal, is_directory);
+        // A pattern such as `[!a-z]*` can match a name only as it is written.
+        if matched.is_none() && (self.literal.is_some() || normal != path) {
+            let literal = self.literal.as_ref().unwrap_or(&self.normalized);
+            matched = literal.matched(path, is_directory);
         }
+        matched.map(|glob| glob.original())
     }
+}
+
+/// Whether the lines of `text` ignore `path` itself, as a directory.
+pub(super) fn ignores_directory(text: &str, path: &str, folds_case: bool) -> bool {
+    let patterns = Patterns::compile(text, folds_case);
+    patterns.is_some_and(|patterns| patterns.matched(path, true).is_ignore())
 }
 
 /// Returns the form in which ignore rules compare a path or a pattern.
@@ -91,19 +91,4 @@ pub(super) fn normalize(text: &str, folds_case: bool) -> Cow<'_, str> {
     } else {
         text.nfc().collect()
     }
-}
-
-/// Returns `path` relative to `directory`, which is empty for the root, or `None` unless the path
-/// is below it.
-pub(super) fn strip_directory<'a>(
-    path: &'a str,
-    directory: &str,
-    folds_case: bool,
-) -> Option<&'a str> {
-    directory
-        .split_terminator('/')
-        .try_fold(path, |rest, expected| {
-            let (name, rest) = rest.split_once('/')?;
-            (normalize(name, folds_case) == normalize(expected, folds_case)).then_some(rest)
-        })
 }

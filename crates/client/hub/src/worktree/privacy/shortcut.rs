@@ -13,7 +13,7 @@ pub(super) struct Shortcut {
 
 impl Shortcut {
     /// Returns `None` if no path could use the shortcut.
-    pub(super) fn compile(has_defaults: bool, text: &str, folds_case: bool) -> Option<Shortcut> {
+    pub(super) fn compile(text: &str, folds_case: bool) -> Option<Shortcut> {
         if folds_case {
             return None;
         }
@@ -30,7 +30,7 @@ impl Shortcut {
             }
         }
         Some(Shortcut {
-            simple: Patterns::compile(has_defaults, simple.lines(), folds_case)?,
+            simple: Patterns::compile(&simple, folds_case)?,
             needles,
         })
     }
@@ -76,12 +76,11 @@ mod tests {
             paths in prop::collection::vec(r"(a|b|a\.b|ab)(/(a|b|a\.b|ab)){0,2}", 20),
             is_directory: bool,
         ) {
-            let whole = Patterns::compile(false, text.lines(), false).unwrap();
-            let shortcut = Shortcut::compile(false, &text, false);
+            let whole = Patterns::compile(&text, false).unwrap();
+            let shortcut = Shortcut::compile(&text, false);
             for path in &paths {
                 let decide = |patterns: &Patterns| {
-                    let matched = patterns.matched(path, is_directory);
-                    matched.inner().map(|glob| glob.original().to_owned())
+                    patterns.matched(path, is_directory).inner().map(ToString::to_string)
                 };
                 if let Some(simple) = shortcut.as_ref().and_then(|known| known.patterns_for(path)) {
                     prop_assert_eq!(decide(simple), decide(&whole));

@@ -4,17 +4,18 @@
 //! matched it, because programs write new files under names such as `*.part`. If its new name
 //! extends the old one, as in a log's rotation, the old name's rule still applies.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use clock::UnixTime;
 
 use super::holds::{Hold, Kind};
 use super::lines::{is_catch_all, rules_in};
+use super::losses::carried;
 use super::matcher::Verdict;
 use super::{Privacy, Rule, RuleName};
-use crate::worktree::names::{ancestors, join, relocate, split};
+use crate::worktree::Index;
+use crate::worktree::names::{join, split};
 use crate::worktree::stat::Identity;
-use crate::worktree::{Error, Index};
 
 /// The number of inodes that are followed although a scan has not found them. Such a path may have
 /// been in the middle of a move, or outside the folder for a while.
@@ -136,7 +137,7 @@ impl Privacy<'_> {
         let is_followed = rule == Rule::Held
             || verdict.is_some_and(|verdict| match verdict.rule {
                 Rule::Default => self.matcher.names(path, is_directory),
-                _ => !is_catch_all(&verdict.line),
+                _ => !is_catch_all(&verdict.name.line),
             });
         let outlasts = |origin: &&str| {
             !is_followed
@@ -168,7 +169,8 @@ impl Privacy<'_> {
             let Sighting { hold, followed } = self.sighting(&found, rule);
             rule != Rule::Unusable
                 && !self.leads_to_inclusion(path)
-                && (self.line_for(path, is_directory)).is_none_or(|name| self.is_announced(&name))
+                && (self.line_for(path, is_directory))
+                    .is_none_or(|name| self.state.announced.contains(&name))
                 && hold.is_none_or(|_| self.is_present_hold(path))
                 && followed.is_none_or(|(inode, origin)| self.followed.get(&inode) == Some(&origin))
         })
@@ -181,11 +183,9 @@ impl Privacy<'_> {
 
     /// Whether the last scan has found `path`, and has reported that it waits for `hub unignore`.
     pub(in crate::worktree) fn was_waiting(&self, path: &str) -> bool {
-        let is_invisible = |is_directory| {
-            self.rule(path, is_directory)
-                .is_some_and(Rule::is_invisible)
-        };
-        self.is_present_hold(path) && (is_invisible(false) || is_invisible(true))
+        let rule = |is_directory| self.rule(path, is_directory);
+        let rules = [rule(false), rule(true)];
+        self.is_present_hold(path) && rules.into_iter().flatten().any(Rule::is_invisible)
     }
 
     /// Whether a full scan must apply the previous rules before they can be forgotten.
@@ -204,14 +204,20 @@ impl Privacy<'_> {
         let holds = || sightings.iter().filter_map(|found| found.hold.as_ref());
         holds().for_each(|hold| self.holds.insert(hold.clone()));
         self.holds.adapt_to(index);
+        self.follow(sightings, index);
         if is_full {
             let found: HashSet<&str> = holds().map(|hold| hold.path.as_str()).collect();
-            let root = self.worktree.root();
-            let exists =
-                |path: &str| found.contains(path) || root.join(path).symlink_metadata().is_ok();
+            let on_disk = |path: &str| self.worktree.root().join(path).symlink_metadata().is_ok();
+            let exists = |path: &str| found.contains(path) || on_disk(path);
             self.holds.expire(exists, UnixTime::now().seconds());
+
+            let inodes = sightings.iter().filter_map(|found| found.followed.as_ref());
+            let present: HashSet<Identity> = inodes.map(|(identity, _)| *identity).collect();
+            let followed = &mut self.state.followed;
+            followed.sort_by_key(|(identity, _)| present.contains(identity));
+            let absent = followed.partition_point(|(identity, _)| !present.contains(identity));
+            followed.drain(..absent.saturating_sub(MAX_ABSENT));
         }
-        self.follow(sightings, is_full, index);
         self.adopt_current_rules();
     }
 
@@ -219,10 +225,10 @@ impl Privacy<'_> {
     pub(in crate::worktree) fn adopt_current_rules(&mut self) {
         self.state.is_unused = false;
         self.previous = None;
-        if self.state.seen != self.sources.texts {
-            self.state.seen.clone_from(&self.sources.texts);
+        if self.state.seen != self.texts {
+            self.state.seen.clone_from(&self.texts);
             // A rule that has ended is new if it returns.
-            let lines = self.sources.texts.iter().flat_map(|(file, text)| {
+            let lines = self.texts.iter().flat_map(|(file, text)| {
                 rules_in(text).map(move |(_, pattern)| (file.as_str(), pattern))
             });
             let lines: HashSet<(&str, &str)> = lines.collect();
@@ -233,47 +239,18 @@ impl Privacy<'_> {
     }
 
     /// Follows the inodes of `sightings`, and stops following those that `index` tracks.
-    fn follow(&mut self, sightings: &[Sighting], is_full: bool, index: &Index) {
-        let found = sightings.iter().filter_map(|found| found.followed.as_ref());
-        let mut known: HashSet<Identity> = self.state.followed.iter().map(|old| old.0).collect();
-        let mut present = HashSet::new();
-        for (identity, origin) in found {
-            present.insert(*identity);
-            if known.insert(*identity) {
-                self.state.followed.push((*identity, origin.clone()));
-            }
-            self.followed.insert(*identity, origin.clone());
-        }
+    pub(in crate::worktree) fn follow(&mut self, sightings: &[Sighting], index: &Index) {
+        let mut all = std::mem::take(&mut self.state.followed);
+        all.extend(sightings.iter().filter_map(|found| found.followed.clone()));
+        self.followed = all.iter().cloned().collect();
         for entry in &index.entries {
-            known.remove(&entry.stat.identity);
+            self.followed.remove(&entry.stat.identity);
         }
 
-        let followed = &mut self.state.followed;
-        followed.retain_mut(|(identity, origin)| {
-            if let Some(latest) = self.followed.get(identity) {
-                origin.clone_from(latest);
-            }
-            known.remove(identity)
-        });
-        if is_full {
-            followed.sort_by_key(|(identity, _)| present.contains(identity));
-            let absent = followed.partition_point(|(identity, _)| !present.contains(identity));
-            followed.drain(..absent.saturating_sub(MAX_ABSENT));
-        }
-    }
-
-    /// Follows the `sightings` of a tree in which no rule has applied yet. The user can still change
-    /// the rules freely.
-    pub(in crate::worktree) fn start_following(
-        mut self,
-        sightings: &[Sighting],
-        index: &Index,
-    ) -> Result<(), Error> {
-        if !self.state.is_unused {
-            return Ok(());
-        }
-        self.follow(sightings, true, index);
-        self.save()
+        // An inode keeps its first position, and gets its latest path.
+        let mut latest = self.followed.clone();
+        let listed = all.iter().filter_map(|old| latest.remove_entry(&old.0));
+        self.state.followed = listed.collect();
     }
 
     /// Carries the kept rules, the holds and the inclusions along with the directories that the
@@ -284,48 +261,33 @@ impl Privacy<'_> {
             self.state.kept.copy(from, to, self.folds_case);
             self.holds.copy(from, to);
         }
-        let included = self.state.included.iter().map(|path| {
-            let moved = ancestors(path).find_map(|at| {
-                let (from, to) = renamed.iter().find(|(from, _)| from == at)?;
-                relocate(path, from, to)
-            });
-            moved.unwrap_or_else(|| path.clone())
-        });
+        let renamed = renamed.iter().map(|(from, to)| (&**from, &**to)).collect();
+        let included = std::mem::take(&mut self.state.included).into_iter();
+        let included = included.map(|path| carried(&path, &renamed).unwrap_or(path));
         self.state.included = included.collect();
     }
 
     /// Returns the line of an ignore file that ignores `path`, an ancestor, or the name from which
     /// `path` was rotated.
-    pub(in crate::worktree) fn line_for(&self, path: &str, is_directory: bool) -> Option<RuleName> {
-        let visible = self
-            .verdicts(path, is_directory)
-            .filter(|verdict| verdict.rule != Rule::Kept);
+    fn line_for(&self, path: &str, is_directory: bool) -> Option<RuleName> {
+        let verdicts = self.verdicts(path, is_directory);
+        let visible = verdicts.filter(|verdict| verdict.rule != Rule::Kept);
         let rotated = || self.verdict_before_rotation(self.rotated_from(path)?, path, is_directory);
         let verdict = visible.last().or_else(rotated)?;
-        matches!(verdict.rule, Rule::User | Rule::Git).then_some(RuleName {
-            file: verdict.file,
-            line: verdict.line,
-        })
+        matches!(verdict.rule, Rule::User | Rule::Git).then_some(verdict.name)
     }
 
-    /// Whether the user has heard that this line leaves paths out.
-    pub(in crate::worktree) fn is_announced(&self, name: &RuleName) -> bool {
-        self.state.announced.contains(name)
-    }
-
-    /// Returns the line that matches the tracked `path` in vain, unless the user has heard of that.
-    pub(in crate::worktree) fn unwarned(&self, path: &str, is_directory: bool) -> Option<RuleName> {
-        let name = self.line_for(path, is_directory);
-        name.filter(|name| !self.state.warned.contains(name))
-    }
-
-    /// Notes that the user has heard of these lines.
-    pub(in crate::worktree) fn note_named(
-        &mut self,
-        announced: impl Iterator<Item = RuleName>,
-        warned: impl Iterator<Item = RuleName>,
-    ) {
-        self.state.announced.extend(announced);
-        self.state.warned.extend(warned);
+    /// Groups `paths`, each given with whether it is a directory, by the lines that ignore them.
+    pub(in crate::worktree) fn by_line<'p>(
+        &self,
+        paths: impl Iterator<Item = (&'p str, bool)>,
+    ) -> BTreeMap<RuleName, Vec<&'p str>> {
+        let mut lines: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (path, is_directory) in paths {
+            if let Some(name) = self.line_for(path, is_directory) {
+                lines.entry(name).or_default().push(path);
+            }
+        }
+        lines
     }
 }

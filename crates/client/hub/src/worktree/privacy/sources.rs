@@ -1,112 +1,81 @@
-//! The ignore files that are on disk.
+//! Keeps track of the ignore files that are on disk.
 
-use std::collections::{BTreeMap, HashSet};
-use std::path::Path;
+use std::collections::{BTreeSet, HashSet};
 
 use super::Privacy;
 use super::files::{self, Flaw, GIT_FILE_NAME, GIT_FILE_NAMES, Texts, directory_of};
 use super::lines::rules_in;
-use super::matcher::Compiler;
-use crate::worktree::names::{IGNORE_FILE, join};
+use crate::worktree::names::join;
 use crate::worktree::{Index, parallel};
 
-#[derive(Clone)]
-pub(super) struct Sources {
-    /// A file with a flaw keeps its last usable text.
-    pub(super) texts: Texts,
-    pub(super) flaws: BTreeMap<String, Flaw>,
-    /// The directories in which git's ignore files have been looked for.
-    visited: HashSet<String>,
-}
-
-impl Sources {
-    pub(super) fn known(texts: Texts) -> Sources {
-        Sources {
-            texts,
-            flaws: BTreeMap::new(),
-            visited: HashSet::new(),
-        }
-    }
-
-    /// Reads git's ignore files in those of `directories` that are new. Returns whether a text has
-    /// changed.
-    pub(super) fn discover<'d>(
-        &mut self,
-        root: &Path,
-        directories: impl Iterator<Item = &'d str>,
-        compiler: &Compiler,
-    ) -> bool {
-        let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
-        let new: Vec<&str> = new.collect();
-        let texts = parallel::map(&new, |directory| {
-            let directory = root.join(directory);
-            GIT_FILE_NAMES.map(|name| files::read_git(&directory, name))
-        });
-
-        let mut has_changed = false;
-        for (directory, texts) in new.into_iter().zip(texts) {
-            for (name, text) in GIT_FILE_NAMES.into_iter().zip(texts) {
-                has_changed |= self.note(join(directory, name), text, compiler);
-            }
-        }
-        has_changed
-    }
-
-    /// Returns whether the text of `file` has changed.
-    fn note(&mut self, file: String, text: Result<String, Flaw>, compiler: &Compiler) -> bool {
-        match text {
-            Ok(text) if text.is_empty() => self.texts.remove(&file).is_some(),
-            Ok(text) if self.texts.get(&file) == Some(&text) => false,
-            Ok(text) if compiler.accepts(&text, file == IGNORE_FILE) => {
-                self.texts.insert(file, text);
-                true
-            }
-            text => {
-                let flaw = text.err().unwrap_or(Flaw::TooComplex);
-                self.flaws.insert(file, flaw);
-                false
-            }
-        }
-    }
-
-    /// Returns `false` only if these files ignore everything that the `earlier` ones do.
-    pub(super) fn may_ignore_less_than(&self, earlier: &Texts) -> bool {
-        let mut files = earlier.keys().chain(self.texts.keys());
-        files.any(|file| may_lose_rules(earlier.get(file), self.texts.get(file)))
-    }
-}
-
-/// Whether a file's text has changed, and has lost a line or has a negation.
-pub(super) fn may_lose_rules(old: Option<&String>, new: Option<&String>) -> bool {
-    if old == new {
-        return false;
-    }
-    let lines: HashSet<_> = rules_in(new.map_or("", String::as_str)).collect();
-    lines.iter().any(|(sign, _)| !sign.is_empty())
-        || rules_in(old.map_or("", String::as_str)).any(|line| !lines.contains(&line))
+/// Returns the files whose text has changed, and has lost a line or has a negation. Without such a
+/// file, `new` ignores everything that `old` does.
+pub(super) fn loosened_files<'t>(old: &'t Texts, new: &'t Texts) -> BTreeSet<&'t String> {
+    let files = old.keys().chain(new.keys());
+    let changed = files.filter(|file| old.get(*file) != new.get(*file));
+    let loosened = changed.filter(|file| {
+        let rules = |texts: &'t Texts| rules_in(texts.get(*file).map_or("", String::as_str));
+        let lines: HashSet<_> = rules(new).collect();
+        lines.iter().any(|(sign, _)| !sign.is_empty())
+            || rules(old).any(|line| !lines.contains(&line))
+    });
+    loosened.collect()
 }
 
 impl Privacy<'_> {
     /// Reads the ignore files that are `known`, tracked, or above the root.
-    pub(super) fn read_sources(&self, known: &Texts, index: &Index) -> Sources {
+    pub(super) fn read_files(&mut self, known: &Texts, index: &Index) {
         let root = self.worktree.root();
-        let mut sources = Sources::known(known.clone());
-        match files::read_own(root) {
-            Ok(text) => _ = sources.note(IGNORE_FILE.to_owned(), Ok(text), &self.compiler),
-            Err((file, flaw)) => _ = sources.flaws.insert(file, flaw),
+        self.texts.clone_from(known);
+        self.flaws.clear();
+        self.visited.clear();
+        if self.is_frozen {
+            return;
         }
 
-        let parents = files::read_parents(root, self.folds_case);
-        let is_listed = |file: &String| parents.iter().any(|(parent, _)| parent == file);
-        (sources.texts).retain(|file, _| !file.starts_with("../") || is_listed(file));
-        for (file, text) in parents {
-            sources.note(file, text, &self.compiler);
-        }
+        let mut read = files::read_parents(root, self.folds_case);
+        let is_listed = |file: &String| read.iter().any(|(parent, _)| parent == file);
+        (self.texts).retain(|file, _| !file.starts_with("../") || is_listed(file));
+        read.push(files::read_own(root));
+        self.note(read);
 
         let tracked = index.contents().map(|(path, _)| path);
         let tracked = tracked.filter(|path| path.ends_with(GIT_FILE_NAME));
         let files = known.keys().map(String::as_str).chain(tracked);
-        sources.discover(root, files.map(directory_of).chain([""]), &self.compiler);
-        sources
+        self.read_git_files(files.map(directory_of).chain([""]));
+    }
+
+    /// Adds the rules of git's ignore files in `directories`.
+    pub(in crate::worktree) fn discover<'d>(&mut self, directories: impl Iterator<Item = &'d str>) {
+        if !self.is_frozen && self.read_git_files(directories) {
+            self.compile();
+        }
+    }
+
+    /// Returns whether a text has changed.
+    fn read_git_files<'d>(&mut self, directories: impl Iterator<Item = &'d str>) -> bool {
+        let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
+        let root = self.worktree.root();
+        let read = parallel::map(&Vec::from_iter(new), |at| {
+            GIT_FILE_NAMES.map(|name| (join(at, name), files::read_git(&root.join(at), name)))
+        });
+        self.note(read.into_flattened())
+    }
+
+    /// Notes the files that have been `read`, and returns whether a text has changed.
+    fn note(&mut self, read: Vec<(String, Result<String, Flaw>)>) -> bool {
+        let mut has_changed = false;
+        for (file, text) in read {
+            match text {
+                Ok(text) if text.is_empty() => has_changed |= self.texts.remove(&file).is_some(),
+                Ok(text) if self.texts.get(&file) == Some(&text) => {}
+                Ok(text) if self.matcher.lines(&text).patterns().is_some() => {
+                    self.texts.insert(file, text);
+                    has_changed = true;
+                }
+                text => _ = (self.flaws).insert(file, text.err().unwrap_or(Flaw::TooComplex)),
+            }
+        }
+        has_changed
     }
 }

@@ -1,6 +1,5 @@
 //! What the ignore rules have left out of a scan.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use hub_core::Projection;
@@ -34,8 +33,10 @@ impl<'a> Scan<'a> {
         let edited = edited.filter(|skipped| skipped.reason == SkipReason::HeldBack);
         let edited = edited.map(|skipped| Relaxation::Path(format!("/{}", skipped.path)));
         let causes = self.waiting().map(|(_, cause)| cause);
-        let rules = self.rules.lost_rules(&HashSet::new());
-        causes.chain(edited).chain(rules).collect()
+        causes
+            .chain(edited)
+            .chain(self.rules.lost_rules())
+            .collect()
     }
 
     /// The tracked paths that match an ignore rule, sorted.
@@ -61,73 +62,53 @@ impl<'a> Scan<'a> {
             matches!(item.rule, Some(Rule::User | Rule::Git))
                 && !self.rules.leads_to_inclusion(&item.path)
         };
-        let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for item in items.iter().filter(|item| is_matched(item)) {
-            if !item.parent.is_some_and(|parent| is_matched(&items[parent]))
+        let outermost = items.iter().filter(|item| {
+            is_matched(item)
+                && !item.parent.is_some_and(|parent| is_matched(&items[parent]))
                 && !self.rules.holds_edits(&item.path)
-                && let Some(name) = self.rules.unwarned(&item.path, item.is_directory)
-            {
-                rules.entry(name).or_default().push(&*item.path);
-            }
-        }
+        });
+        let mut rules =
+            (self.rules).by_line(outermost.map(|item| (&*item.path, item.is_directory)));
+        rules.retain(|name, _| !self.rules.state.warned.contains(name));
         rules
     }
 
     /// The lines of the ignore files that leave paths out, each with those paths.
     pub fn effective_rules(&self) -> BTreeMap<RuleName, Vec<&str>> {
-        let mut rules: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for ignored in self
-            .ignored()
-            .iter()
-            .filter(|path| path.rule != Rule::Default)
-        {
-            if let Some(name) = self.rules.line_for(&ignored.path, ignored.is_directory) {
-                rules.entry(name).or_default().push(&*ignored.path);
-            }
-        }
-        rules
+        let ignored = self.ignored().iter().filter(|at| at.rule != Rule::Default);
+        (self.rules).by_line(ignored.map(|at| (&*at.path, at.is_directory)))
     }
 
     /// The [effective rules](Self::effective_rules) that no recording has reported.
     pub fn new_rules(&self) -> BTreeMap<RuleName, Vec<&str>> {
         let mut rules = self.effective_rules();
-        rules.retain(|name, _| !self.rules.is_announced(name));
+        rules.retain(|name, _| !self.rules.state.announced.contains(name));
         rules
     }
 
     /// Whether the rules leave something out, and match everything in the root apart from the
     /// ignore files. If those are synced, the rules must also match any new name.
     pub fn ignores_everything(&self) -> bool {
-        let has = |rules: &[Rule]| self.ignored().iter().any(|path| rules.contains(&path.rule));
+        let is_listed = |path: &IgnoredPath| matches!(path.rule, Rule::User | Rule::Git);
         let top = self.listing.items.iter();
         let mut synced = top.take_while(|item| item.parent.is_none()).filter(|item| {
             matches!(item.rule, None | Some(Rule::Unusable))
                 || self.rules.leads_to_inclusion(&item.path)
         });
-
-        if self.rules.matches_any_name_in("") {
-            has(&[Rule::User, Rule::Git]) && synced.all(|item| is_ignore_file(&item.path))
-        } else {
-            has(&[Rule::User, Rule::Git]) && synced.next().is_none()
-        }
+        let matches_any_name = self.rules.matches_any_name_in("");
+        self.ignored().iter().any(is_listed)
+            && synced.all(|item| matches_any_name && is_ignore_file(&item.path))
     }
 
     /// Leaves the new paths below `directories` to a later recording, and returns whether there are
     /// any.
     pub fn postpone_new_paths_in(&mut self, directories: &HashSet<String>) -> bool {
-        let has_postponed = Cell::new(false);
         let index = self.index;
-        if !directories.is_empty() {
-            self.postpone_contents(|path| {
-                let is_selected = index.node_at(path).is_none()
-                    && ancestors(path)
-                        .chain([""])
-                        .any(|at| directories.contains(at));
-                has_postponed.set(has_postponed.get() || is_selected);
-                is_selected
-            });
-        }
-        has_postponed.get()
+        !directories.is_empty()
+            && self.postpone_contents(|path| {
+                let mut above = ancestors(path).chain([""]);
+                index.node_at(path).is_none() && above.any(|at| directories.contains(at))
+            })
     }
 
     /// The outermost directories that are new, or that had no tracked path below them, and that now
@@ -156,53 +137,28 @@ impl<'a> Scan<'a> {
 
     /// The paths that the user has included with `hub unignore`, sorted. The root is empty.
     pub fn included(&self) -> impl Iterator<Item = &str> {
-        self.rules.inclusions().iter().map(String::as_str)
+        self.rules.state.included.iter().map(String::as_str)
     }
 
     /// Returns whether `hub unignore` would have an effect on `path`, which need not exist.
     pub fn can_unignore(&self, path: &str) -> bool {
-        let is_file = self.worktree.root().join(path).is_file();
-        let mut ignored = self.ignored().iter();
-        self.rules.ignores(path, !is_file)
-            || self.rules.inclusions().contains(path)
-            || ignored.any(|ignored| ignored.path == path)
-            || (!is_file && self.rules.matches_any_name_in(path))
-    }
-
-    /// Returns whether an ignore file has `line` as a rule.
-    pub fn shows_rule(&self, line: &str) -> bool {
-        self.rules.shows_rule(line)
-    }
-
-    /// Returns whether `line` names a kept rule, or a negation that has overridden one.
-    pub fn is_kept_rule(&self, line: &str) -> bool {
-        self.rules.kept_rules().contains(line)
-    }
-
-    /// Ends the kept rules named `lines`, releases the held paths that they match, and includes
-    /// `paths` whatever rule matches them. The caller must hold the repository's lock.
-    pub fn unignore(&self, lines: &[String], paths: &[String]) -> Result<(), Error> {
-        let mut rules = self.settled_rules();
-        rules.unignore(lines, paths);
-        rules.save()
-    }
-
-    /// Makes only the ignore files apply. The caller must hold the repository's lock.
-    pub fn unignore_all(&self) -> Result<(), Error> {
-        let mut rules = self.settled_rules();
-        rules.unignore_all(self.index);
-        rules.save()
+        let is_directory = self.rules.may_be_directory(path);
+        self.rules.ignores(path, is_directory)
+            || self.rules.state.included.contains(path)
+            || self.ignored().iter().any(|ignored| ignored.path == path)
+            || (is_directory && self.rules.matches_any_name_in(path))
     }
 
     /// Makes the ignored paths of a new working directory stay ignored if they are renamed before
-    /// the first recording.
+    /// the first recording. Until then, the user can still change the rules freely.
     pub fn start_following(&self) -> Result<(), Error> {
-        let rules = self.rules.clone();
-        rules.start_following(&self.listing.sightings, self.index)
+        let mut rules = self.rules.clone();
+        rules.follow(&self.listing.sightings, self.index);
+        rules.save()
     }
 
     /// Returns the rules with the holds that this scan has found necessary.
-    pub(super) fn settled_rules(&self) -> Privacy<'a> {
+    pub(crate) fn settled_rules(&self) -> Privacy<'a> {
         let mut rules = self.rules.clone();
         rules.settle(&self.listing.sightings, !self.is_partial(), self.index);
         rules

@@ -443,8 +443,10 @@ impl<'a> Scan<'a> {
     }
 
     /// Leaves the new paths and the edits that `is_selected` accepts to a later recording. Renames
-    /// are still recorded, and so is a new directory that a rename needs.
-    pub fn postpone_contents(&mut self, is_selected: impl Fn(&str) -> bool) {
+    /// are still recorded, and so is a new directory that a rename needs. Returns whether it has
+    /// postponed any.
+    pub fn postpone_contents(&mut self, is_selected: impl Fn(&str) -> bool) -> bool {
+        let mut has_postponed = false;
         let items = &self.listing.items;
         let mut has_recorded_child = vec![false; items.len()];
         for (position, item) in items.iter().enumerate().rev() {
@@ -452,12 +454,14 @@ impl<'a> Scan<'a> {
             let is_changed = is_new || self.contents[position] == Content::Different;
             if is_changed && !has_recorded_child[position] && is_selected(&item.path) {
                 self.contents[position] = Content::Skipped;
+                has_postponed = true;
             }
             if let Some(parent) = item.parent {
                 has_recorded_child[parent] |=
                     !is_new || self.contents[position] != Content::Skipped;
             }
         }
+        has_postponed
     }
 
     /// Leaves a new or modified file unrecorded if `is_deferred` returns true for its path, its

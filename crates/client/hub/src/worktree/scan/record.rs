@@ -114,8 +114,11 @@ impl Scan<'_> {
         let mut rules = self.rules.clone();
         rules.follow_own_renames(&self.renamed_directories());
         rules.settle(&self.listing.sightings, !self.is_partial(), &index);
-        let announced = self.new_rules().into_keys();
-        rules.note_named(announced, self.ineffective_rules().into_keys());
+        rules.state.announced.extend(self.new_rules().into_keys());
+        rules
+            .state
+            .warned
+            .extend(self.ineffective_rules().into_keys());
         rules.save()?;
         Ok(RecordOutcome {
             next_scope: self.next_scope(&index, &skipped),

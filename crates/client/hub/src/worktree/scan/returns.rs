@@ -64,13 +64,6 @@ impl Scan<'_> {
             matches!(found, Some(Ok(Occupant::File { blob, .. })) if blob == *recorded)
         });
         let returned: Vec<&str> = returned.map(|(path, ..)| path.as_str()).collect();
-        if returned.is_empty() {
-            return Ok(false);
-        }
-
-        let mut rules = self.settled_rules();
-        let has_released = rules.release_returned(&returned);
-        rules.save()?;
-        Ok(has_released)
+        Ok(!returned.is_empty() && self.settled_rules().release_returned(&returned)?)
     }
 }

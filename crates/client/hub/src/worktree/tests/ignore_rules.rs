@@ -34,7 +34,7 @@ fn relaxations(tree: &Fixture) -> Vec<String> {
 pub(super) fn accept_all(tree: &Fixture) {
     let index = tree.index();
     let scan = tree.worktree.scan(&index).unwrap();
-    scan.unignore_all().unwrap();
+    scan.settled_rules().unignore_all(&index).unwrap();
 }
 
 #[track_caller]

@@ -149,28 +149,18 @@ fn write_first_format(directory: &Directory, paths: &[&str]) {
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn the_upgrade_releases_only_what_this_working_directory_recorded_at_that_path() {
-    let (alice, bob) = Directory::pair(&["mine.pdf", "template", "drafts/carried.pdf"]);
-    bob.shell("seq 9 | tee edited.pdf theirs.pdf merged.pdf && hub sync");
-    alice.shell("hub sync && echo 10 >> edited.pdf && hub sync");
-    let carol = alice.sibling("third");
-    carol.run(&["clone", alice.status()["space"].as_str().unwrap()]);
-    carol.shell("sed -i s/1/one/ merged.pdf && hub record");
-    bob.shell("sed -i s/9/nine/ merged.pdf && mv template moved.pdf && mv drafts d && hub record");
-    alice.shell("hub sync && grep one merged.pdf && echo '*.pdf' > .hubignore && hub sync");
-
-    let held = ["d/carried.pdf", "merged.pdf", "moved.pdf", "theirs.pdf"];
-    write_first_format(&alice, &[&held[..], &["edited.pdf", "mine.pdf"]].concat());
-    assert_eq!(alice.status()["heldFiles"], json!(held));
+fn the_first_format_keeps_its_held_files_and_its_rules() {
+    let (alice, bob) = pair_with_a_late_rule(&["held.pdf", "free.pdf"], ".hubignore", "*.pdf");
+    write_first_format(&alice, &["held.pdf"]);
+    assert_eq!(alice.status()["heldFiles"], json!(["held.pdf"]));
     assert_contains(
         &alice.run(&["status"]),
         "Held, so edits stay on this device",
     );
 
-    alice.shell("echo new | tee *.pdf d/*.pdf a.old && ! hub sync");
+    alice.shell("echo new | tee *.pdf a.old && ! hub sync");
+    assert_eq!(bob.shell("hub sync >&2 && grep -lx new *"), "free.pdf\n");
+    alice.shell("hub unignore held.pdf '*.old' && hub sync");
     bob.sync();
-    assert_eq!(
-        bob.shell("grep -rlx new * | sort"),
-        "edited.pdf\nmine.pdf\n"
-    );
+    assert_eq!(bob.shell("cat held.pdf a.old"), "new\nnew\n");
 }

@@ -8,9 +8,6 @@
 mod writer;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 use hub_core::{BlobId, NodeId};
 
@@ -21,7 +18,7 @@ use crate::worktree::changes::{Cause, Changes};
 use crate::worktree::index::{Entry, Form};
 use crate::worktree::names::{ancestors, fold_case, relocate, split};
 use crate::worktree::privacy::{
-    LinkGuard, MAX_FOLLOWED, Privacy, Step, destination, is_ignore_file, stays_in_untracked,
+    LinkGuard, MAX_FOLLOWED, Privacy, destination, is_ignore_file, stays_in_untracked,
 };
 use crate::worktree::{Error, Index, Reason, Worktree};
 
@@ -36,11 +33,9 @@ pub(super) struct LinkPlan<'a> {
     /// The targets of the wanted links.
     targets: HashMap<NodeId, Result<Vec<u8>, Reason>>,
     /// The links to remove before anything moves, because a move can change where they lead.
-    leaving: Vec<Entry>,
+    leaving: Vec<&'a str>,
     /// The links that may get another target, because hub could write the present one again.
     replaceable: HashSet<NodeId>,
-    /// The links that are the user's, for a resumed checkout that finds them again.
-    own: HashSet<NodeId>,
 }
 
 impl<'a> LinkPlan<'a> {
@@ -63,70 +58,57 @@ impl<'a> LinkPlan<'a> {
             targets: HashMap::new(),
             leaving: Vec::new(),
             replaceable: HashSet::new(),
-            own: HashSet::new(),
         };
         let parents = links_of(changes.wanted).flat_map(|link| ancestors(split(&link.path).0));
         rules.discover(parents.filter(|path| tree.index.find_directory(path).is_some()));
 
         let mut disk = LinkWriter::new(worktree, &tree.index)?;
         let mut present = Vec::new();
-        let mut known = HashMap::new();
-        for entry in links_of(&tree.index) {
+        let mut known = HashMap::from([(BlobId::EMPTY, Vec::new())]);
+        for entry in links_of(changes.old).filter(|link| tree.index.node_at(&link.path).is_some()) {
             let target = disk.read(&entry.path);
             known.extend(target.clone().map(|target| (BlobId::of(&target), target)));
             let is_safe = |target: &Vec<u8>| disk.judge(rules, &entry.path, target).is_ok();
-            present.push((entry.clone(), target.as_ref().is_some_and(is_safe), target));
+            present.push((entry, target.as_ref().is_some_and(is_safe), target));
         }
         for entry in links_of(changes.wanted) {
-            let target = match entry.blob.filter(|blob| *blob != BlobId::EMPTY) {
-                Some(blob) => {
-                    (known.get(&blob).cloned()).map_or_else(|| blobs.read_target(blob), Ok)
-                }
-                None => Err(Reason::UnsafeLink),
-            };
+            let blob = entry.blob.unwrap_or(BlobId::EMPTY);
+            let target = (known.get(&blob).cloned()).map_or_else(|| blobs.read_target(blob), Ok);
             plan.targets.insert(entry.node, target);
         }
 
-        let mut staying = HashMap::new();
+        plan.wanted.entries.retain(|entry| !entry.is_link());
         let mut forgotten = HashSet::new();
         for (entry, is_safe, target) in present {
-            let new = plan.successor(&entry);
-            (plan.own).extend(
-                new.filter(|_| entry.form == Form::OwnLink)
-                    .map(|new| new.node),
-            );
-            if plan.is_forgotten(&tree.index, &entry, target.as_deref()) {
+            if plan.is_forgotten(&tree.index, entry, target.as_deref()) {
                 forgotten.insert(entry.node);
             } else if let Some(target) = target {
-                staying.extend(plan.visit(rules, tree, entry, is_safe, &target));
+                plan.visit(rules, tree, entry, is_safe, BlobId::of(&target));
             } else {
-                staying.extend(new.map(|new| (new.node, entry)));
+                plan.keep(entry, entry.blob);
             }
         }
+        plan.wanted.sort();
         (tree.index.entries).retain(|entry| !forgotten.contains(&entry.node));
-        plan.wanted.entries.retain_mut(|entry| {
-            let Some(present) = staying.get(&entry.node) else {
-                return !entry.is_link();
-            };
-            entry.blob = present.blob;
-            entry.form = present.form;
-            true
-        });
         Ok(plan)
     }
 
     /// Returns what the link `entry` becomes, or the new link that takes its path.
-    fn successor(&self, entry: &Entry) -> Option<&'a Entry> {
+    fn successor(&self, entry: &'a Entry) -> Option<&'a Entry> {
         let changes = self.changes;
-        let same_path = changes
-            .wanted
-            .entry_at(&entry.path)
-            .filter(|new| new.is_link());
-        let Some(change) = changes.of(entry.node) else {
-            return same_path;
-        };
-        let is_new = |new: &&Entry| changes.of(new.node).is_some_and(|new| new.from.is_none());
-        change.to.or(same_path.filter(is_new))
+        let is_new = |new: &Entry| changes.of(new.node).is_some_and(|new| new.from.is_none());
+        let same_path = changes.wanted.entry_at(&entry.path);
+        (changes.after(entry)).or(same_path.filter(|new| new.is_link() && is_new(new)))
+    }
+
+    /// Makes the other phases take the link `entry` for its successor, with the target `blob`.
+    fn keep(&mut self, entry: &'a Entry, blob: Option<BlobId>) {
+        let kept = self.successor(entry).map(|new| Entry {
+            blob,
+            form: entry.form,
+            ..new.clone()
+        });
+        self.wanted.entries.extend(kept);
     }
 
     /// Whether the link `entry` leaves the index, although the user has not deleted it. `target` is
@@ -139,24 +121,24 @@ impl<'a> LinkPlan<'a> {
     }
 
     /// Decides about the link `entry`, which has `target` on disk. `is_safe` says that hub would
-    /// write that target. If the link stays, returns its wanted node and its present state.
+    /// write that target.
     fn visit(
         &mut self,
         rules: &Privacy<'_>,
         tree: &mut RenamedTree,
-        mut entry: Entry,
+        entry: &'a Entry,
         is_safe: bool,
-        target: &[u8],
-    ) -> Option<(NodeId, Entry)> {
-        let new = self.successor(&entry);
-        let is_intact = Some(BlobId::of(target)) == entry.blob;
+        target: BlobId,
+    ) {
+        let new = self.successor(entry);
+        let is_intact = Some(target) == entry.blob;
         let is_written = is_intact && entry.form != Form::OwnLink;
         let is_expendable = is_written || is_safe;
         let is_moving = new.is_none_or(|new| new.path != entry.path);
-        if is_intact && is_expendable && is_moving && self.leaves_before_moves(&entry, new) {
-            self.guard.exempt.insert(entry.path.clone());
-            self.leaving.push(entry);
-            return None;
+        if is_intact && is_expendable && is_moving && self.leaves_before_moves(entry, new) {
+            self.guard.exempt.insert(&entry.path);
+            self.leaving.push(&entry.path);
+            return;
         }
 
         // The user might write through the link unawares, or publish what it leads to, at an
@@ -178,19 +160,15 @@ impl<'a> LinkPlan<'a> {
             && (self.changes.of(entry.node)).is_some_and(|change| change.cause.is_own());
         let is_deleted = new.is_none() && (is_expendable || (is_intact && is_deleted_by_account));
         if is_written || is_deleted {
-            self.guard.exempt.insert(entry.path.clone());
+            self.guard.exempt.insert(&entry.path);
         } else if new.is_none() {
             tree.blocked.insert(entry.path.clone(), Reason::OwnLink);
         }
 
-        let node = new?.node;
-        if is_expendable {
-            self.replaceable.insert(node);
-            if self.mode.local_changes == LocalChanges::Discard && !is_moving {
-                entry.blob = Some(BlobId::of(target));
-            }
-        }
-        Some((node, entry))
+        (self.replaceable).extend(new.filter(|_| is_expendable).map(|new| new.node));
+        let is_reverted =
+            self.mode.local_changes == LocalChanges::Discard && is_expendable && !is_moving;
+        self.keep(entry, is_reverted.then_some(target).or(entry.blob));
     }
 
     /// Whether the link `entry`, which hub could write again as `new`, must go before it or a
@@ -198,20 +176,13 @@ impl<'a> LinkPlan<'a> {
     /// target that suits its new place.
     fn leaves_before_moves(&self, entry: &Entry, new: Option<&Entry>) -> bool {
         let is_corrected = |new: &Entry| {
-            let path = self
-                .target(new)
-                .ok()
-                .and_then(|to| destination(&new.path, to));
+            let target = self.targets[&new.node].as_deref().ok();
+            let path = target.and_then(|target| destination(&new.path, target));
             new.blob != entry.blob
                 && path.is_some_and(|at| self.changes.wanted.node_at(&at).is_some())
         };
         self.changes.moves_of(&entry.path).next().is_some()
             && (entry.form != Form::OwnLink || new.is_none_or(is_corrected))
-    }
-
-    fn target(&self, link: &Entry) -> Result<&[u8], Reason> {
-        let target = self.targets.get(&link.node).ok_or(Reason::UnsafeLink)?;
-        target.as_deref().map_err(|reason| *reason)
     }
 
     /// Prepares for the renames, by removing the links that must not move.
@@ -227,10 +198,10 @@ impl<'a> LinkPlan<'a> {
         }
 
         let mut disk = LinkWriter::new(worktree, &tree.index)?;
-        for Entry { path, .. } in &self.leaving {
+        for &path in &self.leaving {
             before_change()?;
             if let Err(reason) = disk.remove(path) {
-                tree.blocked.insert(path.clone(), reason);
+                tree.blocked.insert(path.to_owned(), reason);
                 (tree.immovable).extend(ancestors(path).filter_map(|at| tree.index.node_at(at)));
             }
         }
@@ -250,21 +221,25 @@ impl<'a> LinkPlan<'a> {
         checkout: &mut Checkout,
         before_change: &mut dyn FnMut() -> Result<(), Error>,
     ) -> Result<bool, Error> {
-        if self.targets.is_empty() && links_of(&checkout.index).next().is_none() {
-            return Ok(false);
-        }
         self.guard.note_change("", "");
         let mut disk = LinkWriter::new(worktree, &checkout.index)?;
         let mut pending: Vec<&Entry> = links_of(self.changes.wanted).collect();
-        pending.retain(|link| !disk.outdated.contains_key(&*link.path));
+        pending.retain(|link| self.needs_writing(&mut disk, link));
 
         // A link can lead through others, which are then written in an earlier round.
         let mut refused = BTreeMap::new();
         for _ in 0..MAX_FOLLOWED {
             refused.clear();
             for link in &pending {
-                if let Err(reason) = self.update(&mut disk, rules, link, before_change)? {
+                let target = self.permitted_target(&mut disk, rules, link);
+                if target.is_ok() {
+                    before_change()?;
+                }
+                if let Err(reason) = target.and_then(|target| disk.write(&link.path, &target)) {
                     refused.insert(link.path.clone(), reason);
+                } else {
+                    disk.track(link, Form::WrittenLink);
+                    self.guard.note_change(&link.path, &link.path);
                 }
             }
             if refused.len() == pending.len() {
@@ -285,41 +260,26 @@ impl<'a> LinkPlan<'a> {
         let index = &mut checkout.index;
         index.entries.retain(|entry| !entry.is_link());
         index.entries.extend(links.into_values());
-        index.entries.sort_by(|a, b| a.path.cmp(&b.path));
         index.unmaterialized.extend(refused);
-        index.unmaterialized.sort_by(|a, b| a.0.cmp(&b.0));
-        index.unmaterialized.dedup_by(|a, b| a.0 == b.0);
+        index.sort();
         Ok(changed.iter().any(|path| is_ignore_file(&fold_case(path))))
     }
 
-    /// Brings the `wanted` link up to date.
-    fn update(
-        &mut self,
-        disk: &mut LinkWriter<'_>,
-        rules: &mut Privacy<'_>,
-        wanted: &Entry,
-        before_change: &mut dyn FnMut() -> Result<(), Error>,
-    ) -> Result<Result<(), Reason>, Error> {
+    /// Whether the `wanted` link is still to be written. Tracks it if it is on disk already, as the
+    /// user's unless an interrupted checkout may have written it.
+    fn needs_writing(&self, disk: &mut LinkWriter<'_>, wanted: &Entry) -> bool {
         let path = wanted.path.as_str();
-        if disk.tracked_target(path) == wanted.blob {
-            return Ok(Ok(()));
+        if disk.outdated.contains_key(path) || disk.tracked_target(path) == wanted.blob {
+            return false;
         }
-        let mut form = Form::WrittenLink;
-        if disk.present_target(path) != wanted.blob {
-            let target = match self.permitted_target(disk, rules, wanted) {
-                Ok(target) => target,
-                Err(reason) => return Ok(Err(reason)),
-            };
-            before_change()?;
-            if let Err(reason) = disk.write(path, &target) {
-                return Ok(Err(reason));
-            }
-            self.guard.note_change(path, path);
-        } else if !self.mode.is_resumed || self.own.contains(&wanted.node) {
-            form = Form::OwnLink;
+        let is_present = disk.present_target(path) == wanted.blob;
+        if is_present && self.mode.is_resumed {
+            let earlier = self.wanted.entry_at(path);
+            disk.track(wanted, earlier.map_or(Form::WrittenLink, |link| link.form));
+        } else if is_present {
+            disk.track(wanted, Form::OwnLink);
         }
-        disk.track(wanted, form);
-        Ok(Ok(()))
+        !is_present
     }
 
     /// Returns the target of the `wanted` link, if that may be written now.
@@ -330,7 +290,7 @@ impl<'a> LinkPlan<'a> {
         wanted: &Entry,
     ) -> Result<Vec<u8>, Reason> {
         let path = wanted.path.as_str();
-        let target = self.target(wanted)?.to_vec();
+        let target = self.targets[&wanted.node].clone()?;
         disk.judge(rules, path, &target)?;
         match (disk.tracked_target(path), disk.present_target(path)) {
             (Some(tracked), Some(present)) if tracked != present => Err(Reason::Unrecorded),
@@ -340,12 +300,8 @@ impl<'a> LinkPlan<'a> {
             _ => disk.check_place(rules, path),
         }?;
 
-        let step = Step {
-            from: path,
-            to: path,
-            target: Some(Path::new(OsStr::from_bytes(&target))),
-        };
-        let is_permitted = self.guard.permits(&step, rules, |at| disk.is_tracked(at));
+        let is_tracked = |at: &str| disk.is_tracked(at);
+        let is_permitted = (self.guard).permits(path, path, Some(&target), rules, is_tracked);
         is_permitted.then_some(target).ok_or(Reason::OwnLink)
     }
 }

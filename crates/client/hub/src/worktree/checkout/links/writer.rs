@@ -102,18 +102,13 @@ impl<'a> LinkWriter<'a> {
 
     /// Returns the links that a checkout has written, and that no longer lead to a tracked path.
     pub(super) fn stray_links(&mut self, rules: &Privacy<'_>) -> Vec<String> {
-        let written = self
-            .links
-            .values()
-            .filter(|link| link.form == Form::WrittenLink);
-        let mut paths: Vec<String> = written.map(|link| link.path.clone()).collect();
-        paths.retain(|path| {
-            self.read(path).is_some_and(|target| {
-                self.tracked_target(path) == Some(BlobId::of(&target))
-                    && self.judge(rules, path, &target).is_err()
-            })
+        let mut links = self.links.clone();
+        links.retain(|path, link| {
+            let target = self.read(path).filter(|_| link.form == Form::WrittenLink);
+            let target = target.filter(|target| link.blob == Some(BlobId::of(target)));
+            target.is_some_and(|target| self.judge(rules, path, &target).is_err())
         });
-        paths
+        links.into_keys().collect()
     }
 
     /// Fails unless a new link may appear at `path`.

@@ -4,25 +4,17 @@
 //! which other steps fail or are held back.
 
 use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use walkdir::WalkDir;
+use walkdir::{DirEntry, WalkDir};
 
 use super::{MAX_FOLLOWED, stays_in_untracked};
 use crate::worktree::changes::Changes;
 use crate::worktree::index::Entry;
 use crate::worktree::names::{ancestors, is_reserved, split};
 use crate::worktree::privacy::Privacy;
-
-/// A rename, or the writing of a link.
-pub(in crate::worktree) struct Step<'a> {
-    /// Equal to `to` if a link is written.
-    pub(in crate::worktree) from: &'a str,
-    pub(in crate::worktree) to: &'a str,
-    /// The target of the written link.
-    pub(in crate::worktree) target: Option<&'a Path>,
-}
 
 /// A link of the user. Its paths are absolute, and follow the checkout's renames.
 struct Link {
@@ -40,7 +32,7 @@ pub(in crate::worktree) struct LinkGuard<'a> {
     changes: &'a Changes<'a>,
     is_resumed: bool,
     /// The paths of the links that hub has written, or is about to delete.
-    pub(in crate::worktree) exempt: HashSet<String>,
+    pub(in crate::worktree) exempt: HashSet<&'a str>,
     /// `None` until a step needs them, because most checkouts need no search.
     links: Option<Vec<Link>>,
 }
@@ -66,28 +58,23 @@ impl<'a> LinkGuard<'a> {
         if self.links.is_some() {
             return;
         }
-        let found = WalkDir::new(&self.root).min_depth(1).into_iter();
-        let found = found.filter_entry(|child| {
-            self.inside(child.path()).is_some_and(|path| {
-                child.file_type().is_symlink()
-                    || (child.file_type().is_dir() && self.is_searched(path))
-            })
-        });
-        let links = found
-            .flatten()
-            .filter_map(|child| self.link_at(child.into_path()));
+        let is_relevant = |child: &DirEntry| {
+            let directory = (self.inside(child.path())).filter(|_| child.file_type().is_dir());
+            child.file_type().is_symlink() || directory.is_some_and(|at| self.is_searched(at))
+        };
+        let all = WalkDir::new(&self.root).min_depth(1).into_iter();
+        let found = all.filter_entry(is_relevant).flatten();
+        let links = found.filter_map(|child| self.link_at(child.into_path()));
         self.links = Some(links.collect());
     }
 
     /// An untracked directory can be large, so it is searched only if a move carries it to another
     /// parent. After an interruption, any directory may be a tracked one that has moved.
     fn is_searched(&self, directory: &str) -> bool {
-        let Changes { old, wanted, .. } = self.changes;
-        let is_carried = self.changes.moves_of(directory).any(|(from, to, _)| {
-            old.node_at(split(&from.path).0) != wanted.node_at(split(&to.path).0)
-        });
-        !is_reserved(split(directory).1)
-            && (self.is_resumed || is_carried || old.find_directory(directory).is_some())
+        let mut moves = self.changes.moves_of(directory);
+        let is_carried = moves.any(|(_, _, change)| !change.keeps_parent);
+        let is_tracked = self.changes.old.find_directory(directory).is_some();
+        !is_reserved(split(directory).1) && (self.is_resumed || is_carried || is_tracked)
     }
 
     /// Returns the link at `path`, if there is one that needs guarding.
@@ -108,23 +95,26 @@ impl<'a> LinkGuard<'a> {
         })
     }
 
-    /// Whether `step` exposes nothing. `is_tracked` describes the disk before the step.
+    /// Whether renaming `from` to `to` exposes nothing. With a `target`, the step instead writes a
+    /// link, and both paths are its path. `is_tracked` describes the disk before the step.
     pub(in crate::worktree) fn permits(
         &mut self,
-        step: &Step<'_>,
+        from: &str,
+        to: &str,
+        target: Option<&[u8]>,
         rules: &mut Privacy<'_>,
         is_tracked: impl Fn(&str) -> bool,
     ) -> bool {
         self.find_links();
-        let from = self.root.join(step.from);
-        let to = self.root.join(step.to);
+        let from = self.root.join(from);
+        let to = self.root.join(to);
         // What is at the destination makes way, within its directory.
         let aside = to.with_added_extension("moving");
         let after = |path: &Path| relocate(path, &[(&from, &to), (&to, &aside)]);
         let before = |path: &Path| relocate(path, &[(&to, &from), (&aside, &to)]);
-        let read_link = |at: &Path| {
-            let written = step.target.filter(|_| at == to).map(Path::to_owned);
-            written.or_else(|| self.read_link(&before(at)))
+        let read_link = |at: &Path| match target {
+            Some(target) if at == to => Some(OsStr::from_bytes(target).into()),
+            _ => self.read_link(&before(at)),
         };
 
         let links = self.links.iter().flatten();
@@ -171,12 +161,9 @@ impl<'a> LinkGuard<'a> {
         let after = |path: &Path| relocate(path, &[(&from, &to)]);
         let mut links = self.links.take();
         for link in links.iter_mut().flatten() {
-            let is_replaced = |home: &PathBuf| home.starts_with(&to) && !home.starts_with(&from);
-            link.home = link
-                .home
-                .take()
-                .filter(|home| !is_replaced(home))
-                .map(|home| after(&home));
+            // What takes the place of its home may be private.
+            (link.home).take_if(|home| home.starts_with(&to) && !home.starts_with(&from));
+            link.home = link.home.as_deref().map(after);
             if link.way.contains(&from) || link.way.contains(&to) {
                 link.path = after(&link.path);
                 link.way = resolve(&link.path, |at| self.read_link(at));

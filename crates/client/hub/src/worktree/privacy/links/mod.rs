@@ -2,7 +2,7 @@
 
 mod guard;
 
-pub(in crate::worktree) use self::guard::{LinkGuard, Step};
+pub(in crate::worktree) use self::guard::LinkGuard;
 use super::Privacy;
 use crate::worktree::Index;
 use crate::worktree::names::{is_reserved, join, split};
