@@ -62,7 +62,10 @@ impl SyncClient {
             // A shallow copy trusts the host for the versions between the first and the current.
             let prev = version.prev().filter(|_| self.depth == Depth::Full);
             let chain = prev.into_iter().chain(version.genesis());
-            let mut dependencies = chain.clone().chain(version.seen().iter().copied());
+            // The space's id stands for the constitution, which every device has.
+            let seen = version.seen().iter().copied();
+            let seen = seen.filter(|id| Some(*id) != version.space());
+            let mut dependencies = chain.clone().chain(seen);
             if let Some(missing) = dependencies.find(|id| !self.store.contains(id)) {
                 ancestors
                     .entry(version.collection().into())
