@@ -10,7 +10,8 @@
 //! - Network: [`port`], [`tcp_proxy`], [`tls_proxy`], [`load_balancer`], and [`raw_client`] for
 //!   invalid traffic.
 //! - Devices: [`sync_client`] and [`file_client`] model upstream's client, and [`app`] runs them.
-//! - Assertions: [`poll`], and [`stored_formats`] for the fixtures of stored data.
+//! - Assertions: [`poll`], [`comparison`] for the costs of two builds, and [`stored_formats`] for the
+//!   fixtures of stored data.
 //!
 //! Depends only on the protocol crates, so testing one server crate never rebuilds another.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "test code")]
@@ -25,6 +26,7 @@ pub mod artifact;
 pub mod bucket_proxy;
 pub mod cgroup;
 pub mod cluster;
+pub mod comparison;
 pub mod evm_node;
 pub mod example;
 pub mod file_client;

@@ -11,6 +11,7 @@ use crate::host::{Host, Storage};
 use crate::report::Report;
 use crate::report::Target::AtMost;
 use crate::tenant::enroll;
+use crate::usage::written_bytes;
 use crate::{Run, scaled};
 
 const SPACES: usize = 100;
@@ -120,13 +121,7 @@ pub(crate) async fn unused(run: Run, report: &mut Report) {
         "--hosting-free=false",
         "--billing-price-per-gb=1.50",
     ]);
-    let written = || {
-        let io = std::fs::read_to_string(format!("/proc/{}/io", host.pid())).unwrap();
-        let line = io
-            .lines()
-            .find_map(|line| line.strip_prefix("write_bytes: "));
-        line.unwrap().parse::<f64>().unwrap()
-    };
+    let written = || written_bytes(host.pid());
     sleep(IDLE_TIME).await;
     let metrics = host.metrics().await;
     let bytes = written();

@@ -10,10 +10,12 @@
 )]
 
 mod admission;
+mod against;
 mod capacity;
 mod client;
 mod cluster;
 mod cost;
+mod costs;
 mod cpu_limit;
 mod deployment;
 mod disconnects;
@@ -37,6 +39,7 @@ mod uploads;
 mod usage;
 mod writes;
 
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -102,6 +105,8 @@ const EXTENDED: &[Scenario] = &[
     scenario!(large::large, Sqlite, Postgres),
     scenario!(history::history, Postgres),
     scenario!(library::library, Sqlite),
+    scenario!(library::disk, Sqlite),
+    scenario!(costs::collections, Sqlite),
     scenario!(uploads::phones, Sqlite),
     scenario!(uploads::lockstep, Sqlite),
     scenario!(uploads::spool, Sqlite),
@@ -141,6 +146,13 @@ const EXTENDED: &[Scenario] = &[
 struct Arguments {
     /// Scenarios to run, each optionally with the suffix -sqlite or -postgres
     scenarios: Vec<String>,
+    /// Instead, compare the host's costs with those of this commit or binary, and exit with 1 if
+    /// one has grown
+    #[arg(long, value_name = "COMMIT|PATH")]
+    against: Option<String>,
+    /// Runs of each build in a comparison
+    #[arg(long, default_value = "5", requires = "against")]
+    runs: NonZero<usize>,
     /// Factor for each scenario's size, such as its number of writes or its duration
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
@@ -163,8 +175,10 @@ fn scenario_help() -> String {
         let names: Vec<_> = scenarios.iter().map(|scenario| scenario.0).collect();
         names.join(", ")
     });
+    let parts: Vec<_> = costs::PARTS.iter().map(|part| part.0).collect();
+    let parts = parts.join(", ");
     format!(
-        "Run by default: {headline}\nRun if named: {extended}\nThe names `cluster` and `distance` select all of their parts."
+        "Run by default: {headline}\nRun if named: {extended}\nThe names `cluster` and `distance` select all of their parts.\nWith --against: {parts}"
     )
 }
 
@@ -207,6 +221,10 @@ async fn main() -> ExitCode {
     if let Some(arguments) = &arguments.library_step {
         library::run_step(arguments).await.unwrap();
         return ExitCode::SUCCESS;
+    }
+    if let Some(earlier) = &arguments.against {
+        let has_held = against::compare(earlier, &arguments.scenarios, arguments.runs.get()).await;
+        return ExitCode::from(u8::from(!has_held));
     }
     let mut names: Vec<_> = arguments.scenarios.iter().map(String::as_str).collect();
     if names.is_empty() {

@@ -254,7 +254,7 @@ fn new_device(account: &Account) -> Device {
 }
 
 /// 500 bytes of text.
-fn random_text() -> String {
+pub(crate) fn random_text() -> String {
     let mut bytes = [0; 375];
     rand::fill(&mut bytes[..]);
     base64url::encode(&bytes)

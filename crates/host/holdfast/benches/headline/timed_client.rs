@@ -17,7 +17,8 @@ use testkit::sync_client::{
 };
 use tokio::time::{Duration, Instant};
 
-static HOST: LazyLock<Did> = LazyLock::new(|| identity_key(&HOST_SEED).did());
+/// The DID of a host whose key has the tests' seed.
+pub(crate) static HOST: LazyLock<Did> = LazyLock::new(|| identity_key(&HOST_SEED).did());
 
 /// A full copy.
 pub(crate) struct TimedClient {

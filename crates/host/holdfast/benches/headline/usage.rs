@@ -1,6 +1,9 @@
 //! Resource usage of processes, and the unit of CPU time: one P-256 verification.
 
+use std::collections::HashMap;
+use std::ffi::OsString;
 use std::hint::black_box;
+use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
@@ -18,6 +21,49 @@ pub(crate) fn cpu_seconds(pid: u32) -> f64 {
         (entry.file_name() == *pid || fields[1] == pid).then(|| times.sum::<f64>())
     });
     ticks.sum::<f64>() / 100.0
+}
+
+/// The CPU time of one process, for work that is too short for the ticks of [`cpu_seconds`].
+pub(crate) struct CpuClock {
+    pid: u32,
+    /// The seconds of each thread at its last reading.
+    threads: HashMap<OsString, f64>,
+    at_start: f64,
+}
+
+impl CpuClock {
+    /// A thread's time is unreadable once it has ended. A thread of a pool idles for longer than
+    /// this before it ends.
+    pub(crate) const READING_INTERVAL: Duration = Duration::from_secs(1);
+
+    pub(crate) fn start(pid: u32) -> CpuClock {
+        let mut clock = CpuClock {
+            pid,
+            threads: HashMap::new(),
+            at_start: 0.0,
+        };
+        clock.at_start = clock.seconds();
+        clock
+    }
+
+    /// The seconds since the start.
+    pub(crate) fn seconds(&mut self) -> f64 {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid)).unwrap();
+        for thread in threads.flatten() {
+            if let Some(seconds) = scheduled_seconds(&thread.path()) {
+                self.threads.insert(thread.file_name(), seconds);
+            }
+        }
+        self.threads.values().sum::<f64>() - self.at_start
+    }
+}
+
+/// The bytes that a process has caused to be written to a disk.
+pub(crate) fn written_bytes(pid: u32) -> f64 {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap();
+    let mut lines = io.lines();
+    let bytes = lines.find_map(|line| line.strip_prefix("write_bytes: "));
+    bytes.unwrap().parse().unwrap()
 }
 
 /// A memory field of `/proc/PID/status`, such as `VmRSS`.
@@ -73,8 +119,13 @@ impl Calibration {
     }
 }
 
-/// The kernel updates this value whenever the thread blocks.
 fn thread_cpu_seconds() -> f64 {
-    let stat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-    stat.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e9
+    scheduled_seconds(Path::new("/proc/thread-self")).unwrap()
+}
+
+/// The CPU time of the thread with this folder in `/proc`. The kernel updates it whenever the
+/// thread blocks.
+fn scheduled_seconds(thread: &Path) -> Option<f64> {
+    let stat = std::fs::read_to_string(thread.join("schedstat")).ok()?;
+    Some(stat.split(' ').next()?.parse::<f64>().ok()? / 1e9)
 }

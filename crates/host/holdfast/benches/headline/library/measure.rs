@@ -1,6 +1,5 @@
 //! Measures the client library with a small and a large space. Each step runs in a new child
-//! process, so that it has its own CPU time and peak memory. This module needs only the library and
-//! a host's URL.
+//! process, so that it has its own CPU time and peak memory.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -9,11 +8,13 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use minca_client::advanced::replica::RecordRange;
 use minca_client::json::{self, Object, Value};
-use minca_client::{Client, ContentId, HostInfo, Order, Visibility};
+use minca_client::{Client, ContentId, DataFolder, HostInfo, Order, Visibility};
 use minca_record::envelope;
 use rusqlite::Connection;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+
+use crate::usage::written_bytes;
 
 const COLLECTION: &str = "app.note";
 const BODY_BYTES: usize = 100;
@@ -154,6 +155,27 @@ async fn fill(directory: &Path, url: &str, count: usize) -> Result<f64> {
         outcome.result?;
     }
     Ok(cpu_ms())
+}
+
+/// Returns the bytes that a new device writes to its disk while it downloads `count` records.
+pub(crate) async fn download_writes(url: &str, count: usize) -> Result<f64> {
+    // The usual temporary folder may be in memory, where the kernel counts no writes.
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let root = directory.path();
+    Box::pin(fill(&root.join("old"), url, count)).await?;
+    let (old, id) = open(&root.join("old"))?;
+
+    let before = written_bytes(std::process::id());
+    let data = DataFolder::new(&root.join("data"), &root.join("state"))?;
+    let new = Client::new(data.create("Me", old.account().clone(), None)?);
+    new.set_timeout(SYNC_TIMEOUT);
+    for outcome in new.hosts().recover(&HostInfo::fetch(url).await?).await? {
+        outcome.result?;
+    }
+    ensure!(new.space(id)?.inspect(|replica| replica.store().len())? >= count);
+    // Closing the database copies its log into it.
+    drop(new);
+    Ok(written_bytes(std::process::id()) - before)
 }
 
 fn open(directory: &Path) -> Result<(Client, ContentId)> {
