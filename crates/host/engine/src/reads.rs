@@ -25,8 +25,8 @@ pub(crate) enum Read {
     Round,
     /// The runs of these collections.
     Runs(Vec<String>, Depth),
-    /// Some of a collection's items.
-    Items(String, Depth),
+    /// Some of the items of these collections, each with its number of spans.
+    Items(Vec<(String, usize)>, Depth),
     Lookup(Lookup),
 }
 

@@ -246,7 +246,11 @@ impl Engine {
                     }
                     Message::Reconcile(request) => {
                         peer.tickets.invalidate();
-                        sync.on_reconcile(request, io, sets, ingest, &mut self.sizes)
+                        sync.on_reconcile(request, io, sets, ingest, &mut self.sizes);
+                        let next = peer
+                            .inbox
+                            .next_reconciles(self.config.runs_per_read.saturating_sub(1));
+                        sync.read_ahead(next, io, sets);
                     }
                     Message::Reconciled(reply) => sync.on_reconciled(reply, io, sets, ingest),
                     Message::Want(want) => {

@@ -88,11 +88,13 @@ impl Engine {
         items: StoreResult<Vec<Vec<Item>>>,
         now: Millis,
     ) {
-        if let Some((Read::Items(collection, depth), items)) = self.finish_read(job, items, now) {
+        if let Some((Read::Items(collections, depth), items)) = self.finish_read(job, items, now) {
             let charge = |id, micros| self.peers.charge(id, micros, &self.judge, &mut self.cpu);
-            let key = (collection, depth);
             let pipeline = self.ingest.pipeline();
-            if self.sets.on_items_read(job, key, items, pipeline, charge) {
+            if self
+                .sets
+                .on_items_read(job, collections, depth, items, pipeline, charge)
+            {
                 self.out.push(Effect::ReportMissingRows);
                 // A concurrent commit can shrink only the shallow set. Otherwise the peer would be
                 // told that it is in sync.

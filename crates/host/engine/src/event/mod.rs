@@ -274,12 +274,11 @@ pub enum Effect {
         collections: Vec<String>,
         depth: Depth,
     },
-    /// Read the items of a collection within these spans.
+    /// Read the items within these spans of each collection.
     ReadItems {
         job: JobId,
-        collection: String,
+        spans: Vec<(String, Vec<Span>)>,
         depth: Depth,
-        spans: Vec<Span>,
     },
     /// Read versions for a peer in request order, fairly queued. Stop at `max_bytes`, but return at
     /// least one if any is stored.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use minca_sync::message::Message;
+use minca_sync::message::{Message, Reconcile};
 
 use super::IngestSlots;
 use crate::claims;
@@ -84,6 +84,15 @@ impl Inbox {
         };
         write.later_credit += bytes;
         true
+    }
+
+    /// The `reconcile` requests among the next `count` messages.
+    pub(crate) fn next_reconciles(&self, count: usize) -> impl Iterator<Item = &Reconcile> {
+        let entries = self.queue.iter().take(count);
+        entries.filter_map(|entry| match &entry.message {
+            PeerMessage::Sync(Message::Reconcile(request)) => Some(request),
+            _ => None,
+        })
     }
 
     /// Takes the next message regardless of limits.

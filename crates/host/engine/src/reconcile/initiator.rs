@@ -19,6 +19,10 @@ use crate::memory;
 /// Maximum collections reconciled concurrently with one peer, as initiator.
 const SESSIONS_PER_PEER: usize = 64;
 
+/// While this many sessions are in their first round, a message of ids or versions waits until it
+/// is full. Each small collection would otherwise cost a message, and a read or a commit.
+const SESSIONS_TO_GATHER: usize = 8;
+
 /// The active sessions with one peer, and the collections waiting for a session.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
@@ -40,6 +44,15 @@ impl Sessions {
 
     pub(super) fn has_active(&self) -> bool {
         !self.active.is_empty()
+    }
+
+    /// Whether many sessions are likely to end within one round trip.
+    pub(super) fn expects_results(&self) -> bool {
+        let starting = self
+            .active
+            .iter()
+            .filter(|session| session.is_in_first_round());
+        starting.count() >= SESSIONS_TO_GATHER
     }
 
     pub(super) fn is_active(&self, collection: &str) -> bool {
@@ -139,7 +152,13 @@ impl PeerSync {
             ..
         } = &self.sessions;
         let slots = SESSIONS_PER_PEER.saturating_sub(active.len());
-        if queued.is_empty() || slots == 0 || self.tracked_ids() >= self.config.ids_per_peer {
+        // Sessions that start together share a read.
+        let is_busy = slots < SESSIONS_PER_PEER / 2 && self.sessions.expects_results();
+        if queued.is_empty()
+            || slots == 0
+            || is_busy
+            || self.tracked_ids() >= self.config.ids_per_peer
+        {
             return;
         }
         let wanted = self.wants.ids();

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use minca_sync::item::Item;
 use minca_sync::negentropy::ItemRuns;
-use minca_sync::run::{Run, Span};
+use minca_sync::run::{MAX_RUN_ITEMS, Run, Span};
 use minca_sync::shallow::Depth;
 
 use super::collections::Collections;
@@ -44,6 +44,17 @@ struct OpenSet {
     needed_since: Option<u64>,
 }
 
+/// The run of a collection that fits in one, made from its sum. A shallow sum does not qualify,
+/// because it can be wrong after a failed commit, until the stored runs correct it.
+pub(super) fn only_run((name, depth): &SetKey, collections: &Collections) -> Option<Run> {
+    let sum = collections.sum(name, *depth)?;
+    let first = Item {
+        timestamp: 0,
+        id: [0; 32],
+    };
+    (*depth == Depth::Full && sum.count() <= MAX_RUN_ITEMS as u64).then_some(Run { first, sum })
+}
+
 impl ItemCache {
     /// The items of a collection; `None` until its runs are read.
     pub(super) fn get(
@@ -59,7 +70,10 @@ impl ItemCache {
         self.clock += 1;
         if !self.sets.contains_key(key) {
             self.sets.insert(key.clone(), OpenSet::default());
-            self.to_open.push_back(key.clone());
+            match only_run(key, collections) {
+                Some(run) => drop(self.opened(key, vec![run])),
+                None => self.to_open.push_back(key.clone()),
+            }
         }
         let runs = self.sets.get_mut(key)?.runs.as_mut()?;
         runs.set_now(self.clock);
@@ -117,18 +131,29 @@ impl ItemCache {
         set.waiting.drain(..).collect()
     }
 
-    /// Takes a set that has items to read.
-    pub(super) fn next_to_load(&mut self) -> Option<SetKey> {
-        self.to_load.pop_first()
+    /// Takes the spans to read, by collection and all at one depth. Takes no further collection
+    /// once there are `max` spans.
+    pub(super) fn next_to_load(&mut self, max: usize) -> Option<(Vec<(String, Vec<Span>)>, Depth)> {
+        let (_, depth) = *self.to_load.first()?;
+        let mut collections = Vec::new();
+        let mut count = 0;
+        for key in self.to_load.extract_if(.., |key| key.1 == depth) {
+            let set = self.sets.get(&key);
+            let spans = set.map(|set| set.requested.clone()).unwrap_or_default();
+            count += spans.len();
+            collections.push((key.0, spans));
+            if count >= max {
+                break;
+            }
+        }
+        Some((collections, depth))
     }
 
-    /// Marks `job` as the set's read in flight and returns the spans to read.
-    pub(super) fn start_load(&mut self, key: &SetKey, job: JobId) -> Vec<Span> {
-        let Some(set) = self.sets.get_mut(key) else {
-            return Vec::new();
-        };
-        set.reading = Some(job);
-        set.requested.clone()
+    /// Marks `job` as the set's read in flight.
+    pub(super) fn start_load(&mut self, key: &SetKey, job: JobId) {
+        if let Some(set) = self.sets.get_mut(key) {
+            set.reading = Some(job);
+        }
     }
 
     /// Requeues a failed item read.

@@ -2,7 +2,8 @@
 //!
 //! A collection's runs are loaded first, then the items that sessions reach. Runs must be
 //! consistent with the sums, so reading them excludes commits, and the two alternate. Items can be
-//! read at any time, because [`ItemRuns`] filters out those that are not in the sums yet.
+//! read at any time, because [`ItemRuns`] filters out those that are not in the sums yet. A small
+//! collection needs no read of runs ([`only_run`]).
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::ops::Range;
@@ -15,7 +16,7 @@ use minca_sync::run::Run;
 use minca_sync::shallow::{Depth, Sums};
 
 use super::collections::Collections;
-use super::item_cache::{ItemCache, SetKey};
+use super::item_cache::{ItemCache, SetKey, only_run};
 use super::priority::Priority;
 use crate::config::EngineConfig;
 use crate::event::{Effect, JobId, Millis, PeerId};
@@ -105,19 +106,33 @@ impl ItemSets {
         self.cache.wait(key, peer, needs, self.config.runs_per_read);
     }
 
+    /// Loads the items of a small collection before the peer's request for it is handled, so that
+    /// one read serves many requests. The peer is charged for it.
+    pub(crate) fn prefetch(&mut self, key: &SetKey, peer: PeerId, now: Millis) {
+        // Under memory pressure, the items would be evicted before their use.
+        if self.cache_limit > 0
+            && let Some(run) = only_run(key, &self.collections)
+            && (self.get(key, now)).is_some_and(|items| items.loaded_runs().next().is_none())
+        {
+            let all = 0..run.sum.count() as usize;
+            self.wait(key, peer, &[all]);
+        }
+    }
+
     /// Starts the reads that peers are waiting for.
     pub(crate) fn poll(&mut self, pipeline: &Pipeline, reads: &mut StoreReads, out: &mut Outbox) {
         if !reads.is_ready() {
             return;
         }
-        while let Some(key) = self.cache.next_to_load() {
-            let job = reads.track(Read::Items(key.0.clone(), key.1), out);
-            out.push(Effect::ReadItems {
-                job,
-                spans: self.cache.start_load(&key, job),
-                collection: key.0,
-                depth: key.1,
-            });
+        while let Some((spans, depth)) = self.cache.next_to_load(self.config.runs_per_read) {
+            let counts = spans
+                .iter()
+                .map(|(name, spans)| (name.clone(), spans.len()));
+            let job = reads.track(Read::Items(counts.collect(), depth), out);
+            for (name, _) in &spans {
+                self.cache.start_load(&(name.clone(), depth), job);
+            }
+            out.push(Effect::ReadItems { job, spans, depth });
         }
         if self.precedence != Precedence::ReadingRuns
             && pipeline.in_flight().is_none()
@@ -162,24 +177,31 @@ impl ItemSets {
     pub(crate) fn on_items_read(
         &mut self,
         job: JobId,
-        key: SetKey,
+        collections: Vec<(String, usize)>,
+        depth: Depth,
         items: Option<Vec<Vec<Item>>>,
         pipeline: &Pipeline,
         mut charge: impl FnMut(PeerId, u64),
     ) -> bool {
         let Some(items) = items else {
-            self.cache.load_failed(key, job);
+            for (name, _) in collections {
+                self.cache.load_failed((name, depth), job);
+            }
             return false;
         };
-        let unsummed = pipeline
-            .unsummed_rows()
-            .filter(|row| row.collection == key.0);
-        let unsummed: HashSet<Item> = unsummed.map(|row| row.item()).collect();
-        let count = items.iter().map(Vec::len).sum();
-        let (peers, lacks_items) = self
-            .cache
-            .loaded(&key, job, items, |item| unsummed.contains(item));
-        self.unblock(peers, &key, count, &mut charge);
+        let unsummed: HashSet<Item> = pipeline.unsummed_rows().map(|row| row.item()).collect();
+        let mut lists = items.into_iter();
+        let mut lacks_items = false;
+        for (name, spans) in collections {
+            let key = (name, depth);
+            let items: Vec<_> = lists.by_ref().take(spans).collect();
+            let count = items.iter().map(Vec::len).sum();
+            let (peers, is_short) = self
+                .cache
+                .loaded(&key, job, items, |item| unsummed.contains(item));
+            lacks_items |= is_short;
+            self.unblock(peers, &key, count, &mut charge);
+        }
         lacks_items
     }
 
@@ -318,7 +340,7 @@ mod tests {
         let config = Arc::new(EngineConfig::default());
         let reads = &mut StoreReads::new(&config);
         let out = &mut Outbox::default();
-        let key = ("app.note".to_owned(), Depth::Full);
+        let key = ("app.note".to_owned(), Depth::Shallow);
         let sums = vec![(key.0.clone(), Sums::for_version(&[1; 32], true))];
         let mut sets = ItemSets::new(sums, config);
         let pipeline = &Pipeline::default();

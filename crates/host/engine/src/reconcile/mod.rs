@@ -135,8 +135,11 @@ impl PeerSync {
             let is_needed = |id| ingest.waiting().needs(&id) && !ingest.was_refused(did, id);
             self.wants.queue_dependencies(is_needed);
         }
-        self.wants.send(io, &self.config);
-        self.offers.poll(io, reads, &self.config);
+        let only_full = self.sessions.expects_results();
+        self.wants.send(only_full, io, &self.config);
+        if !only_full || self.offers.ids().len() >= self.config.ids_per_request {
+            self.offers.poll(io, reads, &self.config);
+        }
         (self.slowed_wants).poll(io.is_backlogged(&self.config), io, reads);
         let is_level = !is_ingesting && self.is_quiet();
         // A client that gets its answer counts as synced, so its waiting versions are stored first.

@@ -151,8 +151,12 @@ impl PeerSync {
             } else {
                 0
             };
+            self.first_downloads.on_sent(&first.collection, abandoned);
+        }
+        // A `want` of Holdfast's client may cover several collections.
+        for same in selected.chunk_by(|a, b| a.collection == b.collection) {
             self.first_downloads
-                .on_sent(&first.collection, selected.len() + abandoned);
+                .on_sent(&same[0].collection, same.len());
         }
 
         if is_open {
@@ -288,6 +292,24 @@ impl PeerSync {
         }));
         io.wake();
         self.resume_response(&collection, io, sets, ingest);
+    }
+
+    /// If the response to a `reconcile` waits for a read, adds the collections of the peer's `next`
+    /// requests to that read.
+    pub(crate) fn read_ahead<'a>(
+        &self,
+        next: impl Iterator<Item = &'a Reconcile>,
+        io: &PeerIo<'_>,
+        sets: &mut ItemSets,
+    ) {
+        if !self.is_responding() {
+            return;
+        }
+        for request in next {
+            if let Some(name) = &request.collection {
+                sets.prefetch(&(name.to_string(), request.depth), io.id(), io.now());
+            }
+        }
     }
 
     /// Leaves the peer's `reconcile` open, and queues a session in the other direction.

@@ -104,6 +104,11 @@ impl Session {
         }
     }
 
+    /// Whether the peer has yet to answer the session's first message.
+    pub(super) fn is_in_first_round(&self) -> bool {
+        self.rounds == 0 || (self.rounds == 1 && self.awaited_since().is_some())
+    }
+
     pub(super) fn restart_timeout(&mut self, now: Millis) {
         if let State::AwaitingReply(since) = &mut self.state {
             *since = now;

@@ -17,8 +17,12 @@ use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
 
-/// Maximum unanswered `want`s per peer. Each covers one collection.
+/// Maximum unanswered `want`s per peer.
 const WANTS_IN_FLIGHT: usize = 64;
+
+/// A `want` is full once the names of its further collections have this many bytes. The peer
+/// chooses their length, and a timed-out `want` keeps them.
+const MAX_NAME_BYTES: usize = 16 << 10;
 
 /// Missing dependencies remembered per peer. Reconciliation finds any others.
 const MAX_DEPENDENCIES: usize = 1_000;
@@ -92,9 +96,8 @@ type Position = (Priority, u64);
 #[derive(Debug)]
 struct Want {
     id: RequestId,
-    collection: Arc<str>,
-    /// The requested ids, with their positions in the queue.
-    ids: Vec<(Position, ContentId)>,
+    /// The requested ids, with their positions in the queue and their collections.
+    ids: Vec<(Position, ContentId, Arc<str>)>,
     /// The timeout runs from this time.
     since: Millis,
 }
@@ -176,13 +179,15 @@ impl WantQueue {
         }
     }
 
-    /// Sends as many `want`s as may be in flight.
-    pub(super) fn send(&mut self, io: &mut PeerIo<'_>, config: &EngineConfig) {
-        while self.can_send(config) && io.backlog() <= config.max_backlog_bytes {
+    /// Sends as many `want`s as may be in flight. With `only_full`, fewer ids than a batch wait.
+    pub(super) fn send(&mut self, only_full: bool, io: &mut PeerIo<'_>, config: &EngineConfig) {
+        let size = self.batch_size.min(config.ids_per_request);
+        while self.can_send(config)
+            && (!only_full || self.queue.len() >= size)
+            && io.backlog() <= config.max_backlog_bytes
+        {
             let request = io.out().next_request();
-            let Some(ids) = self.next_want(request, config.ids_per_request, io.now()) else {
-                return;
-            };
+            let ids = self.next_want(request, size, io.now());
             io.send(|buffer| write_want(buffer, request, &ids));
         }
     }
@@ -213,7 +218,7 @@ impl WantQueue {
     pub(super) fn expire(&mut self, before: Millis, now: Millis) {
         self.late_until.take_if(|until| *until <= now);
         for want in self.in_flight.extract_if(.., |want| want.since <= before) {
-            for (_, id) in &want.ids {
+            for (_, id, _) in &want.ids {
                 self.ids.remove(id);
             }
             // Answers come in order, so the oldest requests are the ones to keep.
@@ -237,7 +242,7 @@ impl WantQueue {
         let Some(want) = self.take(request) else {
             return Vec::new();
         };
-        let mut requested: HashMap<_, _> = want.ids.iter().map(|(_, id)| *id).zip(1..).collect();
+        let mut requested: HashMap<_, _> = want.ids.iter().map(|(_, id, _)| *id).zip(1..).collect();
         let mut covered = 0;
         versions.retain(|version| {
             let position = version
@@ -255,8 +260,8 @@ impl WantQueue {
         if covered == want.ids.len() && bytes <= 1 << 20 {
             self.batch_size = self.batch_size.max(2 * covered).min(MAX_IDS);
         }
-        for (position, id) in want.ids.into_iter().skip(covered) {
-            if self.ids.insert(id, &want.collection) {
+        for (position, id, collection) in want.ids.into_iter().skip(covered) {
+            if self.ids.insert(id, &collection) {
                 self.queue.insert(position, id);
             }
         }
@@ -269,7 +274,7 @@ impl WantQueue {
             return self.expired.remove(self.expired.iter().position(is_match)?);
         };
         let want = self.in_flight.remove(index);
-        for (_, id) in &want.ids {
+        for (_, id, _) in &want.ids {
             self.ids.remove(id);
         }
         Some(want)
@@ -283,24 +288,32 @@ impl WantQueue {
             && self.ids.len() - self.queue.len() + late_ids < config.ids_in_flight
     }
 
-    /// Moves the leading ids of one collection into a new `want`.
-    fn next_want(&mut self, id: RequestId, max_ids: usize, now: Millis) -> Option<Vec<ContentId>> {
-        let collection = Arc::clone(self.ids.collection(self.queue.values().next()?)?);
-        let mut ids = Vec::new();
-        while ids.len() < self.batch_size.min(max_ids)
+    /// Moves up to `size` leading ids into a new `want`. The `sys.*` ids get their own, so that the
+    /// sessions that wait for them do not wait for other versions too.
+    fn next_want(&mut self, request: RequestId, size: usize, now: Millis) -> Vec<ContentId> {
+        let is_urgent = |(priority, _): &Position| *priority == Priority::HIGHEST;
+        let kind = self.queue.keys().next().map(is_urgent);
+        let mut ids: Vec<(_, _, Arc<str>)> = Vec::new();
+        let mut name_bytes = 0;
+        while ids.len() < size.max(1)
+            && name_bytes < MAX_NAME_BYTES
             && let Some(first) = self.queue.first_entry()
-            && self.ids.collection(first.get()) == Some(&collection)
+            && Some(is_urgent(first.key())) == kind
         {
-            ids.push(first.remove_entry());
+            let (position, id) = first.remove_entry();
+            let collection = self.ids.collection(&id).cloned().unwrap_or_default();
+            if ids.last().is_some_and(|(_, _, last)| *last != collection) {
+                name_bytes += collection.len();
+            }
+            ids.push((position, id, collection));
         }
-        let requested = ids.iter().map(|(_, id)| *id).collect();
+        let requested = ids.iter().map(|(_, id, _)| *id).collect();
         self.in_flight.push(Want {
-            id,
-            collection,
+            id: request,
             ids,
             since: now,
         });
-        Some(requested)
+        requested
     }
 }
 

@@ -54,6 +54,39 @@ fn replica_with(versions: &[Object]) -> Replica {
     replica
 }
 
+#[test]
+fn small_collections_share_reads_and_commits() {
+    let versions = records(300, 0);
+    for device_initiates in [true, false] {
+        for is_upload in [true, false] {
+            let mut replica = replica_with(if is_upload { &versions } else { &[] });
+            let did = replica.device().did();
+            let mut host = Host::new(did_after(did, device_initiates), &space(&[&key(1)], &[]));
+            if !is_upload {
+                host.join(2, key(1).did());
+                for batch in versions.chunks(200) {
+                    host.receive_versions(2, batch);
+                }
+                host.settle();
+                host.event(Event::PeerLeft { peer: PeerId(2) });
+                host.sent.clear();
+            }
+
+            let before = host.reads + host.commits;
+            host.join(1, did);
+            let effects = replica.on_connected(host.node);
+            run_replica(&mut host, &mut replica, effects, 3_000);
+            let operations = host.reads + host.commits - before;
+
+            let case = format!("device initiates: {device_initiates}, upload: {is_upload}");
+            assert_eq!(replica.sync().status(&host.node), SyncStatus::Level);
+            assert_eq!(replica.store().len(), versions.len(), "{case}");
+            assert_eq!(host.rows.versions.len(), versions.len(), "{case}");
+            assert!(operations <= 30, "{operations} operations, {case}");
+        }
+    }
+}
+
 /// Who has which versions at the start, and what goes wrong.
 #[derive(Clone, Copy, Debug)]
 struct Scenario {

@@ -184,29 +184,30 @@ fn runs_are_read_between_two_commits() {
     let space = space(&[&founder], &[]);
     let mut host = Host::new(key(900).did(), &space);
     let mut signer = VersionSigner::new(founder.clone(), &space);
-    let versions = records(&mut signer, 30);
+    // A collection that fits in one run needs no read of runs.
+    let versions = records(&mut signer, 150);
     host.join(1, founder.did());
     host.join(2, key(2).did());
-    host.receive_versions(1, &versions[..10]);
+    host.receive_versions(1, &versions[..130]);
     host.settle();
     let is_runs = |effect: &Effect| matches!(effect, Effect::ReadRuns { .. });
     let is_commit = |effect: &Effect| matches!(effect, Effect::Commit { .. });
 
-    host.receive_versions(1, &versions[10..20]);
+    host.receive_versions(1, &versions[130..140]);
     host.run_except(is_commit);
     let empty_set = initiate(&SortedItems::new()).expect("all items are in memory");
     send_reconcile(&mut host, 2, empty_set.clone());
-    host.receive_versions(1, &versions[20..]);
+    host.receive_versions(1, &versions[140..]);
     host.run_except(is_commit);
     assert!(host.has_pending(is_commit) && !host.has_pending(is_runs));
 
     host.run_except(is_runs);
     host.event(Event::Tick);
     host.run_except(is_runs);
-    assert_eq!(host.rows.versions.len(), 20, "the next commit waits");
+    assert_eq!(host.rows.versions.len(), 140, "the next commit waits");
     assert!(host.has_pending(is_runs) && !host.has_pending(is_commit));
     host.settle();
-    assert_eq!(host.rows.versions.len(), 30);
+    assert_eq!(host.rows.versions.len(), 150);
     assert_eq!(take_answers(&mut host, 2).len(), 1);
 }
 

@@ -34,9 +34,11 @@ const ITEMS: &str = "SELECT requested.position - 1, v.timestamp, v.id
     FROM (
         SELECT c.space, c.collection, spans.*
         FROM spaces s
-        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256($2::text::bytea)
-        CROSS JOIN unnest($3::bigint[], $4::bytea[], $5::bigint[], $6::bytea[])
-            WITH ORDINALITY AS spans (from_time, from_id, to_time, to_id, position)
+        CROSS JOIN unnest($2::text[]) WITH ORDINALITY AS named (name, number)
+        JOIN collections c ON c.space = s.space AND sha256(c.name::bytea) = sha256(named.name::bytea)
+        JOIN unnest($3::bigint[], $4::bytea[], $5::bigint[], $6::bytea[], $7::bigint[])
+            WITH ORDINALITY AS spans (from_time, from_id, to_time, to_id, number, position)
+            ON spans.number = named.number
         WHERE s.id = $1
     ) requested";
 
@@ -119,29 +121,34 @@ impl BulkReads for Pool {
     async fn items(
         &self,
         space: &ContentId,
-        collection: &str,
+        spans: &[(String, Vec<Span>)],
         depth: Depth,
-        spans: &[Span],
     ) -> StoreResult<Vec<Vec<Item>>> {
         let filter = match depth {
             Depth::Full => "",
             Depth::Shallow => "WHERE v.is_shallow",
         };
         let sql = Sql::generated(format!("{ITEMS} {} {filter}", postgres_span_items!()));
-        let bounds = column(spans, span_bounds);
+        let numbered = spans.iter().zip(1_i64..);
+        let (bounds, numbers): (Vec<_>, Vec<_>) = numbered
+            .flat_map(|((_, spans), number)| {
+                spans.iter().map(move |span| (span_bounds(span), number))
+            })
+            .unzip();
         let params: Params = &[
             space,
-            &escape(collection),
+            &column(spans, |(name, _)| escape(name)),
             &column(&bounds, |((time, _), _)| time),
             &column(&bounds, |((_, id), _)| id),
             &column(&bounds, |(_, (time, _))| time),
             &column(&bounds, |(_, (_, id))| id),
+            &numbers,
         ];
         let rows = fetch(self, sql, params).await?;
         let decode = |row: &Row| Ok((row.get(0)?, item(row.get(1)?, row.get(2)?)?));
         // An item that cannot be decoded counts as a missing row.
         let items = rows.iter().map(decode).filter(Result::is_ok);
-        group_by_position(items, spans.len(), |item| *item)
+        group_by_position(items, bounds.len(), |item| *item)
     }
 
     async fn versions(

@@ -198,9 +198,8 @@ pub(crate) trait BulkReads: Sync {
     async fn items(
         &self,
         space: &ContentId,
-        collection: &str,
+        spans: &[(String, Vec<Span>)],
         depth: Depth,
-        spans: &[Span],
     ) -> StoreResult<Vec<Vec<Item>>>;
     async fn versions(
         &self,

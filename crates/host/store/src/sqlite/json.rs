@@ -5,6 +5,7 @@ use minca_record::hex;
 use minca_sync::run::Span;
 
 use crate::codec::span_bounds;
+use crate::sql::collection_name::escape;
 use crate::sql::param::Value;
 
 /// A JSON array of hex ids, to be read with `unhex(value)`.
@@ -47,13 +48,19 @@ pub(super) fn values_json(values: &[Value<'_>]) -> String {
     serde_json::Value::Array(values.collect()).to_string()
 }
 
-/// A JSON array with the timestamp and hex id of each span's lower and upper bound.
-pub(super) fn spans_json(spans: &[Span]) -> String {
-    let spans = spans.iter().map(|span| {
-        let (from, to) = span_bounds(span);
-        serde_json::json!([from.0, hex::encode(&from.1), to.0, hex::encode(&to.1)])
+/// A JSON object with the spans of each collection. A span is an array of its position among all
+/// spans, and the timestamp and hex id of its start and of its end.
+pub(super) fn spans_json(collections: &[(String, Vec<Span>)]) -> String {
+    let mut positions = 0_usize..;
+    let members = collections.iter().map(|(name, spans)| {
+        let spans = spans.iter().zip(&mut positions).map(|(span, position)| {
+            let (from, to) = span_bounds(span);
+            let [from_id, to_id] = [&from.1, &to.1].map(|id| hex::encode(id));
+            serde_json::json!([position, from.0, from_id, to.0, to_id])
+        });
+        (escape(name).to_string(), spans.collect())
     });
-    serde_json::Value::Array(spans.collect()).to_string()
+    serde_json::Value::Object(members.collect()).to_string()
 }
 
 #[cfg(test)]

@@ -32,27 +32,29 @@ pub(super) const RUNS: &str = "SELECT requested.key, (
     CROSS JOIN collections c ON c.space = s.space AND c.name = requested.value
     WHERE s.id = ?1";
 
-/// Selects the items of each span in `?3`, as one list per span. If `?4` is true, the statement
+/// Selects the items of each span in `?2`, as one list per span. If `?3` is true, the statement
 /// selects the full set instead of the shallow set, and reads only the index. An item that cannot
 /// be decoded is left out, like a missing row.
 pub(super) const ITEMS: &str =
-    "WITH requested (position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
-        SELECT key, value ->> 0, unhex(value ->> 1), value ->> 2, unhex(value ->> 3)
-        FROM json_each(?3)
+    "WITH requested (space, collection, position, from_time, from_id, to_time, to_id) AS MATERIALIZED (
+        SELECT c.space, c.collection, span.value ->> 0,
+            span.value ->> 1, unhex(span.value ->> 2), span.value ->> 3, unhex(span.value ->> 4)
+        FROM spaces s
+        CROSS JOIN json_each(?2) AS named
+        CROSS JOIN collections c ON c.space = s.space AND c.name = named.key
+        CROSS JOIN json_each(named.value) AS span
+        WHERE s.id = ?1
     )
     SELECT requested.position, (
         SELECT group_concat(hex(v.id) || v.timestamp)
         FROM versions v INDEXED BY versions_by_item
-        WHERE v.space = c.space AND v.collection = c.collection
+        WHERE v.space = requested.space AND v.collection = requested.collection
             AND (v.timestamp, v.id) >= (requested.from_time, requested.from_id)
             AND (v.timestamp, v.id) < (requested.to_time, requested.to_id)
             AND length(v.id) = 32 AND v.timestamp >= 0
-            AND (?4 OR v.always_shallow OR v.body IS NOT NULL)
+            AND (?3 OR v.always_shallow OR v.body IS NOT NULL)
     )
-    FROM spaces s
-    CROSS JOIN collections c ON c.space = s.space AND c.name = ?2
-    CROSS JOIN requested
-    WHERE s.id = ?1";
+    FROM requested";
 
 /// Selects the versions `v` that `$source` yields, as a single row. Each column after the first
 /// concatenates one field of all those versions. The first column says how to split the other
@@ -150,13 +152,11 @@ impl BulkReads for SqlitePool {
     async fn items(
         &self,
         space: &ContentId,
-        collection: &str,
+        spans: &[(String, Vec<Span>)],
         depth: Depth,
-        spans: &[Span],
     ) -> StoreResult<Vec<Vec<Item>>> {
         let rows: Vec<ListRow> = sqlx::query_as(ITEMS)
             .bind(space.digest().as_slice())
-            .bind(escape(collection))
             .bind(spans_json(spans))
             .bind(depth == Depth::Full)
             .fetch_all(self)
@@ -166,7 +166,8 @@ impl BulkReads for SqlitePool {
             let (id, timestamp) = parse_hex::<32>(text)?;
             item(parse_integer(timestamp)?, &id)
         });
-        group_by_position(items, spans.len(), |item| *item)
+        let count = spans.iter().map(|(_, spans)| spans.len()).sum();
+        group_by_position(items, count, |item| *item)
     }
 
     async fn versions(

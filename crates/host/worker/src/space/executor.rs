@@ -251,13 +251,8 @@ impl Executor {
                 let runs = runs.map_err(|error| storage.failure(space, error));
                 Event::RunsRead { job, runs }
             }),
-            Effect::ReadItems {
-                job,
-                collection,
-                depth,
-                spans,
-            } => self.start_fenced(async move {
-                let items = storage.store().items(&space, &collection, depth, &spans);
+            Effect::ReadItems { job, spans, depth } => self.start_fenced(async move {
+                let items = storage.store().items_of_collections(&space, &spans, depth);
                 let items = items.await.map_err(|error| storage.failure(space, error));
                 Event::ItemsRead { job, items }
             }),

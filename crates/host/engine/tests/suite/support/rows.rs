@@ -148,15 +148,10 @@ impl Rows {
                     runs: Ok(runs.collect()),
                 }
             }
-            Effect::ReadItems {
-                job,
-                collection,
-                depth,
-                spans,
-            } => {
-                let items = spans
-                    .iter()
-                    .map(|span| self.items(&collection, depth, span));
+            Effect::ReadItems { job, spans, depth } => {
+                let items = spans.iter().flat_map(|(collection, spans)| {
+                    spans.iter().map(|span| self.items(collection, depth, span))
+                });
                 Event::ItemsRead {
                     job,
                     items: Ok(items.collect()),

@@ -233,6 +233,16 @@ pub(crate) async fn runs_are_returned_per_collection_in_request_order(store: &St
         store.runs(&space_id, &[], Depth::Full).await.unwrap(),
         [[]; 0]
     );
+
+    let spans = [("c", 1), ("none", 1), ("a", 2), ("b", 1)];
+    let spans = spans.map(|(name, count)| (name.to_owned(), vec![Span::ALL; count]));
+    let items = store.items_of_collections(&space_id, &spans, Depth::Full);
+    let items = items.await.unwrap();
+    assert_eq!(
+        items.iter().map(Vec::len).collect::<Vec<_>>(),
+        [1, 0, 2, 2, 1]
+    );
+    assert_eq!(items[0], [version(4).item()]);
 }
 
 pub(crate) async fn opening_a_space_returns_its_access_versions_whole(store: &Store) {

@@ -691,13 +691,22 @@ impl Store {
         depth: Depth,
         spans: &'a [Span],
     ) -> StoreFuture<'a, Vec<Vec<Item>>> {
+        Box::pin(async move {
+            let spans = [(collection.to_owned(), spans.to_vec())];
+            self.items_of_collections(space, &spans, depth).await
+        })
+    }
+
+    /// Like [`Store::items`] for the spans of several distinct collections, with one statement. The
+    /// lists are in the order of the spans.
+    pub fn items_of_collections<'a>(
+        &'a self,
+        space: &'a ContentId,
+        spans: &'a [(String, Vec<Span>)],
+        depth: Depth,
+    ) -> StoreFuture<'a, Vec<Vec<Item>>> {
         let op = Operation::new("items", "read").with_kind(Read);
-        self.run(
-            op,
-            self.backend
-                .bulk_reads()
-                .items(space, collection, depth, spans),
-        )
+        self.run(op, self.backend.bulk_reads().items(space, spans, depth))
     }
 
     /// Returns the stored versions among `ids`, in the order requested. The result ends before its
