@@ -267,7 +267,16 @@ impl Replica {
     /// # Errors
     /// [`DatabaseError`]; see [`SyncMachine::on_message`].
     pub fn on_message(&mut self, from: Did, payload: Value) -> Result<Vec<Effect>, DatabaseError> {
-        let effects = self.sync.on_message(from, payload, &mut self.store)?;
+        self.on_messages(from, vec![payload])
+    }
+
+    /// Handles several sync messages in order. Adjacent `versions` messages share one commit.
+    pub(crate) fn on_messages(
+        &mut self,
+        from: Did,
+        payloads: Vec<Value>,
+    ) -> Result<Vec<Effect>, DatabaseError> {
+        let effects = self.sync.on_messages(from, payloads, &mut self.store)?;
         self.after_ingest(&effects);
         Ok(effects)
     }

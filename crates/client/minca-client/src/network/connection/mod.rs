@@ -23,6 +23,7 @@ mod tests;
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -63,6 +64,10 @@ use flow::Flow;
 use polling::{Ping, Wait};
 use stream::SEND_BUFFER_BYTES;
 use sync_clock::{SyncClock, TICK_INTERVAL};
+
+/// A group of `versions` messages takes another while its size is in this range. The first bound
+/// keeps live updates prompt. The second limits the memory, and the time that the replica is locked.
+const GROUPED_BYTES: Range<usize> = 32 << 10..4 << 20;
 
 /// While syncing, the hello is resent after this long without a message or progress.
 const HELLO_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -148,6 +153,8 @@ pub struct Connection {
     fetch_results: HashMap<FileId, Result<(), TransferError>>,
     /// The remaining fields are the state of [`poll_step`](Connection::poll_step).
     wait: Option<Wait>,
+    /// An error that followed the messages of the last step. The next step returns it.
+    read_failure: Option<ConnectionError>,
     ping: Option<Ping>,
     next_tick_at: Instant,
     has_message_since_tick: bool,
@@ -260,6 +267,7 @@ impl Connection {
             new_data_count: 0,
             writing_bytes: 0,
             wait: None,
+            read_failure: None,
             ping: None,
             next_tick_at: Instant::now(),
             has_message_since_tick: false,
@@ -283,7 +291,7 @@ impl Connection {
     }
 
     /// Sends, receives and handles messages until `done` returns true. `done` is evaluated after
-    /// every message.
+    /// every message, or group of `versions` messages.
     ///
     /// # Errors
     /// Returns [`ConnectionError::TimedOut`] after `timeout`, leaving the connection usable. Any
@@ -643,14 +651,59 @@ impl Connection {
         }
     }
 
-    fn handle_message(
+    /// Handles a message. If it is part of a download, also handles those that have arrived behind
+    /// it. They then share a commit, which writes each page of the database's indexes only once.
+    fn handle_messages(
         &mut self,
-        message: Message,
+        mut message: Message,
+        context: &mut Context<'_>,
         replica: &mut Replica,
     ) -> Result<(), ConnectionError> {
-        let received = self.socket.get_ref().received;
-        let is_long = (self.flow).on_message(message.len(), received, Instant::now());
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
+        let mut is_long = false;
+        loop {
+            bytes += message.len();
+            let received = self.socket.get_ref().received;
+            is_long |= (self.flow).on_message(message.len(), received, Instant::now());
+            let payload = self.open_message(message);
+            let kind =
+                (payload.as_ref()).and_then(|payload| payload.as_object()?.str_member("type"));
+            let continues = kind == Some("versions") && GROUPED_BYTES.contains(&bytes);
+            payloads.extend(payload);
+            // An audit observes the connection, and examines one message per step.
+            if !continues || self.observer.is_some() {
+                break;
+            }
+            match self.socket.poll_next_unpin(context).map(message_or_error) {
+                Poll::Ready(Ok(next)) => message = next,
+                Poll::Ready(Err(error)) => {
+                    self.read_failure = Some(error);
+                    break;
+                }
+                Poll::Pending => break,
+            }
+        }
+        if payloads.is_empty() {
+            return Ok(());
+        }
 
+        self.check_replica(replica)?;
+        let before = Progress::of(replica, &self.node);
+        let effects = replica.on_messages(self.node, payloads)?;
+        if Progress::of(replica, &self.node).is_ahead_of(&before, is_long) {
+            if is_long {
+                self.update_flow(replica, Flow::note_long_progress);
+            } else {
+                self.flow.note_progress(Instant::now());
+            }
+        }
+        self.apply_effects(effects);
+        Ok(())
+    }
+
+    /// Returns the payload of a sync message, and handles any other message.
+    fn open_message(&mut self, message: Message) -> Option<Value> {
         let bytes = match message {
             Message::Binary(bytes) => {
                 self.last_received_at = Instant::now();
@@ -658,13 +711,13 @@ impl Connection {
             }
             Message::Text(text) => {
                 self.notify(ConnectionEvent::ReceivedText(text.to_string()));
-                return Ok(());
+                return None;
             }
             Message::Pong(payload) => {
                 self.flow.on_pong(&payload);
-                return Ok(());
+                return None;
             }
-            _ => return Ok(()),
+            _ => return None,
         };
 
         if self.observer.is_some() {
@@ -672,25 +725,8 @@ impl Connection {
         }
 
         // Malformed messages and unknown kinds are ignored (04 §9).
-        if let Ok(Some(Envelope {
-            kind: Kind::Sync,
-            payload,
-        })) = Envelope::parse(Frame::Binary(&bytes))
-        {
-            self.check_replica(replica)?;
-            let before = Progress::of(replica, &self.node);
-            let effects = replica.on_message(self.node, payload)?;
-            if Progress::of(replica, &self.node).is_ahead_of(&before, is_long) {
-                if is_long {
-                    self.update_flow(replica, Flow::note_long_progress);
-                } else {
-                    self.flow.note_progress(Instant::now());
-                }
-            }
-            self.apply_effects(effects);
-        }
-
-        Ok(())
+        let Envelope { kind, payload } = Envelope::parse(Frame::Binary(&bytes)).ok()??;
+        (kind == Kind::Sync).then_some(payload)
     }
 
     fn apply_effects(&mut self, effects: Vec<Effect>) {

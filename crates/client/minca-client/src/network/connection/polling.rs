@@ -47,6 +47,9 @@ impl Connection {
         context: &mut Context<'_>,
         replica: &mut Replica,
     ) -> Poll<Result<(), ConnectionError>> {
+        if let Some(error) = self.read_failure.take() {
+            return Poll::Ready(Err(error));
+        }
         loop {
             if self.queued_bytes > MAX_QUEUED_BYTES {
                 return Poll::Ready(Err(ConnectionError::SendQueueFull));
@@ -80,7 +83,7 @@ impl Connection {
                 self.silence = Default::default();
                 self.has_message_since_tick = true;
                 return Poll::Ready(
-                    message.and_then(|message| self.handle_message(message, replica)),
+                    message.and_then(|message| self.handle_messages(message, context, replica)),
                 );
             }
 

@@ -32,7 +32,7 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef};
 use minca_record::json::Value;
 use minca_record::version::Version;
-use minca_sync::message::{Holds, Message, RequestId, write_push_update};
+use minca_sync::message::{Holds, Message, Versions, write_push_update};
 
 pub use event::{Effect, Event, SyncStatus, TransferError};
 pub(crate) use files::CONCLUSIVE_ANSWER_MS;
@@ -154,16 +154,35 @@ impl SyncMachine {
         payload: Value,
         store: &mut LocalStore,
     ) -> Result<Vec<Effect>, DatabaseError> {
+        self.on_messages(from, vec![payload], store)
+    }
+
+    /// Like [`on_message`](SyncMachine::on_message) for each of `payloads`. Adjacent `versions`
+    /// messages are ingested as one batch.
+    pub(crate) fn on_messages(
+        &mut self,
+        from: Did,
+        payloads: Vec<Value>,
+        store: &mut LocalStore,
+    ) -> Result<Vec<Effect>, DatabaseError> {
         if !self.peers.contains_key(&from) {
             return Ok(Vec::new());
         }
         // After a failed write, memory contains versions that are not on disk. They must not reach
         // a peer.
         store.commit()?;
-        match Message::from_json(payload) {
-            Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
-            Ok(message) => self.dispatch(from, message, store)?,
+        let mut batches = Vec::new();
+        for payload in payloads {
+            match Message::from_json(payload) {
+                Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
+                Ok(Message::Versions(batch)) => batches.push(batch),
+                Ok(message) => {
+                    self.on_versions(from, std::mem::take(&mut batches), store)?;
+                    self.dispatch(from, message, store)?;
+                }
+            }
         }
+        self.on_versions(from, batches, store)?;
         self.remove_freed_files(store);
         Ok(store.checked(self.outbox.take())?.into_inner())
     }
@@ -463,9 +482,10 @@ impl SyncMachine {
             Message::Reconcile(round) => records::respond_to_round(round, store, cx),
             Message::Reconciled(response) => peer.records.on_reconciled(response, store, cx),
             Message::Want(want) => records::respond_to_want(&want, store, cx),
-            Message::Versions(batch) => self.on_versions(from, batch.id, batch.versions, store)?,
+            Message::Versions(batch) => self.on_versions(from, vec![batch], store)?,
             Message::PushUpdate(push) => {
-                self.on_versions(from, None, vec![push.version.into()], store)?
+                let versions = vec![push.version.into()];
+                self.on_versions(from, vec![Versions { id: None, versions }], store)?
             }
             Message::Stored(stored) => peer.records.on_stored(stored.ids, store, cx),
             Message::WantFile(want) => peer.uploads.on_want_file(want, mode, store, cx),
@@ -481,22 +501,30 @@ impl SyncMachine {
         Ok(())
     }
 
-    /// Ingests versions and requests their missing ancestors. `request` is the `want` that they
-    /// answer, if any.
+    /// Ingests the versions of `messages` with one commit, and requests their missing ancestors.
     fn on_versions(
         &mut self,
         from: Did,
-        request: Option<RequestId>,
-        mut batch: Vec<Value>,
+        messages: Vec<Versions>,
         store: &mut LocalStore,
     ) -> Result<(), DatabaseError> {
         let mut unanswered = Vec::new();
-        if let Some(id) = request {
-            let peer = self.peers.get_mut(&from);
-            match peer.and_then(|peer| peer.records.on_want_response(id, &mut batch)) {
-                Some(rest) => unanswered = rest,
-                None => return Ok(()),
+        let mut batch = Vec::new();
+        let mut has_answer = false;
+        for Versions { id, mut versions } in messages {
+            if let Some(id) = id {
+                let peer = self.peers.get_mut(&from);
+                let rest = peer.and_then(|peer| peer.records.on_want_response(id, &mut versions));
+                let Some(rest) = rest else {
+                    continue;
+                };
+                unanswered.extend(rest);
+                has_answer = true;
             }
+            batch.append(&mut versions);
+        }
+        if batch.is_empty() && !has_answer {
+            return Ok(());
         }
         let known = store.len() + self.pending.len();
         let history_len = self.gatekeeper.history().len();
@@ -513,7 +541,7 @@ impl SyncMachine {
         self.with_peer(from, |peer, cx| {
             let wanted = outcome.missing.into_iter().chain(unanswered);
             peer.records.request(wanted, cx);
-            if request.is_some() {
+            if has_answer {
                 if store.len() + cx.pending.len() > known {
                     cx.progress.note_answer(cx.now);
                 }

@@ -21,8 +21,8 @@ use minca_record::json::Value;
 use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
 use minca_sync::message::{
-    Hello, Holds, Joined, MAX_HELLO_COLLECTIONS, ReconcileReply, Reconciled, RequestId, Want,
-    is_system, write_versions,
+    Hello, Holds, Joined, MAX_HELLO_COLLECTIONS, MAX_IDS, ReconcileReply, Reconciled, RequestId,
+    Want, is_system, write_versions,
 };
 use minca_sync::sum::Sum;
 
@@ -77,6 +77,9 @@ pub(super) struct RecordSync {
     has_peer_restored: bool,
     hellos: Hellos,
     sessions: Sessions,
+    /// The results of the sessions that have ended. They wait for those of other small collections,
+    /// to share messages with them, at most until the next tick.
+    found: Vec<SessionResult>,
     wants: Wants,
     refusals: Refusals,
     /// Versions sent but not yet acknowledged, with their collections.
@@ -108,7 +111,7 @@ impl RecordSync {
 
     /// Returns the status for the versions that a restoring peer has loaded so far.
     pub(super) fn status_so_far(&self) -> SyncStatus {
-        let is_idle = self.sessions.is_empty() && self.wants.is_empty();
+        let is_idle = self.sessions.is_empty() && self.found.is_empty() && self.wants.is_empty();
         match self.unacknowledged.len() {
             _ if self.holds.is_none() => SyncStatus::NoHello,
             _ if !is_idle || !self.differing.is_subset(&self.trailing) => SyncStatus::InProgress,
@@ -348,7 +351,10 @@ impl RecordSync {
                 .versions_not_at(&cx.peer, &result.collection);
             // The session also acknowledges the versions that it found at the peer (05 §9).
             confirm_own(result.shared_among(unconfirmed, store), store, cx);
-            self.transfer_differences(result, store, cx);
+            self.end_session(result, store, cx);
+        }
+        if !self.found.is_empty() && !self.sessions.expects_results() {
+            self.transfer_differences(store, cx);
         }
     }
 
@@ -398,10 +404,9 @@ impl RecordSync {
             self.note_aborted(collection, cx);
         }
         for result in self.sessions.expire(cx) {
-            self.transfer_differences(result, store, cx);
+            self.end_session(result, store, cx);
         }
-        self.wants.send_queued(cx);
-        self.finish_collections(store, cx);
+        self.transfer_differences(store, cx);
         self.start_sessions(store, cx);
         if self.status_so_far() == SyncStatus::Level {
             cx.progress.on_level();
@@ -413,7 +418,9 @@ impl RecordSync {
     pub(super) fn finish_collections(&mut self, store: &LocalStore, cx: &mut Context) {
         let count_before = self.in_progress.len();
         self.in_progress.retain(|name| {
-            let is_busy = self.sessions.is_running(name) || self.wants.has_collection(name);
+            let is_busy = self.sessions.is_running(name)
+                || self.found.iter().any(|found| found.collection == *name)
+                || self.wants.has_collection(name);
             if !is_busy {
                 self.differing.remove(name);
             }
@@ -439,38 +446,54 @@ impl RecordSync {
         self.in_progress.extend(started);
     }
 
-    /// Sends the versions that the peer lacks and requests those that this device lacks, newest
-    /// first. The partial results of a failed session are transferred too.
-    fn transfer_differences(
-        &mut self,
-        result: SessionResult,
-        store: &mut LocalStore,
-        cx: &mut Context,
-    ) {
-        let collection = result.collection;
+    /// Keeps what a session has found for the next transfer. That includes the partial results of a
+    /// failed session.
+    fn end_session(&mut self, result: SessionResult, store: &mut LocalStore, cx: &mut Context) {
         if result.is_aborted {
-            self.note_aborted(collection.clone(), cx);
+            self.note_aborted(result.collection.clone(), cx);
         }
-        let have = result.have.iter();
+        // The other collections wait for the transfers of these.
+        let is_urgent = is_system(&result.collection);
+        self.found.push(result);
+        let sizes = self
+            .found
+            .iter()
+            .map(|found| found.have.len() + found.need.len());
+        if is_urgent || sizes.map(|size| size.max(1)).sum::<usize>() >= MAX_IDS {
+            self.transfer_differences(store, cx);
+        }
+        self.start_sessions(store, cx);
+    }
+
+    /// Sends the versions that the peer lacks and requests those that this device lacks, newest
+    /// first in each collection.
+    fn transfer_differences(&mut self, store: &LocalStore, cx: &mut Context) {
+        let found = std::mem::take(&mut self.found);
+        let have = found.iter().rev().flat_map(|found| &found.have);
         let have = have.filter(|id| !cx.progress.take_in_transit(id, cx.now));
         let have: Vec<_> = have.filter_map(|id| store.get(id)).collect();
+        for version in &have {
+            self.unacknowledged
+                .insert(version.id(), version.collection().into());
+        }
         for (ids, batch) in batches::split_newest_first(&have, cx.max_batch_bytes) {
             self.last_transfer_at = cx.now;
             for id in ids {
-                self.unacknowledged.insert(id, collection.clone());
                 cx.progress.note_sent(id);
             }
             cx.send(|out| write_versions(out, None, batch.iter().map(Vec::as_slice)));
         }
+
         let pending = cx.pending;
-        let need = result.need.into_iter().rev();
-        let need = need.filter(|id| {
-            !store.contains(id) && !pending.contains(id) && !self.refusals.contains(id)
+        let wanted = found.into_iter().map(|found| {
+            let need = found.need.into_iter().rev().filter(|id| {
+                !store.contains(id) && !pending.contains(id) && !self.refusals.contains(id)
+            });
+            (found.collection.into(), need.collect())
         });
-        let need = need.collect();
-        self.request([(collection.into(), need)], cx);
+        let wanted: Vec<Wanted> = wanted.collect();
+        self.request(wanted, cx);
         self.finish_collections(store, cx);
-        self.start_sessions(store, cx);
     }
 }
 

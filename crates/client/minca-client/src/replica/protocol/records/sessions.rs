@@ -21,6 +21,9 @@ use crate::storage::local_store::LocalStore;
 /// Maximum concurrent sessions per peer.
 const MAX_SESSIONS: usize = 64;
 
+/// See [`Sessions::expects_results`].
+const SESSIONS_TO_GATHER: usize = 8;
+
 /// A session is aborted after this many rounds. Each round splits its ranges 16 ways or lists 900
 /// ids.
 const MAX_ROUNDS: u32 = 10_000;
@@ -132,6 +135,12 @@ impl Sessions {
             .any(|session| *session.found.collection == *collection)
     }
 
+    /// Returns whether many sessions are in their first round, and so are likely to end within one
+    /// round trip.
+    pub(super) fn expects_results(&self) -> bool {
+        self.total(|session| usize::from(session.rounds == 1)) >= SESSIONS_TO_GATHER
+    }
+
     /// Adds up a measure of the running sessions.
     fn total(&self, measure: impl Fn(&Session) -> usize) -> usize {
         self.running.values().map(measure).sum()
@@ -154,6 +163,10 @@ impl Sessions {
         cx: &mut Context,
     ) -> Vec<Box<str>> {
         let mut started = Vec::new();
+        // The host serves the requests that arrive together with one read.
+        if self.running.len() > MAX_SESSIONS / 2 && self.expects_results() {
+            return started;
+        }
         while self.running.len() < MAX_SESSIONS
             && self.total(|session| session.found.collection.len()) < MAX_NAME_BYTES
             && let Some(collection) = self.dequeue(&is_ingesting_system)

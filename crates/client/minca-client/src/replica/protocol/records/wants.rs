@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
-use minca_sync::message::{MAX_IDS, RequestId, write_want};
+use minca_sync::message::{MAX_IDS, RequestId, is_system, write_want};
 
 use crate::replica::protocol::context::Context;
 use crate::replica::protocol::gatekeeper::claimed_id;
 
-/// Maximum unanswered `want`s per peer. Each covers one collection.
+/// Maximum unanswered `want`s per peer.
 const MAX_IN_FLIGHT: usize = 64;
 
 /// No new `want` is sent while this many ids are in flight.
@@ -30,7 +30,7 @@ const REQUEST_BYTES: usize = 4_096;
 /// A collection, and versions in it to request.
 pub(in crate::replica::protocol) type Wanted = (Arc<str>, Vec<ContentId>);
 
-/// A `want` of at most [`MAX_IDS`] ids.
+/// At most [`MAX_IDS`] ids of one collection. Several small requests share a `want`.
 #[derive(Debug)]
 struct Request {
     collection: Arc<str>,
@@ -46,8 +46,8 @@ impl Request {
 /// The versions to request from one peer, queued or in flight.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
-    /// Each unanswered request, and the time it was sent.
-    in_flight: HashMap<RequestId, (Request, u64)>,
+    /// The requests of each unanswered `want`, and the time it was sent.
+    in_flight: HashMap<RequestId, (Vec<Request>, u64)>,
     /// The ids of the latest requests that have timed out. A late answer is accepted, because its
     /// versions would otherwise cross the link again.
     expired: VecDeque<(RequestId, Vec<ContentId>)>,
@@ -116,11 +116,31 @@ impl Wants {
     /// Sends queued requests up to the in-flight limits.
     pub(super) fn send_queued(&mut self, cx: &mut Context) {
         while self.has_capacity()
-            && let Some(request) = self.dequeue()
+            && let Some(first) = self.dequeue()
         {
-            let id = cx.request(|out, id| write_want(out, id, &request.ids));
-            self.in_flight.insert(id, (request, cx.now));
+            let requests = self.fill_want(first);
+            let id = cx.request(|out, id| write_want(out, id, &ids_of(&requests)));
+            self.in_flight.insert(id, (requests, cx.now));
         }
+    }
+
+    /// Returns `first`, and dequeues the requests that fit in the same `want`. A host serves `sys.*`
+    /// versions first, so those share a `want` with no others.
+    fn fill_want(&mut self, first: Request) -> Vec<Request> {
+        let is_urgent = is_system(&first.collection);
+        let mut count = first.ids.len();
+        let mut bytes = first.memory();
+        let mut requests = vec![first];
+        while let Some(next) = self.queue.front()
+            && count + next.ids.len() <= MAX_IDS
+            && bytes + next.memory() <= MAX_BYTES / MAX_IN_FLIGHT
+            && is_system(&next.collection) == is_urgent
+        {
+            count += next.ids.len();
+            bytes += next.memory();
+            requests.extend(self.dequeue());
+        }
+        requests
     }
 
     /// Completes a request and removes the versions that it did not ask for from `batch`. Returns
@@ -130,20 +150,25 @@ impl Wants {
         id: RequestId,
         batch: &mut Vec<Value>,
     ) -> Option<Vec<Wanted>> {
-        let Some((request, _)) = self.in_flight.remove(&id) else {
+        let Some((requests, _)) = self.in_flight.remove(&id) else {
             let index = self.expired.iter().position(|(late, _)| *late == id)?;
             retain_requested(batch, &self.expired.remove(index)?.1);
             // The request's collection is aborted, so the next session finds the rest.
             return Some(Vec::new());
         };
-        self.forget(&request);
-        let received = retain_requested(batch, &request.ids);
+        for request in &requests {
+            self.forget(request);
+        }
+        let received = retain_requested(batch, &ids_of(&requests));
         // A response may be partial. Request the rest again as long as responses make progress.
         if received.is_empty() {
             return Some(Vec::new());
         }
-        let rest = request.ids.into_iter().filter(|id| !received.contains(id));
-        Some(vec![(request.collection, rest.collect())])
+        let rest = requests.into_iter().map(|mut request| {
+            request.ids.retain(|id| !received.contains(id));
+            (request.collection, request.ids)
+        });
+        Some(rest.collect())
     }
 
     /// Aborts the requests that have timed out, and returns their collections.
@@ -153,19 +178,21 @@ impl Wants {
             .extract_if(|_, (_, sent_at)| cx.is_expired(*sent_at));
         let expired: Vec<_> = expired.collect();
         let mut collections = Vec::new();
-        for (id, (request, _)) in expired {
-            self.forget(&request);
-            collections.push(Box::from(&*request.collection));
+        for (id, (requests, _)) in expired {
+            for request in &requests {
+                self.forget(request);
+                collections.push(Box::from(&*request.collection));
+            }
             if self.expired.len() == MAX_IN_FLIGHT {
                 self.expired.pop_front();
             }
-            self.expired.push_back((id, request.ids));
+            self.expired.push_back((id, ids_of(&requests)));
         }
         collections
     }
 
     fn requests_in_flight(&self) -> impl Iterator<Item = &Request> {
-        self.in_flight.values().map(|(request, _)| request)
+        self.in_flight.values().flat_map(|(requests, _)| requests)
     }
 
     fn has_capacity(&self) -> bool {
@@ -181,6 +208,11 @@ impl Wants {
             self.ids.remove(id);
         }
     }
+}
+
+fn ids_of(requests: &[Request]) -> Vec<ContentId> {
+    let ids = requests.iter().flat_map(|request| &request.ids);
+    ids.copied().collect()
 }
 
 /// Removes the versions that are not among `ids` from `batch`, and returns the ids of the others.

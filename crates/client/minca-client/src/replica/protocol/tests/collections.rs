@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use minca_sync::message::{
     Extent, MAX_HELLO_COLLECTIONS, add_extent, add_restoring, write_hello, write_not_held,
+    write_versions,
 };
 
 use super::*;
@@ -47,8 +48,41 @@ fn collections_reconcile_concurrently_and_share_one_final_hello() {
         link.run(&mut pair);
         assert_level(&pair);
         assert_eq!(link.count("reconcile"), 50);
+        for kind in ["want", "versions"] {
+            assert!(link.count(kind) <= 8, "{} {kind}", link.count(kind));
+        }
         assert!(link.count("hello") <= 4, "{}", link.count("hello"));
     }
+}
+
+#[test]
+fn adjacent_messages_of_versions_are_stored_together_and_before_a_later_hello() {
+    let mut pair = two_devices(Visibility::Public);
+    let [writer, reader] = &mut pair;
+    let from = writer.device().did();
+    let mut messages = Vec::new();
+    for number in 0..3 {
+        let version = writer.create(NOTES, text("one"), at(number)).unwrap();
+        let mut message = Vec::new();
+        write_versions(&mut message, None, [&version.encode()[..]]);
+        messages.push(message);
+    }
+    for effect in writer.on_connected(reader.device().did()) {
+        if let Effect::Send { payload, .. } = effect {
+            messages.push(payload);
+        }
+    }
+
+    reader.on_connected(from);
+    let parse = |message: &Vec<u8>| from_slice(message, MAX_MESSAGE_DEPTH).unwrap();
+    let payloads = messages.iter().map(parse).collect();
+    let effects = reader.on_messages(from, payloads).unwrap();
+    let commits = effects.iter().filter_map(|effect| match effect {
+        Effect::Event(Event::Ingested { ids, .. }) => Some(ids.len()),
+        _ => None,
+    });
+    assert_eq!(commits.collect::<Vec<_>>(), [3]);
+    assert_eq!(reader.sync().status(&from), SyncStatus::Level);
 }
 
 /// Sends a hello for each page of names, and then ends every session that the device starts.
