@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clock::UnixTime;
-use indicatif::{ProgressBar, ProgressStyle};
 use minca_record::json::{Object, Value};
 use minca_record::url::NodeUrl;
+use terminal::progress::Progress;
 
 use minca_client::advanced::connection::{Connection, Options};
 use minca_client::advanced::replica::Replica;
@@ -121,8 +121,7 @@ async fn run_first_device(
         .await?;
 
     let total = options.records;
-    let style = ProgressStyle::with_template("  {bar:40} {pos}/{len} stored")?;
-    let bar = ProgressBar::new(total as u64).with_style(style);
+    let progress = Progress::records("Storing");
     let unacknowledged = |replica: &Replica| replica.sync().unacknowledged_count(&node);
 
     let mut keys = Vec::with_capacity(total);
@@ -131,12 +130,12 @@ async fn run_first_device(
         let version = replica.create(COLLECTION, body, UnixTime::now())?;
         keys.push(version.key().to_owned());
         connection.push(&mut replica, &version).await?;
-        bar.set_position((number - unacknowledged(&replica)) as u64);
+        progress.set((number - unacknowledged(&replica)) as u64, total as u64);
     }
 
     let all_stored = |replica: &Replica| {
         let stored = total - unacknowledged(replica);
-        bar.set_position(stored as u64);
+        progress.set(stored as u64, total as u64);
         stored == total
     };
     connection
@@ -144,7 +143,7 @@ async fn run_first_device(
         .await
         .context("waiting for the host to store the records")?;
     connection.abort(&mut replica);
-    bar.finish_and_clear();
+    drop(progress);
 
     writeln!(
         out,

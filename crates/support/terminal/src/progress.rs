@@ -29,7 +29,8 @@ static LINE: LazyLock<Mutex<Line>> = LazyLock::new(Mutex::default);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Nothing,
-    Files,
+    /// Things with this plural name.
+    Items(&'static str),
     Bytes,
     /// The bytes of one file, on which another task is working.
     BytesOfFile,
@@ -59,7 +60,7 @@ impl Task {
     fn describe_counts(&self) -> Option<String> {
         let done = self.counts.done.load(Relaxed);
         Some(match (self.fraction(), self.unit) {
-            (Some((done, total)), Unit::Files) => format!("{done} of {total} files"),
+            (Some((done, total)), Unit::Items(name)) => format!("{done} of {total} {name}"),
             (Some((done, total)), _) => {
                 format!("{} of {}", describe_size(done), describe_size(total))
             }
@@ -117,7 +118,7 @@ impl Line {
         let file = tasks().find(|task| task.unit == Unit::BytesOfFile);
         let innermost = tasks().rfind(|task| match task.unit {
             Unit::Nothing => true,
-            Unit::Files | Unit::Bytes => task.describe_counts().is_some(),
+            Unit::Items(_) | Unit::Bytes => task.describe_counts().is_some(),
             Unit::BytesOfFile => false,
         });
         let task = innermost.or(file)?;
@@ -167,7 +168,12 @@ impl Progress {
 
     /// Starts work that counts files. It is shown once [`set`](Self::set) has given their number.
     pub fn files(label: &'static str) -> Progress {
-        Progress::start(label, Unit::Files)
+        Progress::start(label, Unit::Items("files"))
+    }
+
+    /// Like [`files`](Self::files), for records.
+    pub fn records(label: &'static str) -> Progress {
+        Progress::start(label, Unit::Items("records"))
     }
 
     /// Starts work that counts bytes. It is shown once it has counted any, or has a total.
@@ -365,7 +371,7 @@ mod tests {
                 "Checking: 26 MB of 78 MB, 4 s left",
             ),
             (
-                task("Recording", Unit::Files, 1, 3),
+                task("Recording", Unit::Items("files"), 1, 3),
                 "Recording: 1 of 3 files, 2 s",
             ),
             (

@@ -51,7 +51,8 @@ impl RequestWindow {
         } else {
             (delivered, MIN_WINDOW)
         };
-        // A slow link must not exceed the minimum, and the next file is probably like the others.
+        // The next file's size is unknown, so take it to be that of the largest in flight. Before a
+        // slow link has delivered anything, only the minimum window applies.
         count < MAX_REQUESTS && (total < measured.min(MAX_WINDOW) || total + largest <= minimum)
     }
 }

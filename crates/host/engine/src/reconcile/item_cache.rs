@@ -14,6 +14,8 @@ use crate::event::{JobId, Millis, PeerId};
 /// A collection's name and one of its two item sets.
 pub(super) type SetKey = (String, Depth);
 
+type SpansByCollection = Vec<(String, Vec<Span>)>;
+
 /// Recently reconciled item sets, shared by all sessions.
 #[derive(Debug, Default)]
 pub(super) struct ItemCache {
@@ -133,7 +135,7 @@ impl ItemCache {
 
     /// Takes the spans to read, by collection and all at one depth. Takes no further collection
     /// once there are `max` spans.
-    pub(super) fn next_to_load(&mut self, max: usize) -> Option<(Vec<(String, Vec<Span>)>, Depth)> {
+    pub(super) fn next_to_load(&mut self, max: usize) -> Option<(SpansByCollection, Depth)> {
         let (_, depth) = *self.to_load.first()?;
         let mut collections = Vec::new();
         let mut count = 0;
