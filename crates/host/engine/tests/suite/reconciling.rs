@@ -78,6 +78,7 @@ proptest! {
         fail_one_in in prop::option::of(4u32..20),
         persist_on_failure in any::<bool>(),
         has_short_ttl in any::<bool>(),
+        starts_large in any::<bool>(),
     ) {
         let founder = key(1);
         let space = space(&[&founder], &[]);
@@ -87,16 +88,22 @@ proptest! {
         }
         let mut host = Host::with_config(key(900).did(), &space, config);
         let mut signer = VersionSigner::new(founder.clone(), &space);
-        let versions = records(&mut signer, count);
+        // A collection that fits in one run needs no read of runs.
+        let initial = if starts_large { 130 } else { 0 };
+        let versions = records(&mut signer, initial + count);
         let mut rng = StdRng::seed_from_u64(seed);
 
         host.join(1, founder.did());
         host.join(2, key(2).did());
+        if starts_large {
+            host.receive_versions(1, &versions[..initial]);
+            host.settle();
+        }
         host.shuffle(seed);
         host.fail_one_in = fail_one_in;
         host.persist_on_failure = persist_on_failure;
 
-        let mut remaining = &versions[..];
+        let mut remaining = &versions[initial..];
         let mut is_pending = false;
         while !remaining.is_empty() {
             match rng.random_range(0..10) {
@@ -146,7 +153,7 @@ proptest! {
 
         prop_assert_eq!(needed, stored.len() - known.as_slice().len());
         if !has_short_ttl && fail_one_in.is_none() {
-            prop_assert_eq!(host.runs_read, 1, "cached runs diverged from the commits and were reloaded");
+            prop_assert!(host.runs_read <= 1, "cached runs diverged from the commits and were reloaded");
         }
     }
 }
