@@ -210,11 +210,6 @@ impl Mover<'_, '_, '_> {
         let mut result = self
             .blocked(to)
             .or(from.and_then(|path| self.blocked(path)))
-            .or(self
-                .moved
-                .immovable
-                .contains(&target.node)
-                .then_some(Reason::OwnLink))
             .map_or(Ok(()), Err);
         let occupant = self.occupant(to).map(|entry| entry.node);
         let occupant = occupant.filter(|node| *node != target.node);
@@ -260,7 +255,8 @@ impl Mover<'_, '_, '_> {
             return false;
         }
         let is_tracked = |path: &str| self.entries.contains_key(path);
-        !(self.guard).permits(&from, &target.path, None, self.rules, is_tracked)
+        self.moved.immovable.contains(&target.node)
+            || !(self.guard).permits(&from, &target.path, None, self.rules, is_tracked)
     }
 
     /// Any link may lead to a shared file, so most renames need no check.

@@ -3,7 +3,7 @@
 //! Another member could otherwise add an empty `.env`, and wait for the user to fill it in. A file
 //! that was in the folder before its rule keeps syncing.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use hub_core::{Projection, sibling_original};
 
@@ -56,10 +56,8 @@ impl Privacy<'_> {
         let old = changes.old;
         // The checkout that first wanted these files has decided about them.
         let reasons = [Reason::NotDownloaded, Reason::NoSpace, Reason::Missing];
-        let awaited = old
-            .unmaterialized()
-            .filter(|(_, why)| reasons.contains(why));
-        let awaited: HashSet<&str> = awaited.map(|(path, _)| path).collect();
+        let omitted: HashMap<&str, Reason> = old.unmaterialized().collect();
+        let is_awaited = |path: &str| omitted.get(path).is_some_and(|why| reasons.contains(why));
         let excluded: HashSet<&str> = old.excluded().collect();
         let entries = changes.iter().filter_map(Change::arrival);
         let parents = entries.flat_map(|entry| ancestors(split(&entry.path).0));
@@ -77,7 +75,7 @@ impl Privacy<'_> {
                 }
                 let from = change.from.filter(|_| change.is_renamed)?.path.as_str();
                 (Some(from), self.has_verdict(from, true))
-            } else if awaited.contains(path) || self.keeps_syncing(change, path, old) {
+            } else if is_awaited(path) || self.keeps_syncing(change, path, old) {
                 return None;
             } else {
                 let was_excluded = ancestors(path).any(|at| excluded.contains(at));

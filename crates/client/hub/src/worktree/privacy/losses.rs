@@ -94,7 +94,8 @@ impl Privacy<'_> {
         let has_arrived = |path| index.node_at(path) == changes.wanted.node_at(path);
         let renames = arrivals.iter().filter_map(|arrival| {
             let to = arrival.entry.path.as_str();
-            Some((arrival.renamed_from?, to, arrival)).filter(|_| has_arrived(to))
+            let from = arrival.renamed_from?;
+            has_arrived(to).then_some((from, to, arrival))
         });
         let renamed = renames.clone().map(|(from, to, _)| (from, to)).collect();
 

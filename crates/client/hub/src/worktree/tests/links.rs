@@ -417,6 +417,27 @@ fn a_resumed_checkout_finds_an_untracked_link_in_a_renamed_directory() {
 }
 
 #[test]
+fn a_resumed_checkout_refuses_to_rename_the_users_link_in_a_renamed_directory() {
+    for point in 0.. {
+        let mut tree = with_private_key("pub/l>ROOT/y/key");
+        let [public, link] = ["pub", "pub/l"].map(|path| tree.node(path));
+        let version = tree.remote(|draft, blobs| {
+            draft.move_to(public, ROOT, "www").unwrap();
+            draft.move_to(link, public, "index.html").unwrap();
+            add_link(draft, blobs, ROOT, "new", "x");
+        });
+        let is_interrupted = tree.interrupt(&version, LocalChanges::Keep, point);
+        tree.receive(&version);
+        assert!(tree.path("www/l").is_symlink(), "{point}");
+        assert!(!tree.path("www/index.html").exists(), "{point}");
+        if !is_interrupted {
+            assert!(point > 1);
+            break;
+        }
+    }
+}
+
+#[test]
 fn ignored_links_that_expose_nothing_move_with_their_directory() {
     let mut tree = Fixture::new("app/main=1 libs/ .hubignore=modules");
     tree.write("app/modules/bin/ app/modules/tool=2 modules/hoisted=3");

@@ -85,6 +85,8 @@ impl<'a> LinkPlan<'a> {
             } else if let Some(target) = target {
                 plan.visit(rules, tree, entry, is_safe, BlobId::of(&target));
             } else {
+                // An interrupted checkout may have carried the link away with its directory.
+                plan.pin(rules, tree, entry, false);
                 plan.keep(entry, entry.blob);
             }
         }
@@ -140,20 +142,7 @@ impl<'a> LinkPlan<'a> {
             self.leaving.push(&entry.path);
             return;
         }
-
-        // The user might write through the link unawares, or publish what it leads to, at an
-        // ignored path or under a name that someone else has chosen.
-        for (from, to, change) in self.changes.moves_of(&entry.path) {
-            let is_renamed_elsewhere = from.is_link()
-                && change.is_renamed
-                && matches!(change.cause, Cause::Account | Cause::Other);
-            let moved = relocate(&entry.path, &from.path, &to.path);
-            let becomes_ignored = moved.is_some_and(|moved| rules.ignores_link(&moved))
-                && !rules.ignores_link(&entry.path);
-            if (is_renamed_elsewhere && !is_expendable) || becomes_ignored {
-                tree.immovable.insert(from.node);
-            }
-        }
+        self.pin(rules, tree, entry, is_expendable);
 
         // A visit to a version without the link is no deletion.
         let is_deleted_by_account = !self.changes.wanted.is_pinned()
@@ -169,6 +158,20 @@ impl<'a> LinkPlan<'a> {
         let is_reverted =
             self.mode.local_changes == LocalChanges::Discard && is_expendable && !is_moving;
         self.keep(entry, is_reverted.then_some(target).or(entry.blob));
+    }
+
+    /// Forbids the moves that would take `link` to an ignored path, or to a name that someone else
+    /// has chosen. The user might write through it unawares, or publish what it leads to.
+    fn pin(&self, rules: &Privacy<'_>, tree: &mut RenamedTree, link: &Entry, is_expendable: bool) {
+        for (from, to, change) in self.changes.moves_of(&link.path) {
+            let is_remote = matches!(change.cause, Cause::Account | Cause::Other);
+            let is_renamed_elsewhere = from.is_link() && change.is_renamed && is_remote;
+            let moved = relocate(&link.path, &from.path, &to.path);
+            let is_hidden = |at: String| rules.ignores_link(&at) && !rules.ignores_link(&link.path);
+            if (is_renamed_elsewhere && !is_expendable) || moved.is_some_and(is_hidden) {
+                tree.immovable.insert(from.node);
+            }
+        }
     }
 
     /// Whether the link `entry`, which hub could write again as `new`, must go before it or a
