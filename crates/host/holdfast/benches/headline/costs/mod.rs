@@ -54,7 +54,7 @@ async fn run(binary: &str, workload: impl AsyncFn(&mut Site)) -> Vec<Cost> {
 
 /// The cost of records in as many collections, relative to the same records in one.
 pub(crate) async fn collections(_: Run, report: &mut Report) {
-    let costs = run(&crate::host::binary(), transfers).await;
+    let costs = Box::pin(run(&crate::host::binary(), transfers)).await;
     let kinds = [("client", Some(AtMost(2.0))), ("app", None)];
     for ((kind, target), costs) in kinds.into_iter().zip(costs.chunks(4)) {
         for (index, direction) in ["upload", "download"].into_iter().enumerate() {
