@@ -216,6 +216,9 @@ async fn a_monthly_payment_that_continues_is_reported_to_its_member_and_by_docto
         let report = String::from_utf8(report).unwrap();
         assert!(report.contains(expected), "{report}");
     }
+    *with_tax.last_mut().unwrap() = "--stripe-tax-code=txcd_10701101".to_owned();
+    let report = String::from_utf8(doctor(&with_tax).output().unwrap().stdout).unwrap();
+    assert!(report.contains("does not know the tax code"), "{report}");
 
     let shown = operator.run(&["subscription", &space]).await.unwrap();
     let payment = shown

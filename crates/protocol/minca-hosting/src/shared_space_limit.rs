@@ -115,6 +115,12 @@ impl SharedSpaceLimit {
         self.stage == Stage::Stopped
     }
 
+    /// Whether the operator has raised the limit since the notice, at `raised_at`, so that the space
+    /// fits. That ends the notice or the stop at once.
+    pub fn is_lifted(&self, activity: &Activity, tier: &FreeTier, raised_at: u64) -> bool {
+        self.since < raised_at && activity.exceeded(tier, 100).is_none()
+    }
+
     /// When the space will be stopped, if its usage stays as it is.
     pub fn stops_at(&self) -> Option<u64> {
         (self.stage == Stage::Notice && !self.was_under_before(self.until)).then_some(self.until)

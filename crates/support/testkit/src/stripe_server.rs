@@ -688,6 +688,9 @@ impl Account {
             };
             return Some(json!({ "object": "tax.settings", "status": status }));
         }
+        if path.starts_with("/v1/tax_codes/") {
+            return Some(json!({ "id": TAX_CODE, "object": "tax_code" }));
+        }
         if path == "/v1/tax/registrations" {
             let active =
                 json!({ "id": "taxreg_1", "object": "tax.registration", "status": "active" });
@@ -819,10 +822,13 @@ async fn serve(
         &mut *account
     };
     let renewal = uri.path().strip_prefix("/v1/subscriptions/");
+    let tax_code = uri.path().strip_prefix("/v1/tax_codes/");
     let status = match failure {
         Some(status) => status,
         None if !is_authorized => StatusCode::UNAUTHORIZED,
-        None if renewal.is_some_and(|id| account.find(id).is_none()) => {
+        None if renewal.is_some_and(|id| account.find(id).is_none())
+            || tax_code.is_some_and(|code| code != TAX_CODE) =>
+        {
             let error = json!({ "type": "invalid_request_error", "code": "resource_missing" });
             return (StatusCode::NOT_FOUND, Json(json!({ "error": error })));
         }
@@ -834,6 +840,9 @@ async fn serve(
     let error = json!({ "type": "invalid_request_error", "message": status.to_string() });
     (status, Json(json!({ "error": error })))
 }
+
+/// The only tax code that the stand-in knows.
+const TAX_CODE: &str = "txcd_10701100";
 
 fn charge_id(intent: &str) -> String {
     intent.replace("pi_", "ch_")

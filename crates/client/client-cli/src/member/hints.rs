@@ -386,7 +386,7 @@ fn call_hint(error: &CallError, subscriber: Option<&Subscriber>) -> Option<Strin
              operator, and run this command again",
             subscriber?.subscription
         ),
-        403 if ["suspended", "not accepting", "approval"]
+        403 if ["suspended", "not accepting", "no new customers", "approval"]
             .iter()
             .any(|phrase| text.contains(phrase)) =>
         {

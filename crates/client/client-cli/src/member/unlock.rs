@@ -199,7 +199,7 @@ impl FolderArgs {
                 .context("reading standard input")?;
         }
         Account::from_recovery_code(&code).map_err(|error| {
-            anyhow!("{error}, on standard input, in {PASSPHRASE_VARIABLE} or in --passphrase-file")
+            anyhow!("{error}, on standard input, or with its dashes in {PASSPHRASE_VARIABLE} or --passphrase-file")
         })
     }
 

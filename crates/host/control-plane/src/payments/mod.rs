@@ -100,6 +100,8 @@ pub trait PaymentProvider: Debug + Send + Sync {
 pub enum TaxSetup {
     /// The address of the head office, without which checkouts fail.
     LacksHeadOffice,
+    /// A tax code that the provider knows, without which checkouts fail.
+    LacksTaxCode,
     /// An active registration, without which no payment is taxed.
     LacksRegistration,
     /// Nothing.

@@ -47,6 +47,8 @@ pub struct PriceChanges {
     pub announced: Option<Rise>,
     /// The rise that only staff know of yet. Once it is announced, it replaces the other.
     pub proposed: Option<Rise>,
+    /// When the shared-space limit was last raised, or 0.
+    pub limit_raised_at: u64,
 }
 
 /// The host's stored decision on its price and on approval.
@@ -186,7 +188,13 @@ impl Commitments {
 
         let wanted = Price::of(settings);
         let changes = &mut self.changes;
-        self.price = self.price.lowest(wanted);
+        let space_limit =
+            |price: Price| (price.free_tier).map(|tier| (tier.space_writers, tier.space_bytes));
+        let lowest = self.price.lowest(wanted);
+        if space_limit(lowest) != space_limit(self.price) {
+            changes.limit_raised_at = clocks.latest;
+        }
+        self.price = lowest;
         if let Some(rise) = &mut changes.announced {
             rise.price = rise.price.lowest(wanted);
         }

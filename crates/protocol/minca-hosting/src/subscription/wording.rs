@@ -13,7 +13,7 @@ pub const SUSPENSION: &str = "The subscription or its account is suspended, and 
     payment continues.";
 
 /// What closed sign-ups mean.
-pub const CLOSED: &str = "This host takes no new customers. Its subscribers can still pay.";
+pub const CLOSED: &str = "This host takes no new customers.";
 
 /// What the pages of a host with inclusive prices say.
 pub const TAX_INCLUDED: &str = "Prices include any tax.";

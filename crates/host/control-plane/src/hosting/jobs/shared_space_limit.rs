@@ -15,7 +15,9 @@ impl SubscriptionService {
     /// If a database operation fails. The next run repeats the unfinished work.
     pub async fn review_shared_spaces(&self) -> Result<(), StoreError> {
         let store = &self.store;
-        let tier = self.policy().free_tier;
+        let policy = self.policy();
+        let tier = policy.free_tier;
+        let raised_at = policy.price_changes.limit_raised_at;
         let clock = self.retention.read().await?;
         let now = clock.latest();
         let trusted = clock.trusted();
@@ -34,7 +36,10 @@ impl SubscriptionService {
             for status in store.shared_space_statuses(&page, first_day).await? {
                 let limit = status.limit;
                 let activity = &status.activity;
-                let next = tier.and_then(|tier| evaluate(limit, activity, &tier, now, trusted));
+                let next = tier.and_then(|tier| {
+                    let limit = limit.filter(|limit| !limit.is_lifted(activity, &tier, raised_at));
+                    evaluate(limit, activity, &tier, now, trusted)
+                });
                 if next != limit {
                     deferred.defer(
                         store

@@ -23,6 +23,7 @@ use minca_record::content_id::ContentId;
 use store::{ListedRecipient, Store, StoreError, Topic, limits_report, quota_usage};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::enrollment::announce;
 use super::mailer::{Mailer, ReminderContent, kind};
 use crate::hosting::BillingMetrics;
 use crate::hosting::handler::mail_query;
@@ -270,16 +271,7 @@ impl Reminders<'_> {
         let step = progress.next_step(subscription.as_ref(), bytes, hits, &self.policy.get(), now);
 
         if matches!(step, Step::Announce(_)) {
-            let action = Action {
-                at: now,
-                recipient: id.to_string(),
-                cancelled: None,
-            };
-            self.ledgers
-                .update_lifecycle(&recipient.subscription, |lifecycle| {
-                    lifecycle.record_action(&action);
-                })
-                .await?;
+            announce(&self.ledgers, &recipient.subscription, &id, now).await?;
         }
 
         match (step, subscription) {

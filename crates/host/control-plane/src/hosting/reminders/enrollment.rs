@@ -10,7 +10,9 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use jobs::Error;
 use limits::AddressKey;
+use minca_hosting::actions::Action;
 use minca_hosting::document::BucketSecret;
+use minca_hosting::lifecycle::Lifecycle;
 use minca_hosting::reminder::{CONFIRMATION_TTL_SECONDS, EmailAddress, Progress};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::base64url;
@@ -22,6 +24,7 @@ use tokio::time::timeout;
 use super::requested::{Audience, MailRequest, Purpose, TIMEOUT};
 use crate::hosting::SubscriptionService;
 use crate::hosting::response::ApiError;
+use crate::hosting::service::Ledgers;
 use crate::smtp::parse_address;
 use crate::web::{Notice, page};
 use backup::{Recipient, encrypt_document};
@@ -244,18 +247,23 @@ async fn confirm(
     }
 
     let account = &recipient.subscription;
+    let mut has_others = false;
     if matches!(account, SubscriptionId::Account(_)) {
         let stored = service.store.subscription(account).await?;
         let earlier = stored.map(|found| found.lifecycle.actions);
-        let has_others = !service.store.recipients_of(account).await?.is_empty();
+        has_others = !service.store.recipients_of(account).await?.is_empty();
         recipient.progress = Progress::new(&id, &earlier.unwrap_or_default(), has_others);
     }
 
     let row = recipient.to_row(id, recipient.seal(&id, &service.secret)?, &service.secret);
     Ok(
         match service.store.add_recipient(&row, RECIPIENT_LIMITS).await? {
-            Enrollment::Listed(id) => {
-                let record = RecordKey::recipient(&id);
+            Enrollment::Listed(listed) => {
+                // The reminder job would do this too, but the address could be gone by then.
+                if has_others && listed == id {
+                    announce(&service.ledgers(), account, &id, (service.clock)()).await?;
+                }
+                let record = RecordKey::recipient(&listed);
                 service.backups().back_up_record(&record).await?;
                 Page::Confirmed
             }
@@ -263,6 +271,23 @@ async fn confirm(
             Enrollment::Removed => Page::Invalid,
         },
     )
+}
+
+/// Records that `account` has the new address `id`, so that its other addresses are told.
+pub(super) async fn announce(
+    ledgers: &Ledgers<'_>,
+    account: &SubscriptionId,
+    id: &ContentId,
+    now: u64,
+) -> Result<(), Error> {
+    let action = Action {
+        at: now,
+        recipient: id.to_string(),
+        cancelled: None,
+    };
+    let record = |lifecycle: &mut Lifecycle| lifecycle.record_action(&action);
+    ledgers.update_lifecycle(account, record).await?;
+    Ok(())
 }
 
 async fn unsubscribe(

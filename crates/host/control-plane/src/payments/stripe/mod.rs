@@ -244,6 +244,14 @@ impl PaymentProvider for Stripe {
             return Ok(TaxSetup::LacksHeadOffice);
         }
 
+        if let Some(code) = &self.settings.tax_code {
+            // A restricted key may be unable to read the list of codes.
+            let found = self.send(self.client.get(self.url(&format!("tax_codes/{code}"))));
+            if found.await == Err(ProviderError::Missing) {
+                return Ok(TaxSetup::LacksTaxCode);
+            }
+        }
+
         let query = [("status", "active"), ("limit", "1")];
         Ok(match self.first("tax/registrations", &query).await? {
             Value::Null => TaxSetup::LacksRegistration,

@@ -25,16 +25,25 @@ async fn after_closing_down_nobody_is_charged_and_no_data_is_lost_before_the_dat
     for policy in [priced(), free_tier()] {
         let mut world = World::start(policy).await;
         let mut users = Vec::new();
-        // They lapse before the procedure, during it, and never. The last one shares a space.
+        // They lapse before the procedure, during it, and never. The fifth shares a space.
         for (number, dollars) in [(1, 5), (2, 15), (3, 100), (4, 100), (5, 100)] {
             users.push(User::sign_up(&mut world, number, dollars, MB).await);
         }
         skip_to(&mut world, 40).await;
         world.share(users[4].space).await;
         for day in (45..BEGINS).step_by(5) {
+            world.share(users[4].space).await;
             skip_to(&mut world, day).await;
         }
-        assert!(!world.is_hosted(users[0].space).await || world.policy.free_tier.is_some());
+        let offline = if world.policy.free_tier.is_some() {
+            4
+        } else {
+            0
+        };
+        assert!(!world.is_hosted(users[offline].space).await);
+        users.push(User::new(6));
+        let refunded = users[5].pay(&world, 5).await;
+        users[5].start(&mut world, MB).await;
         let running = users[2].pay_monthly(&world, 5).await;
         let still_open = users[3].checkout(&world, 5, true).await.unwrap();
 
@@ -58,6 +67,7 @@ async fn after_closing_down_nobody_is_charged_and_no_data_is_lost_before_the_dat
         world.stripe.complete(&still_open);
 
         skip_to(&mut world, BEGINS).await;
+        world.share(users[4].space).await;
         world.admin("POST", "reconcile", Value::Null).await;
         for (id, payments) in subscriptions(&world).await {
             for payment in payments {
@@ -68,6 +78,7 @@ async fn after_closing_down_nobody_is_charged_and_no_data_is_lost_before_the_dat
         }
 
         skip_to(&mut world, BEGINS + 21).await;
+        world.deliver(&[world.stripe.refund(&refunded, 500)]).await;
         world.remove_stripe_key().await;
         for day in (BEGINS + 21..ENDS).step_by(7).chain([ENDS - 1]) {
             skip_to(&mut world, day).await;

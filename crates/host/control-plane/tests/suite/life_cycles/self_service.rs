@@ -358,6 +358,16 @@ async fn an_accounts_new_address_is_announced_once_to_its_others() {
         [1, 1, 0]
     );
 
+    // An address that is removed at once.
+    let brief = with_address(&first, "d@mail.example");
+    brief.confirm_address(&world).await;
+    assert_eq!(remove_address(&world, &brief).await.0, 200);
+    send_all_mail(&mut world).await;
+    for user in [&first, &second, &third] {
+        let mail = user.last_mail(&world);
+        assert!(mail.text.contains("has since been removed"), "{mail:?}");
+    }
+
     // The members of a space are strangers to each other.
     for user in [&first, &second] {
         confirm_for_space(&world, first.space, &user.address).await;

@@ -125,6 +125,12 @@ impl Storage {
                         .to_owned(),
                 ));
             }
+            TaxSetup::LacksTaxCode => {
+                return Ok(Finding::Fail(
+                    "Stripe does not know the tax code, so checkouts fail: correct `stripe.tax-code`"
+                        .to_owned(),
+                ));
+            }
             TaxSetup::LacksRegistration => problems.push(
                 "Stripe Tax has no active registration, so no payment is taxed: add yours in Stripe"
                     .to_owned(),
