@@ -376,7 +376,7 @@ impl World {
             .clone()
             .layer(axum::Extension(AddressKey::of(address.ip())));
         let routes = Router::new()
-            .route_service("/", self.home.clone())
+            .route("/", axum::routing::any_service(self.home.clone()))
             .fallback_service(routes);
         tokio::spawn(axum::serve(listener, routes).into_future());
         self.origin.clone()

@@ -30,7 +30,7 @@ def check_params(params, declared):
     for name, value in params.items():
         nested = alternatives(declared.__annotations__[name], declared.__module__)[0:1]
         for item in value if isinstance(value, list) else [value]:
-            if isinstance(item, dict) and name != "metadata":
+            if isinstance(item, dict) and name not in ("metadata", "items"):
                 check_params(item, nested[0])
     return params
 
@@ -42,7 +42,7 @@ def check_object(parsed):
         allowed = alternatives(declared.__annotations__[name], declared.__module__)
         literals = [each for each in allowed if isinstance(each, str)]
         assert not literals or parsed[name] in literals, (declared, name, parsed[name])
-        if isinstance(parsed[name], stripe.StripeObject) and name != "metadata":
+        if isinstance(parsed[name], stripe.StripeObject) and name not in ("metadata", "items"):
             check_object(parsed[name])
     return parsed
 
