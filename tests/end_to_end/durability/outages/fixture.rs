@@ -176,7 +176,8 @@ impl OutageFixture {
         self.connection.close(&mut self.device).await;
         let mut warnings = self.kit.finish_with_warnings().await;
         warnings.retain(|line| !line.contains("has a new cause"));
-        // Which jobs run into an outage depends on timing.
+        // Which jobs and health checks run into an outage depends on timing.
+        warnings.retain(|line| !line.contains("this process cannot write to the database"));
         warnings
             .retain(|line| !line.contains("background job failed") || line.contains("panicked"));
         let (outage_lines, others): (Vec<_>, Vec<_>) = warnings
