@@ -165,8 +165,8 @@ impl Slot {
         self.run(write).await.is_some()
     }
 
-    /// Reads the written chunks, in order. `None` if the disk has lost any of their bytes.
-    pub(super) async fn read(&self) -> Option<Vec<Vec<u8>>> {
+    /// Reads the written chunks, by offset. `None` if the disk has lost any of their bytes.
+    pub(super) async fn read(&self) -> Option<BTreeMap<u64, Vec<u8>>> {
         self.run(|place| {
             let chunks = place.chunks.lock();
             let read = |(offset, &(length, expected)): (&u64, &(usize, u64))| {
@@ -177,7 +177,7 @@ impl Slot {
                 if checksum(&chunk) != expected {
                     return Err(io::Error::other("the disk has changed a chunk"));
                 }
-                Ok(chunk)
+                Ok((*offset, chunk))
             };
             chunks.iter().map(read).collect()
         })
@@ -226,7 +226,7 @@ fn checksum(bytes: &[u8]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use minca_record::files::CHUNK_SIZE;
     use rand::rngs::StdRng;
     use rand::{RngExt, SeedableRng};
@@ -236,7 +236,7 @@ mod tests {
     use crate::accounts::{Claimant, FileMemory};
     use crate::scheduling::PayerId;
 
-    async fn take_slot(spool: &Arc<Spool>) -> Option<Slot> {
+    pub(in crate::files) async fn take_slot(spool: &Arc<Spool>) -> Option<Slot> {
         let claimant = Claimant {
             payer: PayerId(1),
             is_personal: true,
@@ -260,7 +260,7 @@ mod tests {
                 (Some(_), 0) => drop(parts.swap_remove(index)),
                 (Some((slot, chunks)), 1) => {
                     let read = slot.read().await.unwrap();
-                    assert!(read.iter().eq(chunks.values()));
+                    assert!(read == *chunks);
                 }
                 (Some((slot, chunks)), _) => {
                     let offset = random.random_range(..20_u64) * CHUNK_SIZE;

@@ -141,6 +141,8 @@ async fn start_on_small_disk(files: &[Vec<u8>]) -> (Fixture, SmallDisk) {
     let disk = SmallDisk::mount(folder.path().join("spool"), 32);
     let config = WorkerConfig {
         spool_folder: Some(disk.outside_path()),
+        // Too little for a cache, so that each chunk reaches the disk.
+        file_memory: 32 << 20,
         ..config()
     };
     (Fixture::restart(folder, config, files).await, disk)
