@@ -19,11 +19,12 @@ fn stored_commitments_are_read_whole() {
         "grace_seconds": 2_592_000,
     });
     let rise = json!({ "price": price, "at": 1_800_000_000 });
-    let stored = json!({
+    let mut stored = json!({
         "price": price,
         "changes": { "former": [[1_700_000_000, price]], "announced": rise, "proposed": rise },
         "is_private": false,
     });
     let commitments: Commitments = serde_json::from_value(stored.clone()).unwrap();
+    stored["changes"]["limit_raised_at"] = json!(0);
     assert_eq!(serde_json::to_value(commitments).unwrap(), stored);
 }
