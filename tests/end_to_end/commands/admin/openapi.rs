@@ -52,6 +52,10 @@ fn example_arguments(
             SUBSCRIPTION.to_owned(),
             json!({ "amount": "5", "key": "one" }),
         ),
+        "remove_address" => (
+            SUBSCRIPTION.to_owned(),
+            json!({ "address": "ann@mail.example" }),
+        ),
         "list_transfers" => (String::new(), Value::Null),
         "assign_transfer" => (transfer, json!({ "subscription": SUBSCRIPTION })),
         "dismiss_transfer" => (transfer, Value::Null),
@@ -183,14 +187,15 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
 
             let response = call(&kit, method, &target, &token, &body).await;
             let text = String::from_utf8_lossy(&response.body);
-            // The only worker cannot be drained, and this host is not private and takes no
-            // payments.
+            // The only worker cannot be drained. This host is not private, takes no payments, and
+            // has no reminder addresses.
             let expected = match id {
                 "drain_worker" | "erase" | "deny_account" => 409..410,
                 "reconcile"
                 | "assign_transfer"
                 | "dismiss_transfer"
                 | "rescan"
+                | "remove_address"
                 | "cancel_monthly_payment" => 404..405,
                 _ => 200..300,
             };
@@ -202,7 +207,8 @@ async fn every_operation_matches_the_openapi_document_and_mutations_are_audited(
             assert!(may_be_empty || text != "[]", "{id} returned an empty list");
             assert_documented(&document, operation, &response);
             let added = audit_count().await - before;
-            let audits_failure = matches!(id, "drain_worker" | "dismiss_transfer");
+            let audits_failure =
+                matches!(id, "drain_worker" | "dismiss_transfer" | "remove_address");
             assert_eq!(
                 added,
                 usize::from(method != "get" && (response.status < 300 || audits_failure)),

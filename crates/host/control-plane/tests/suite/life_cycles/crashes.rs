@@ -506,18 +506,22 @@ async fn an_address_is_announced_whenever_it_is_added() {
         let body = json!({ "email": "new@mail.example" });
         user.call(&world, "POST", "/remind", body).await;
         let mail = world.inbox.take("new@mail.example").remove(0);
-        (world, (user, mail.link("/host/remind/confirm").to_owned()))
+        let link = mail.link("/host/remind/confirm").to_owned();
+        let first = world.store().recipients_of(&user.id()).await.unwrap()[0].id;
+        (world, (user, link, first))
     };
     crash_at_each_write(
         prepare,
-        async |world, (_, link)| {
+        async |world, (_, link, first)| {
             post(world, link).await;
             let reminders = Reminders::new(&world.service);
-            for id in reminders.recipients_to_remind().await.unwrap_or_default() {
+            let due = reminders.recipients_to_remind().await.unwrap_or_default();
+            // The first address gets its mail later, because a crash during a delivery repeats it.
+            for id in due.into_iter().filter(|id| id != first) {
                 _ = reminders.remind(id).await;
             }
         },
-        async |world, (user, _)| {
+        async |world, (user, ..)| {
             send_all_mail(world).await;
             let addresses = world.service.addresses_of(&user.id()).await.unwrap();
             assert_eq!(user.mails(world).len(), addresses.len() - 1);

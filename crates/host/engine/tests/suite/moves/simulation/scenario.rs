@@ -78,7 +78,7 @@ const WEIGHTS: [(Action, u32); 12] = [
     (Action::StallLinks, 2),
     (Action::ToggleCeiling, 3),
     (Action::LoseWakes, 1),
-    (Action::RollBack, 1),
+    (Action::RollBack, 3),
 ];
 
 pub struct Scenario {
