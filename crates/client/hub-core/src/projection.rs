@@ -52,8 +52,8 @@ pub enum ChangeKind<'a> {
 }
 
 impl Projection {
-    pub(crate) fn new(mut entries: Vec<(String, Entry)>, untracked: Vec<NodeId>) -> Self {
-        entries.sort_by(|a, b| a.0.cmp(&b.0));
+    pub(crate) fn new(entries: Vec<(String, Entry)>, untracked: Vec<NodeId>) -> Self {
+        debug_assert!(entries.is_sorted_by_key(|(path, _)| path));
         Self { entries, untracked }
     }
 

@@ -71,7 +71,11 @@ impl Tree {
         let untracked = untracked.map(|slot| slots[slot].id).collect();
 
         let mut all: Vec<_> = (1..slots.len()).filter(|&slot| live[slot]).collect();
-        all.sort_by_key(|&slot| (slots[slot].parent, &slots[slot].name));
+        // A directory's nodes are mostly created in order of name, so the second sort is quick.
+        all.sort_by_key(|&slot| slots[slot].parent);
+        for children in all.chunk_by_mut(|&a, &b| slots[a].parent == slots[b].parent) {
+            children.sort_by_key(|&slot| &slots[slot].name);
+        }
         let duplicates = Duplicates::find(history, steps, &slots, &all);
         let shown = all
             .into_iter()
@@ -240,21 +244,12 @@ impl Tree {
     /// Maps the paths of the live nodes to their entries (hub §1.5).
     pub fn projection(&self) -> Projection {
         let mut entries = Vec::with_capacity(self.siblings.len());
-        let mut directories = vec![(ROOT_SLOT, String::new())];
-        while let Some((directory, prefix)) = directories.pop() {
-            let first = self
-                .siblings
-                .partition_point(|sibling| sibling.0 < directory);
-            let children = self.siblings[first..].iter();
-            for &(_, slot) in children.take_while(|sibling| sibling.0 == directory) {
+        // The next path is last. A directory is listed again, with a slash, for its contents. That
+        // keeps `a.txt` between `a` and `a/b`.
+        let mut pending = vec![(String::new(), ROOT_SLOT)];
+        while let Some((path, slot)) = pending.pop() {
+            if slot != ROOT_SLOT && !path.ends_with('/') {
                 let node = self.node_at(slot);
-                let path = [&prefix, self.projected_name(slot)].concat();
-                if path.len() > MAX_PATH_BYTES {
-                    continue;
-                }
-                if node.kind == Kind::Directory {
-                    directories.push((slot, format!("{path}/")));
-                }
                 let entry = Entry {
                     node: node.id,
                     kind: node.kind,
@@ -263,7 +258,23 @@ impl Tree {
                     private: node.private,
                 };
                 entries.push((path, entry));
+                continue;
             }
+
+            let start = pending.len();
+            let first = self.siblings.partition_point(|sibling| sibling.0 < slot);
+            let children = self.siblings[first..].iter();
+            for &(_, child) in children.take_while(|sibling| sibling.0 == slot) {
+                let path = [&path, self.projected_name(child)].concat();
+                if path.len() > MAX_PATH_BYTES {
+                    continue;
+                }
+                let is_directory = self.slots[child].kind == Kind::Directory;
+                let contents = is_directory.then(|| (format!("{path}/"), child));
+                pending.push((path, child));
+                pending.extend(contents);
+            }
+            pending[start..].sort_by(|a, b| b.0.cmp(&a.0));
         }
         Projection::new(entries, self.untracked.clone())
     }

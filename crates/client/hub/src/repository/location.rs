@@ -412,12 +412,25 @@ impl Login {
 
     /// Returns the directories of the account's mirrors, which another state directory lists.
     pub(crate) fn account_mirrors(&self) -> Result<Vec<PathBuf>> {
-        let Some(state) = self.config.state.clone().or_else(DataFolder::default_state) else {
-            return Ok(Vec::new());
-        };
-        let data = DataFolder::new(&self.config.folder, &state)?;
-        let mirrors = data.mirrors(&data.select(Some(&self.config.account))?)?;
-        Ok(mirrors.into_iter().map(|mirror| mirror.path).collect())
+        self.account_mirror_reader()?()
+    }
+
+    /// Returns a cheaper [`account_mirrors`](Self::account_mirrors), for repeated calls.
+    pub(crate) fn account_mirror_reader(
+        &self,
+    ) -> Result<impl Fn() -> Result<Vec<PathBuf>> + use<>> {
+        let mut account = None;
+        if let Some(state) = self.config.state.clone().or_else(DataFolder::default_state) {
+            let data = DataFolder::new(&self.config.folder, &state)?;
+            account = Some((data.select(Some(&self.config.account))?, data));
+        }
+        Ok(move || {
+            let Some((summary, data)) = &account else {
+                return Ok(Vec::new());
+            };
+            let mirrors = data.mirrors(summary)?;
+            Ok(mirrors.into_iter().map(|mirror| mirror.path).collect())
+        })
     }
 
     /// Opens the account with this working directory's own device key. The caller must hold the

@@ -209,7 +209,8 @@ impl<'a> Watcher<'a> {
     /// Returns once the list of the account's mirrors has changed, which only opening the
     /// repository reads.
     async fn work(&mut self, mut repository: Repository) -> Result<()> {
-        let account_mirrors = self.login.account_mirrors()?;
+        let read_account_mirrors = self.login.account_mirror_reader()?;
+        let account_mirrors = read_account_mirrors()?;
         let space = repository.login().space()?;
         if self.space != space {
             // `hub prune` has moved the working directory, so forget the state of the previous
@@ -230,7 +231,7 @@ impl<'a> Watcher<'a> {
             self.recorder.request_scan();
         }
         let mut known_counts = None;
-        while self.login.account_mirrors()? == account_mirrors {
+        while read_account_mirrors()? == account_mirrors {
             let started = Instant::now();
             let change = match known_counts {
                 None => Change::Opened,
