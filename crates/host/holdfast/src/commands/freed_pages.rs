@@ -6,8 +6,11 @@
 
 use std::time::Duration;
 
-/// How often the resident size is checked.
-const PURGE_INTERVAL: Duration = Duration::from_millis(50);
+/// The shortest and the longest pause between two checks of the resident size.
+const MIN_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// A process gains less memory than this in a millisecond, so one with much room can pause longer.
+const MAX_GROWTH_PER_MILLI: u64 = 8 << 20;
 
 /// Purges freed pages whenever more than half of `memory_limit` bytes is resident. Below that,
 /// reusing them saves a page fault for each page of an upload.
@@ -17,14 +20,17 @@ const PURGE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) fn start_purging(memory_limit: u64) -> std::io::Result<()> {
     let purge = move || {
         loop {
+            let resident = resident_bytes().unwrap_or(u64::MAX);
+            let room = (memory_limit / 2).saturating_sub(resident);
+            if room == 0 {
+                mimalloc::collect(true);
+            }
+            let pause = Duration::from_millis(room / MAX_GROWTH_PER_MILLI);
             #[expect(
                 clippy::disallowed_methods,
                 reason = "the thread is not part of a runtime"
             )]
-            std::thread::sleep(PURGE_INTERVAL);
-            if resident_bytes().is_none_or(|bytes| bytes > memory_limit / 2) {
-                mimalloc::collect(true);
-            }
+            std::thread::sleep(pause.clamp(MIN_PAUSE, MAX_PAUSE));
         }
     };
     let thread = std::thread::Builder::new().name("purge".to_owned());
