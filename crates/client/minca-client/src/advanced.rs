@@ -142,3 +142,10 @@ pub mod hosts {
         };
     }
 }
+
+/// The host of in-memory clients, which this workspace's tests also serve over TCP.
+#[doc(hidden)]
+pub mod memory_host {
+    pub use crate::network::memory_host::socket::{handshake, serve};
+    pub use crate::network::memory_host::space::HostedSpace;
+}

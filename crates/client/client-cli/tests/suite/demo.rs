@@ -19,7 +19,7 @@ async fn demo_reports_every_step_in_order() {
     let host = FakeHost::empty(Behavior::Normal).await;
     let url = NodeUrl::parse(&host.url()).unwrap();
     let host_space = async |_: &Account, space: &Space| {
-        host.host_space(space.constitution_json()).await;
+        host.host_space(space.constitution_json());
         Ok(())
     };
     let objects = vec![BucketObject {

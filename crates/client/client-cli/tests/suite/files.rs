@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
 
 use minca_record::json::Value;
 use tempfile::TempDir;
@@ -112,7 +113,7 @@ async fn file_round_trips_and_ranges_fetch_only_their_chunks() {
     assert!(whole == (devices.content.clone(), 2));
 
     // A device with the complete file does not contact the host.
-    *host.space.lock().await = None;
+    host.forget_space();
     assert!(devices.get(&devices.first, &key, &[]).await == (devices.content.clone(), 0));
     assert!(devices.get(second, &key, &[]).await == (devices.content.clone(), 0));
 }
@@ -121,7 +122,7 @@ async fn file_round_trips_and_ranges_fetch_only_their_chunks() {
 async fn upload_reconnects_after_a_dropped_connection() {
     let (devices, host) = Devices::with_host(Behavior::DropsAfter(30)).await;
     let key = devices.put().await;
-    assert!(host.space.lock().await.is_some());
+    assert!(host.hosted().connections.load(SeqCst) > 1);
     run_ok(&devices.second, &["sync"]).await;
     let result = devices.get(&devices.second, &key, &[]).await;
     assert!(result == (devices.content.clone(), 4));

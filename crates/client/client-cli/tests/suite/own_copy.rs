@@ -3,6 +3,7 @@
 use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use minca_client::advanced::connection::{Connection, Options};
@@ -61,13 +62,13 @@ impl Devices {
     }
 
     /// Writes two versions, and gives the host only the second.
-    async fn lose_a_version(&self) {
+    fn lose_a_version(&self) {
         let client = Client::new(open_folder(&self.writer));
         let space = client.space(client.spaces().unwrap()[0].id()).unwrap();
         space.create("app.note", "lost".into()).unwrap();
         let next = space.create("app.note", "next".into()).unwrap();
-        let mut hosted = self.host.space.lock().await;
-        hosted.as_mut().unwrap().store.stage(next, false);
+        let hosted = self.host.hosted();
+        hosted.space.lock().store.stage(next, false);
     }
 }
 
@@ -206,22 +207,13 @@ async fn a_file_that_no_host_has_is_named_and_requested_rarely() {
         run_with_output(&devices.keeper, &["mirror", "add", &devices.mirror]).await;
     assert!(result.is_err() && output.contains(&key), "{output}");
 
-    let messages = async || {
-        devices
-            .host
-            .space
-            .lock()
-            .await
-            .as_ref()
-            .unwrap()
-            .messages_received
-    };
-    let before = messages().await;
+    let messages = || devices.host.hosted().messages_received.load(SeqCst);
+    let before = messages();
     let client = Client::new(open_folder(&devices.keeper));
     client.start_syncing().unwrap();
     pass_seconds(600).await;
     // This allows for 20 hellos.
-    assert!(messages().await - before < 50);
+    assert!(messages() - before < 50);
     let notices = client.take_notices();
     assert_matches!(&notices[..], [Notice::MirrorIncomplete(mirror)] if mirror.files[0].1 == key);
     assert!(
@@ -235,11 +227,11 @@ async fn a_file_that_no_host_has_is_named_and_requested_rarely() {
 async fn a_gap_is_reported_once_and_fails_nothing() {
     let devices = Devices::new(Behavior::Normal).await;
     let keeper = &devices.keeper;
-    devices.lose_a_version().await;
+    devices.lose_a_version();
     assert!(run_ok(keeper, &["sync"]).await.contains("gaps: 1"));
     assert!(!run_ok(keeper, &["sync"]).await.contains("gaps"));
 
-    devices.lose_a_version().await;
+    devices.lose_a_version();
     let client = Client::new(open_folder(keeper));
     client.start_syncing().unwrap();
     pass_seconds(280).await;
@@ -255,7 +247,7 @@ async fn a_gap_that_a_mirror_fills_is_not_reported() {
     for folder in [&devices.writer, &devices.keeper] {
         run_ok(folder, &["mirror", "add", &devices.mirror]).await;
     }
-    devices.lose_a_version().await;
+    devices.lose_a_version();
     assert!(!run_ok(&devices.keeper, &["sync"]).await.contains("gaps"));
 }
 

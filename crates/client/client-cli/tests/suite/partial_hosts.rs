@@ -11,7 +11,7 @@ const EDITOR: usize = 1;
 async fn group_with_an_unsent_write() -> TestGroup {
     let mut group = TestGroup::found(&[]).await;
     group.add_member("editor").await;
-    group.host.hold_only_the_access_history().await;
+    group.host.hold_only_the_access_history();
     let write = ["write", "app.note", "\"unsent\""];
     group.run(EDITOR, &write).await;
     group

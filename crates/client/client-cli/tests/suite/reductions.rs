@@ -45,7 +45,7 @@ async fn a_host_that_cannot_be_read_stops_every_unforced_change() {
         let phone = group.add_device(0).await;
         group.run(0, &["role", "assign", "me", "editor"]).await;
         let (_, key) = group.invite(0, "editor").await;
-        group.host.forget_space().await;
+        group.host.forget_space();
         for command in [
             &["remove", &group.account(bob)][..],
             &["role", "unassign", &group.account(carol), "editor"],
@@ -126,7 +126,7 @@ async fn the_last_founder_and_a_device_with_unsent_writes_leave_only_by_force() 
     assert!(error.contains("last founder"), "{error}");
 
     group.write_note(bob, "unsent").await;
-    group.host.forget_space().await;
+    group.host.forget_space();
     let error = group.run_err(bob, &["leave"]).await;
     assert!(error.contains("deletes 1 write"), "{error}");
     assert_eq!(group.texts(bob).await, ["unsent"]);

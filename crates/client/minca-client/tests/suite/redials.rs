@@ -2,6 +2,7 @@
 
 use std::assert_matches;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::SeqCst;
 
 use futures::future::join_all;
 use minca_client::{Client, ClientError, DataFolder, Notice, SpaceHandle, SyncOutcome, Visibility};
@@ -65,8 +66,8 @@ impl Fixture {
         other
     }
 
-    async fn connections(&self) -> usize {
-        self.host.space.lock().await.as_ref().unwrap().connections
+    fn connections(&self) -> usize {
+        self.host.hosted().connections.load(SeqCst)
     }
 }
 
@@ -76,7 +77,7 @@ async fn a_sync_continues_an_upload_that_the_host_keeps() {
     let fixture = Fixture::new(Behavior::DropsEvery(50)).await;
     fixture.add_file();
     fixture.sync().await.unwrap();
-    assert!(fixture.connections().await > 1);
+    assert!(fixture.connections() > 1);
 }
 
 #[tokio::test]
@@ -86,7 +87,7 @@ async fn a_sync_gives_up_on_a_host_that_takes_the_same_chunks() {
     fixture.add_file();
     fixture.sync().await.unwrap_err();
     // A connection may send a few more chunks than its predecessor before it notices the loss.
-    assert!((2..=10).contains(&fixture.connections().await));
+    assert!((2..=10).contains(&fixture.connections()));
 }
 
 #[tokio::test]
@@ -94,7 +95,7 @@ async fn a_connection_without_progress_is_not_repeated() {
     let fixture = Fixture::new(Behavior::DropsEvery(1)).await;
     fixture.space.create(NOTES, note("unsent")).unwrap();
     fixture.sync().await.unwrap_err();
-    assert_eq!(fixture.connections().await, 1);
+    assert_eq!(fixture.connections(), 1);
 }
 
 #[tokio::test]
@@ -143,7 +144,7 @@ async fn a_failed_redial_causes_no_warning_about_gaps() {
     let description = fixture.space.description().unwrap();
     let constitution = description.constitution().to_object_with_id();
     let empty_host = FakeHost::with_key_seed(201, Behavior::Normal).await;
-    empty_host.host_space(constitution.into()).await;
+    empty_host.host_space(constitution.into());
     let interrupted = forward_once(fixture.host.address, 1_500_000).await;
     let other = fixture.other_device(&[interrupted, empty_host.address]);
 

@@ -1,6 +1,7 @@
 //! A host that is still restoring a space takes writes and joins, but never counts as complete.
 
 use std::assert_matches;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use minca_client::verification::Coverage;
@@ -31,7 +32,7 @@ async fn only_the_calls_that_need_all_versions_wait_for_a_restore() {
     let invite = space.members().invite(Some("editor")).unwrap();
     space.until_synced().await.unwrap();
 
-    host.set_restoring(true).await;
+    host.hosted().is_restoring.store(true, SeqCst);
     let joined = bob.join(&invite.text).await.unwrap();
     publish(&joined, "during the restore").await;
     space.until_synced().await.unwrap();
@@ -62,6 +63,6 @@ async fn only_the_calls_that_need_all_versions_wait_for_a_restore() {
         assert_eq!(removed.confirmed_by.len(), 1, "{removed:?}");
     }
 
-    host.set_restoring(false).await;
+    host.hosted().is_restoring.store(false, SeqCst);
     space.sync().await.unwrap();
 }

@@ -4,8 +4,8 @@
 mod mailbox;
 #[cfg(test)]
 pub(crate) mod pair;
-mod socket;
-mod space;
+pub(crate) mod socket;
+pub(crate) mod space;
 
 use std::collections::HashMap;
 use std::io;

@@ -68,7 +68,7 @@ impl HostPair {
     /// Returns the versions that a host has confirmed.
     pub(crate) fn versions(&self, host: Host) -> Vec<Arc<Version>> {
         let space = Arc::clone(&self.hosts[host as usize].spaces.lock()[&self.space]);
-        space.lock().store().versions().collect()
+        space.lock().store.versions().collect()
     }
 }
 

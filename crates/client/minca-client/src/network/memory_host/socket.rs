@@ -13,7 +13,7 @@ use minca_sync::handshake::{
     write_welcome,
 };
 use parking_lot::Mutex;
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::sync::mpsc::Receiver;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -25,7 +25,7 @@ use crate::model::identity::randomness::{SystemRandomness, random_bytes};
 pub(super) type Socket = WebSocketStream<DuplexStream>;
 
 /// Serves one client. `space` is `None` if the requested space is not hosted.
-pub(super) async fn serve(
+pub async fn serve(
     mut socket: Socket,
     key: &SigningKey,
     space: Option<&Mutex<HostedSpace>>,
@@ -52,8 +52,8 @@ pub(super) async fn serve(
 }
 
 /// Performs the handshake (04 §5.2).
-async fn handshake(
-    socket: &mut Socket,
+pub async fn handshake(
+    socket: &mut WebSocketStream<impl AsyncRead + AsyncWrite + Unpin>,
     key: &SigningKey,
     space: &Mutex<HostedSpace>,
 ) -> Option<Admitted> {

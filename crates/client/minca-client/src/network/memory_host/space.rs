@@ -35,15 +35,20 @@ struct Peer {
     outbox: Sender<Vec<u8>>,
 }
 
-pub(super) struct HostedSpace {
-    store: LocalStore,
-    sync: SyncMachine,
+/// A space's records, files and connected clients.
+#[expect(missing_debug_implementations, reason = "only tests see the type")]
+pub struct HostedSpace {
+    /// The records.
+    pub store: LocalStore,
+    /// The state of the sync with each client, and the files.
+    pub sync: SyncMachine,
     peers: BTreeMap<Did, Peer>,
     wanted_files: HashMap<FileId, FileRef>,
 }
 
 impl HostedSpace {
-    pub(super) fn new(constitution: &Constitution, node: Did) -> HostedSpace {
+    /// Creates an empty space on the host `node`.
+    pub fn new(constitution: &Constitution, node: Did) -> HostedSpace {
         let store = LocalStore::in_memory();
         let gatekeeper = Gatekeeper::new(Space::with_keys(constitution.clone(), []), &store);
         HostedSpace {
@@ -56,11 +61,6 @@ impl HostedSpace {
 
     pub(super) fn id(&self) -> ContentId {
         self.sync.gatekeeper().space().id()
-    }
-
-    #[cfg(test)]
-    pub(super) fn store(&self) -> &LocalStore {
-        &self.store
     }
 
     /// Returns the policies of which a hello must satisfy one. The current read key is first.

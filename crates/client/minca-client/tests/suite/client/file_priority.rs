@@ -11,36 +11,37 @@ use clock::UnixTime;
 use futures::{SinkExt, StreamExt};
 use minca_client::advanced::connection::{Connection, ConnectionError, ConnectionEvent, Options};
 use minca_client::advanced::identity::randomness::SeededRandomness;
+use minca_client::advanced::memory_host::handshake;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::storage::local_store::LocalStore;
 use minca_client::{Account, Space, Visibility};
+use minca_record::constitution::Constitution;
 use minca_record::did::Did;
 use minca_record::files::FileId;
 use minca_record::url::NodeUrl;
 use minca_sync::envelope::{Envelope, write_sync};
 use minca_sync::frame::Frame;
-use minca_sync::handshake::SpaceAccess;
 use minca_sync::message::{MAX_FILE_BYTES, Message as SyncMessage, PartSelection, write_want_file};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::support::fake_host::{Behavior, admit};
+use crate::support::fake_host::Hosted;
 use crate::support::folders::write_file_record;
 
 /// Requests 16 MiB of a file and reads nothing until `written` fires. Returns the number of bytes
 /// received before the first push.
 async fn slow_host(
     listener: TcpListener,
-    space: String,
+    space: Constitution,
     file: FileId,
     written: oneshot::Receiver<()>,
 ) -> usize {
     let key = Account::from_seed([200; 16]).root_key().clone();
     let (stream, _) = listener.accept().await.unwrap();
-    let socket = tokio_tungstenite::accept_async(stream).await.unwrap();
-    let admitted = admit(socket, &space, SpaceAccess::Public, &key, Behavior::Normal).await;
-    let (mut socket, _) = admitted.unwrap();
+    let mut socket = tokio_tungstenite::accept_async(stream).await.unwrap();
+    let hosted = Hosted::new(&space, key.did());
+    handshake(&mut socket, &key, &hosted.space).await.unwrap();
     for id in 0..16 {
         let want = write_sync(&key.did(), |out| {
             write_want_file(
@@ -74,7 +75,7 @@ async fn write_is_not_queued_behind_file_data() {
     let mut randomness = SeededRandomness::new(1);
     let space = Space::found("Films", Visibility::Public, &founder, now, &mut randomness).unwrap();
     let device = account.new_device(&mut randomness).unwrap();
-    let id = space.id().to_string();
+    let constitution = space.constitution().clone();
     let mut replica = Replica::new(space, device, LocalStore::in_memory(), Box::new(randomness));
     let content = vec![7; 17 * 1024 * 1024];
     let (_, file) = write_file_record(&mut replica, "app.film", "film", &mut &content[..], now);
@@ -86,7 +87,12 @@ async fn write_is_not_queued_behind_file_data() {
     let node: Did = Account::from_seed([200; 16]).did();
     let url = format!("ws://{}/peer#{node}", listener.local_addr().unwrap());
     let (written_tx, written) = oneshot::channel();
-    let host = tokio::spawn(slow_host(listener, id, file.reference.id, written));
+    let host = tokio::spawn(slow_host(
+        listener,
+        constitution,
+        file.reference.id,
+        written,
+    ));
 
     let url = NodeUrl::parse(&url).unwrap();
     let sent = Arc::new(AtomicUsize::new(0));

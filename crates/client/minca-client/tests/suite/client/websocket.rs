@@ -379,8 +379,8 @@ async fn large_bidirectional_sync_does_not_deadlock() {
         let version = other
             .create("app.note", body(&big), UnixTime::now())
             .unwrap();
-        let mut hosted = host.space.lock().await;
-        hosted.as_mut().unwrap().store.stage(version, false);
+        let hosted = host.hosted();
+        hosted.space.lock().store.stage(version, false);
         device
             .create("app.note", body(&big), UnixTime::now())
             .unwrap();
@@ -391,7 +391,7 @@ async fn large_bidirectional_sync_does_not_deadlock() {
         .await
         .unwrap();
     assert_eq!(device.store().len(), 40);
-    assert_eq!(host.space.lock().await.as_ref().unwrap().store.len(), 40);
+    assert_eq!(host.hosted().space.lock().store.len(), 40);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ use minca_record::version::VerifiedVersion;
 use tokio::net::TcpListener;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request as Upgrade};
 
-use crate::support::fake_host::{Behavior, HostedSpace, serve};
+use crate::support::fake_host::{Behavior, Hosted, serve};
 
 /// The parsed contents of a carry space.
 #[derive(Default)]
@@ -63,7 +63,7 @@ pub(crate) struct State {
     pub(crate) policy: Policy,
     pub(crate) subscriptions: BTreeMap<Did, Subscription>,
     readers: BTreeMap<String, CarrySpaceReader>,
-    spaces: BTreeMap<String, Arc<tokio::sync::Mutex<Option<HostedSpace>>>>,
+    spaces: BTreeMap<String, Arc<Hosted>>,
     /// Faults for the next matching calls. `None` matches the description request.
     pub(crate) faults: VecDeque<(Option<Call>, Fault)>,
     /// The number of further device connections to serve before dropping them. `None` is unlimited.
@@ -214,9 +214,9 @@ impl SubscriptionHost {
                     state.most_connections = state.most_connections.max(state.open_connections);
                     (state.hosted_space(&space), state.key.clone())
                 };
-                let served = serve(socket, hosted, key, Behavior::Normal).await;
+                serve(socket, hosted.as_deref(), &key, Behavior::Normal).await;
                 host.state().open_connections -= 1;
-                served
+                Some(())
             });
         }
     }
@@ -266,7 +266,7 @@ impl State {
                     Err(rejection) => return error(rejection.http_status(), rejection.to_string()),
                 };
                 let id = attached.carry_space.constitution.id().to_string();
-                self.host_space(attached.carry_space.constitution);
+                self.host_space(&attached.carry_space.constitution);
                 self.readers.insert(id, attached.carry_space.reader);
                 self.subscriptions
                     .insert(subscription, attached.subscription);
@@ -305,15 +305,15 @@ impl State {
         description.to_json().replace(r#""/peer""#, &peers)
     }
 
-    /// Returns the hosted space, or an empty slot if no subscription references it.
-    fn hosted_space(&mut self, space: &str) -> Arc<tokio::sync::Mutex<Option<HostedSpace>>> {
+    /// Returns the hosted space, unless no subscription references it.
+    fn hosted_space(&mut self, space: &str) -> Option<Arc<Hosted>> {
         self.detach_closed_carry_spaces();
         let within_quota = self
             .over_quota_space
             .is_none_or(|id| id.to_string() != space);
         if self.not_hosted_responses > 0 || !within_quota {
             self.not_hosted_responses = self.not_hosted_responses.saturating_sub(1);
-            return Arc::default();
+            return None;
         }
         let attached = self.attached();
         let passes = attached
@@ -322,17 +322,17 @@ impl State {
         let mut listed = passes.map(|(_, pass)| pass.space().clone());
         let listed = listed.find(|listed| listed.id().to_string() == space);
         if let Some(listed) = listed {
-            self.host_space(listed);
+            self.host_space(&listed);
         } else if !attached.iter().any(|carry| carry == space) {
-            return Arc::default();
+            return None;
         }
-        Arc::clone(&self.spaces[space])
+        Some(Arc::clone(&self.spaces[space]))
     }
 
-    fn host_space(&mut self, space: Constitution) {
+    fn host_space(&mut self, space: &Constitution) {
         let node = self.key.did();
         let id = space.id().to_string();
-        let new_space = || Arc::new(tokio::sync::Mutex::new(Some(HostedSpace::new(space, node))));
+        let new_space = || Hosted::new(space, node);
         self.spaces.entry(id).or_insert_with(new_space);
     }
 
@@ -374,16 +374,8 @@ impl State {
 
     /// Returns the current versions of a space.
     pub(crate) fn current_versions(&self, space: &str) -> Vec<VerifiedVersion> {
-        // Callers hold the state lock and cannot await, so spin. The space is locked only while it
-        // handles a message.
-        let hosted = loop {
-            if let Ok(hosted) = self.spaces[space].try_lock() {
-                break hosted;
-            }
-            std::thread::yield_now();
-        };
+        let hosted = self.spaces[space].space.lock();
         let mut dids = DidCache::default();
-        let hosted = hosted.as_ref().unwrap();
         let current = hosted.store.current_versions();
         let current = current
             .filter_map(|version| VerifiedVersion::from_stored((*version).clone(), &mut dids));
