@@ -166,6 +166,8 @@ pub(crate) async fn serve(
     key: &SigningKey,
     behavior: Behavior,
 ) {
+    // A wait for a delayed acknowledgement would last minutes on a test's fast clock.
+    client.get_ref().set_nodelay(true).ok();
     // The pipe never fills, so the relay and the host cannot wait for each other.
     let (near, far) = tokio::io::duplex(usize::MAX);
     let near = WebSocketStream::from_raw_socket(near, Role::Client, None).await;
@@ -204,6 +206,10 @@ async fn relay(
                 let message = message?.ok()?;
                 if message.is_close() {
                     return client.flush().await.ok();
+                }
+                // The socket answers a ping itself.
+                if message.is_ping() {
+                    continue;
                 }
                 if sync_payload(&message).is_some() && hosted.drops_next_message(behavior) {
                     return None;
