@@ -65,8 +65,9 @@ async fn try_run(folder: &Path, arguments: &[&str]) -> anyhow::Result<String> {
 }
 
 pub(crate) async fn run_ok(folder: &Path, arguments: &[&str]) -> String {
-    let result = try_run(folder, arguments).await;
-    result.unwrap_or_else(|error| panic!("{arguments:?}: {error:#}"))
+    let (output, result) = run_with_output(folder, arguments).await;
+    result.unwrap_or_else(|error| panic!("{arguments:?}: {error:#}\n{output}"));
+    output
 }
 
 pub(crate) async fn run_err(folder: &Path, arguments: &[&str]) -> String {

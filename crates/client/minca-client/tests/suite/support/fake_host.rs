@@ -249,7 +249,13 @@ async fn relay(
             }
             _ => message,
         };
+        let is_close = message.is_close();
         client.send(message).await.ok()?;
+        if is_close {
+            // Unread data would reset the connection, and the client could lose the last messages.
+            while let Some(Ok(_)) = client.next().await {}
+            return None;
+        }
     }
 }
 
