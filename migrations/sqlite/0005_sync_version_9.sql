@@ -1,0 +1,3 @@
+-- Stops every earlier program. The migration in ../postgres explains each step.
+
+DELETE FROM segments WHERE length(versions) = 0;
