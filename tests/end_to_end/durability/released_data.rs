@@ -7,6 +7,7 @@
 mod backups;
 mod devices;
 mod hub_state;
+mod keys;
 mod wallet;
 
 use std::fs::File;
@@ -164,6 +165,8 @@ impl Site {
         );
         member("sync");
         member(r#"write app.note "unsent""#);
+        self.populate_keys();
+        self.populate_unread_segment();
 
         self.run("bob", &format!("hub init tree --host {url}"));
         for text in ["first\n", "second\n"] {
@@ -330,6 +333,7 @@ impl Site {
         let is_after_first_release = !name.starts_with("0.1.0-");
         let has_journals = !is_after_first_release || name.starts_with("0.2.0-");
         let has_export = self.root.join(backups::EXPORT).exists();
+        let has_keys = self.root.join(keys::RECOVERY_CODE).exists();
         if has_journals {
             self.check_refusal_and_delete_journals();
         }
@@ -421,6 +425,12 @@ impl Site {
         if self.root.join(devices::REPLACED_KEY).exists() {
             self.check_replaced_edit();
         }
+        if has_keys {
+            self.check_keys();
+        }
+        if self.root.join(keys::MIRROR_WITH_UNREAD_SEGMENT).exists() {
+            self.check_unread_segment();
+        }
         if is_after_first_release {
             self.check_accounts();
             self.check_pruned_folder();
@@ -432,6 +442,9 @@ impl Site {
         }
         if has_export && keeps_database {
             self.check_backups();
+        }
+        if has_keys && keeps_database {
+            self.check_exported_keys();
         }
     }
 }

@@ -42,7 +42,8 @@ impl Site {
         Site::new(&format!("{database}-second"), self.port)
     }
 
-    fn check_export(&self) {
+    /// A second site that has imported the file `export`.
+    pub(super) fn import(&self, export: &str) -> Site {
         let site = self.second_site();
         // The account has pinned its host's key.
         let key = "host/host.key";
@@ -50,8 +51,13 @@ impl Site {
         std::fs::copy(self.root.join(key), site.root.join(key)).unwrap();
 
         site.migrate();
-        let export = self.root.join(EXPORT);
+        let export = self.root.join(export);
         site.run("host", &format!("holdfast import {}", export.display()));
+        site
+    }
+
+    fn check_export(&self) {
+        let site = self.import(EXPORT);
         let host = site.serve(&[]);
         site.write("recovery-code", &self.read("recovery-code"));
         site.recover("laptop", "recovery-code");

@@ -67,7 +67,7 @@ impl Site {
         }
     }
 
-    fn client(&self, device: &str) -> Client {
+    pub(super) fn client(&self, device: &str) -> Client {
         let home = self.root.join(device);
         let data = home.join("data/holdfast/member");
         let state = home.join("state/holdfast");
