@@ -34,7 +34,7 @@ pub struct AccountView {
     /// The note on its admission, such as its user's name. Users do not see it.
     pub note: Option<String>,
     /// What a pending account has paid in advance, in millionths of a dollar. Only lists have it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub paid: Option<i64>,
     /// The subscriptions that hold this money.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -50,7 +50,6 @@ pub struct SignUpsView {
     #[serde(deserialize_with = "Option::deserialize")]
     pub per_day: Option<u32>,
     /// Whether newcomers can neither sign up nor pay, whatever the cap.
-    #[serde(default)]
     pub closed: bool,
 }
 

@@ -38,10 +38,8 @@ pub struct SearchView {
     /// The ids of deleted subscriptions whose ledger or reminder address matches.
     pub former_subscriptions: Vec<String>,
     /// Up to 50 admitted accounts whose note or former approval code matches.
-    #[serde(default)]
     pub admitted_accounts: Vec<AccountView>,
     /// What else the host knows of the identifier, such as that it was erased, in sentences.
-    #[serde(default)]
     pub remarks: Vec<String>,
 }
 

@@ -35,13 +35,11 @@ pub struct HostStatus {
     pub url_warning: Option<String>,
     /// Whether the host answered a plain request to `url`, but a proxy there damages WebSocket
     /// upgrades or signed requests. `url_warning` then has the cause and the remedy.
-    #[serde(default)]
     pub is_upgrade_damaged: bool,
     /// The faults of the set-up that the process has noticed while it serves, with their remedies.
-    #[serde(default)]
     pub symptoms: Vec<String>,
     /// The settings that the process was started with, by name. `None` until it serves.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, SettingDigest>>,
 }
 

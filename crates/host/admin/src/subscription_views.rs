@@ -25,7 +25,6 @@ pub struct SubscriptionView {
     /// `deleted`.
     pub state: String,
     /// The state that apps get, which concerns only payment: `active`, `grace` or `lapsed`.
-    #[serde(default)]
     pub payment_state: String,
     /// `free` or `paid`; null unless the free tier applies.
     pub plan: Option<String>,
@@ -52,7 +51,6 @@ pub struct SubscriptionView {
     /// Whether a monthly payment is set up and has not failed.
     pub renews: bool,
     /// Its monthly payments at the payment provider, oldest first.
-    #[serde(default)]
     pub monthly_payments: Vec<MonthlyPaymentView>,
     /// The payment that brings its offline data back, or else its debt, in millionths of a dollar;
     /// null if it owes nothing.
@@ -67,7 +65,7 @@ pub struct SubscriptionView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
     /// The value of `after` that continues the list behind this entry. Only lists have it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }
 
@@ -118,12 +116,10 @@ pub struct NoticeView {
     /// The data is kept until this time, which never moves earlier.
     pub delete_at: u64,
     /// Whether another subscriber hosts all the affected spaces, so that nothing is deleted.
-    #[serde(default)]
     pub kept_by_others: bool,
     /// The notice in sentences.
     pub text: String,
     /// Up to ten of the affected spaces. Empty if all are affected.
-    #[serde(default)]
     pub spaces: Vec<String>,
 }
 
@@ -242,11 +238,11 @@ pub struct SubscriptionDetails {
     /// The use of its limits; null if it has none, or is not in service.
     pub limits: Option<LimitsView>,
     /// What keeps it from syncing. Only the response to a GET of one subscription has it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub diagnosis: Option<DiagnosisView>,
     /// Its confirmed reminder addresses. Only that response has them, and only for the role
     /// `support` or `admin`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reminder_addresses: Option<Vec<String>>,
 }
 
@@ -359,7 +355,6 @@ pub struct UsageView {
     /// Whether the subscribing account or space is suspended.
     pub is_suspended: bool,
     /// Whether that suspension is not in effect yet, because a restore has yet to read the passes.
-    #[serde(default)]
     pub is_suspension_pending: bool,
     /// Stored bytes that count against the quota.
     pub bytes: u64,

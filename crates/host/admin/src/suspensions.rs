@@ -46,7 +46,6 @@ pub struct SuspendedView {
     pub at: u64,
     /// Whether the suspension is not in effect yet, because a restore has yet to read the account's
     /// passes. The host reads them first, and then applies the suspension.
-    #[serde(default)]
     pub is_pending: bool,
 }
 

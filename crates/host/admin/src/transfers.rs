@@ -36,7 +36,6 @@ pub struct TransferView {
     pub subscription: Option<String>,
     /// For an unmatched or dismissed transfer: up to five earlier invoices with a close amount, the
     /// likeliest first.
-    #[serde(default)]
     pub likely_payers: Vec<LikelyPayer>,
 }
 

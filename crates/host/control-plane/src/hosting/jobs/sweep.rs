@@ -43,7 +43,6 @@ pub struct SweepReport {
     pub released_spaces: u64,
     /// True if the sweep kept data that was due, because the bucket is unreachable or has
     /// unreadable or misnamed objects.
-    #[serde(default)]
     pub held_back: bool,
 }
 

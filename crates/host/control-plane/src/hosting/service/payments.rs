@@ -46,11 +46,9 @@ pub struct ReconcileReport {
     pub charged_without_hosting: Vec<String>,
     /// The subscriptions with a monthly payment that the provider does not know, as when the key is
     /// from another account. The host keeps these payments.
-    #[serde(default)]
     pub unknown_monthly_payments: Vec<String>,
     /// Whether the provider lacks a payment of the last 90 days that it listed before, as when the
     /// key is from another account.
-    #[serde(default)]
     pub lacks_payments: bool,
 }
 
