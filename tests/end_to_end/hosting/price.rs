@@ -1,5 +1,7 @@
 //! A real host keeps its price and its customers when its settings change.
 
+use minca_record::content_id::ContentId;
+use minca_record::hex;
 use testkit::eventually;
 
 use super::machine::Machine;
@@ -36,4 +38,15 @@ async fn a_rise_and_approval_wait_and_doctor_says_so() {
     let _host = machine.run_until(host, 33).await;
     eventually!(has_price("3").await);
     machine.member("device", &["sync"]).unwrap();
+
+    assert!(!doctor().contains("a later build"));
+    let id = hex::encode(ContentId::of(b"decision 99 ").digest());
+    let document =
+        r#"{"revision":1,"by":"","at":1,"key":{"kind":99,"name":""},"content":{"discount":5}}"#;
+    let insert = format!(
+        "INSERT INTO decisions (kind, name, id, revision, document)
+        VALUES (99, '', x'{id}', 1, CAST('{document}' AS BLOB)) RETURNING kind"
+    );
+    machine.query(&insert).await;
+    assert!(doctor().contains("keeps, but does not apply: discount."));
 }

@@ -203,7 +203,7 @@ pub(super) async fn set_sign_ups(
 
     let caller = Arc::clone(&admin);
     let event = AuditEvent::new("sign-ups").detail(details.join(", "));
-    let update = admin.audited_decision(event, DecisionKey::sign_up_cap(), async move {
+    let update = admin.audited_decision(event, DecisionKey::sign_ups(), async move {
         let change = |sign_ups: &mut SignUps| {
             sign_ups.per_day = request.per_day.unwrap_or(sign_ups.per_day);
             sign_ups.is_closed = request.closed.unwrap_or(sign_ups.is_closed);

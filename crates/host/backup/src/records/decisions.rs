@@ -30,11 +30,11 @@ impl Kind for Decisions {
     }
 
     fn encode(decision: &Decision, _: &BucketSecret) -> Result<Vec<u8>, BucketError> {
-        serde_json::to_vec(decision).map_err(|_| TOO_LARGE)
+        decision.encode().map_err(|_| TOO_LARGE)
     }
 
     fn decode(_: &ContentId, document: &[u8], _: &BucketSecret) -> Option<Decision> {
-        serde_json::from_slice(document).ok()
+        Decision::decode(document)
     }
 
     async fn load(records: &Records<'_>, id: &ContentId) -> Result<Row<Decision>, StoreError> {

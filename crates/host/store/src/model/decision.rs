@@ -2,14 +2,19 @@
 
 use std::net::IpAddr;
 
+use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::hex;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Before migration 5, the commitments were the note of the erasure with this name.
+const COMMITMENTS_ERASURE: &str = "bketynohzmejq44dvgbpltzp4wkjpvirepys7qb6ui4jvjc6jh6xq";
 
 /// A decision that is in force.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     /// The revision of the decision's host record, which increases with every change.
     pub revision: u64,
@@ -19,12 +24,84 @@ pub struct Decision {
     pub at: u64,
     /// What was decided.
     pub content: DecisionContent,
-    /// The operator's note on an admission. The released format stores it beside `content`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The operator's note on an admission.
     pub note: Option<String>,
 }
 
-/// The kinds of decision.
+/// A decision as the database and the bucket store it.
+#[derive(Serialize, Deserialize)]
+struct Document {
+    revision: u64,
+    by: String,
+    at: u64,
+    /// Lets a build store a kind that it does not know. Absent before migration 5.
+    key: Option<DecisionKey>,
+    content: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    note: Option<String>,
+}
+
+impl Decision {
+    /// Returns the document for the database and the bucket.
+    pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
+        let content = match &self.content {
+            DecisionContent::Unknown(_, content) => content.clone(),
+            content => serde_json::to_value(content)?,
+        };
+        serde_json::to_vec(&Document {
+            revision: self.revision,
+            by: self.by.clone(),
+            at: self.at,
+            key: Some(self.content.key()),
+            content,
+            note: self.note.clone(),
+        })
+    }
+
+    /// Reads a document of any build. Returns `None` if it is damaged.
+    pub fn decode(document: &[u8]) -> Option<Decision> {
+        let mut document: Document = serde_json::from_slice(document).ok()?;
+        let content = match document.key.take() {
+            Some(key) if key.kind > DecisionKey::LAST_KIND => {
+                DecisionContent::Unknown(key, document.content)
+            }
+            Some(_) => serde_json::from_value(document.content).ok()?,
+            None => decode_old_content(document.content, &mut document.note)?,
+        };
+        Some(Decision {
+            revision: document.revision,
+            by: document.by,
+            at: document.at,
+            content,
+            note: document.note,
+        })
+    }
+}
+
+/// Reads content from before migration 5. Closed sign-ups and the commitments were then JSON in the
+/// `note`, which this takes.
+fn decode_old_content(content: Value, note: &mut Option<String>) -> Option<DecisionContent> {
+    if let Some(cap) = content.get("sign_up_cap") {
+        let sign_ups = match note.take() {
+            Some(note) => serde_json::from_str(&note).ok()?,
+            None => SignUps {
+                per_day: Some(u32::deserialize(cap).ok()?),
+                is_closed: false,
+            },
+        };
+        return Some(DecisionContent::SignUps(sign_ups));
+    }
+
+    let content: DecisionContent = serde_json::from_value(content).ok()?;
+    if content.key() == DecisionKey::new(DecisionKey::ERASURE, COMMITMENTS_ERASURE) {
+        let commitments = serde_json::from_str(&note.take()?).ok()?;
+        return Some(DecisionContent::Commitments(commitments));
+    }
+    Some(content)
+}
+
+/// The kinds of decision. An earlier build keeps a new kind without acting on it, so a kind that
+/// restricts something needs an incompatible migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DecisionContent {
@@ -36,13 +113,17 @@ pub enum DecisionContent {
     Operator(Operator),
     /// Data was erased. This decision is never withdrawn.
     Erasure(Erasure),
-    /// The maximum number of free accounts that may sign up per day.
-    SignUpCap(u32),
+    /// Sign-ups are capped or closed.
+    SignUps(SignUps),
+    /// The price in force and its coming changes. This decision is never withdrawn.
+    Commitments(Box<Commitments>),
+    /// A kind that only a later build knows, with its key and its content as that build wrote them.
+    #[serde(skip)]
+    Unknown(DecisionKey, Value),
 }
 
 /// Who may become a customer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct SignUps {
     /// The cap on new free accounts per day, across the cluster.
     pub per_day: Option<u32>,
@@ -146,7 +227,7 @@ impl Erasure {
 }
 
 /// Identifies a decision. A new decision with the same key replaces the old one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecisionKey {
     pub(crate) kind: i64,
     pub(crate) name: String,
@@ -163,7 +244,9 @@ impl DecisionKey {
     pub(crate) const ADMISSION: i64 = 5;
     pub(crate) const OPERATOR: i64 = 6;
     const ERASURE: i64 = 7;
-    const SIGN_UP_CAP: i64 = 8;
+    const SIGN_UPS: i64 = 8;
+    const COMMITMENTS: i64 = 9;
+    pub(crate) const LAST_KIND: i64 = Self::COMMITMENTS;
 
     pub(crate) fn new(kind: i64, name: impl ToString) -> DecisionKey {
         let name = name.to_string();
@@ -195,16 +278,26 @@ impl DecisionKey {
         Self::new(Self::OPERATOR, name)
     }
 
-    /// The key of the cap on new free accounts.
-    pub fn sign_up_cap() -> DecisionKey {
-        Self::new(Self::SIGN_UP_CAP, "")
+    /// The key of the decision on sign-ups.
+    pub fn sign_ups() -> DecisionKey {
+        Self::new(Self::SIGN_UPS, "")
+    }
+
+    /// The key of the commitments.
+    pub fn commitments() -> DecisionKey {
+        Self::new(Self::COMMITMENTS, "")
     }
 
     /// Returns the id of the decision's host record. The id appears in object names in the bucket,
     /// so it is a hash, which does not reveal the account, space or address that the decision
     /// concerns.
     pub fn id(&self) -> ContentId {
-        ContentId::of(format!("decision {} {}", self.kind, self.name).as_bytes())
+        let (kind, name) = match self.kind {
+            // Under a new id, the commitments could not supersede their backups of the old form.
+            Self::COMMITMENTS => (Self::ERASURE, COMMITMENTS_ERASURE),
+            kind => (kind, self.name.as_str()),
+        };
+        ContentId::of(format!("decision {kind} {name}").as_bytes())
     }
 }
 
@@ -219,7 +312,9 @@ impl DecisionContent {
                 let json = serde_json::to_vec(erasure).unwrap_or_default();
                 DecisionKey::new(DecisionKey::ERASURE, ContentId::of(&json))
             }
-            DecisionContent::SignUpCap(_) => DecisionKey::sign_up_cap(),
+            DecisionContent::SignUps(_) => DecisionKey::sign_ups(),
+            DecisionContent::Commitments(_) => DecisionKey::commitments(),
+            DecisionContent::Unknown(key, _) => key.clone(),
         }
     }
 
@@ -256,15 +351,51 @@ mod tests {
 
     use super::*;
 
+    fn decode(mut document: Value) -> Option<Decision> {
+        document["revision"] = json!(1);
+        document["by"] = json!("sam");
+        document["at"] = json!(1);
+        Decision::decode(document.to_string().as_bytes())
+    }
+
     #[test]
-    fn a_note_adds_one_field_to_the_released_format_of_an_admission() {
+    fn documents_of_the_old_form_are_read_and_survive_encoding() {
         let account = "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd";
-        let mut document =
-            json!({ "revision": 1, "by": "sam", "at": 1, "content": { "admission": account } });
-        let mut decision: Decision = serde_json::from_value(document.clone()).unwrap();
-        assert_eq!(serde_json::to_value(&decision).unwrap(), document);
-        decision.note = Some("Ann".to_owned());
-        document["note"] = json!("Ann");
-        assert_eq!(serde_json::to_value(&decision).unwrap(), document);
+        let sign_ups =
+            |per_day, is_closed| DecisionContent::SignUps(SignUps { per_day, is_closed });
+        let closed = r#"{"per_day":7,"is_closed":true}"#;
+        for (document, content, note) in [
+            (
+                json!({ "content": { "admission": account }, "note": "Ann" }),
+                DecisionContent::Admission(account.parse().unwrap()),
+                Some("Ann"),
+            ),
+            (
+                json!({ "content": { "sign_up_cap": 0 } }),
+                sign_ups(Some(0), false),
+                None,
+            ),
+            (
+                json!({ "content": { "sign_up_cap": 0 }, "note": closed }),
+                sign_ups(Some(7), true),
+                None,
+            ),
+        ] {
+            let found = decode(document).unwrap();
+            assert_eq!((&found.content, found.note.as_deref()), (&content, note));
+            assert_eq!(Decision::decode(&found.encode().unwrap()), Some(found));
+        }
+    }
+
+    #[test]
+    fn damage_is_not_taken_for_an_unknown_kind() {
+        let misspelt = json!({ "sign_upz": { "per_day": null, "is_closed": true } });
+        for document in [
+            json!({ "content": misspelt, "key": DecisionKey::sign_ups() }),
+            json!({ "content": misspelt }),
+            json!({ "content": { "sign_up_cap": 0 }, "note": "{" }),
+        ] {
+            assert_eq!(decode(document), None);
+        }
     }
 }

@@ -253,6 +253,33 @@ async fn a_reader_streams_a_consistent_snapshot() {
 }
 
 #[tokio::test]
+async fn migration_5_forgets_the_segments_that_were_recorded_as_empty() {
+    use sqlx::Connection;
+
+    let Fixture { store, folder } = setup().await;
+    let (space, _) = conformance::host_space(&store, 1).await;
+    store.close().await;
+    drop(store);
+    let database = folder.path().join("holdfast.sqlite");
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(database);
+    let mut connection = sqlx::SqliteConnection::connect_with(&options)
+        .await
+        .unwrap();
+    let rewind = sqlx::raw_sql(
+        "INSERT INTO segments (space, writer, counter, name, bytes, versions)
+        SELECT space, zeroblob(16), column1, '', 1, zeroblob(column2) FROM spaces, (VALUES (1, 0), (2, 32));
+        DELETE FROM _sqlx_migrations WHERE version = 5",
+    );
+    rewind.execute(&mut connection).await.unwrap();
+    connection.close().await.unwrap();
+
+    let store = open(folder.path()).await;
+    let kept = store.segment_keys(&space).await.unwrap();
+    let counters: Vec<_> = kept.iter().map(|segment| segment.counter).collect();
+    assert_eq!(counters, [2]);
+}
+
+#[tokio::test]
 async fn deletion_covers_batches_within_one_writer_and_across_writers() {
     use sqlx::Connection;
 

@@ -249,6 +249,8 @@ pub struct SharedPolicy(Arc<RwLock<Shared>>);
 struct Shared {
     settings: Arc<Policy>,
     commitments: Option<Commitments>,
+    /// Whether the latest read of the stored commitments found them damaged.
+    is_damaged: bool,
     in_force: Arc<Policy>,
     is_closed: bool,
 }
@@ -283,10 +285,24 @@ impl SharedPolicy {
     /// Replaces the commitments for all clones. Without any, the settings are in force.
     pub fn set_commitments(&self, commitments: Option<Commitments>) {
         let mut shared = self.write();
+        shared.is_damaged = false;
         if shared.commitments != commitments {
             shared.commitments = commitments;
             shared.update();
         }
+    }
+
+    /// Records that the stored commitments are damaged. Any that were read earlier stay in force.
+    pub fn set_commitments_damaged(&self) {
+        self.write().is_damaged = true;
+    }
+
+    /// False if a price is stored, but this process has never been able to read it. The policy then
+    /// has the settings' price, which may be a rise that is not due. So the process must change no
+    /// rate, start no notice and stop no service.
+    pub fn is_price_known(&self) -> bool {
+        let shared = self.read();
+        !shared.is_damaged || shared.commitments.is_some() || shared.settings.is_free
     }
 
     /// What a process with the settings `own` offers newcomers: those settings, with the price in
@@ -327,6 +343,7 @@ impl From<Policy> for SharedPolicy {
             in_force: Arc::clone(&settings),
             settings,
             commitments: None,
+            is_damaged: false,
             is_closed: false,
         })))
     }

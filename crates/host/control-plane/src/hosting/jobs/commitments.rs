@@ -3,7 +3,7 @@
 use minca_hosting::commitments::Commitments;
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::did::Did;
-use store::{RecordKind, StoreError, Topic};
+use store::{DecisionContent, RecordKind, StoreError, Topic};
 
 use crate::hosting::service::{PAGE_SIZE, SubscriptionService};
 
@@ -34,7 +34,8 @@ impl SubscriptionService {
         };
 
         if stored.as_ref() != Some(&next) {
-            store.set_commitments(&next, (self.clock)()).await?;
+            let content = DecisionContent::Commitments(Box::new(next));
+            store.decide(&content, "", (self.clock)()).await?;
             self.control.publish(Topic::Subscriptions).await;
         }
         Ok(())

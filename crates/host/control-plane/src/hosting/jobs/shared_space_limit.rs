@@ -14,6 +14,10 @@ impl SubscriptionService {
     /// # Errors
     /// If a database operation fails. The next run repeats the unfinished work.
     pub async fn review_shared_spaces(&self) -> Result<(), StoreError> {
+        if !self.policy.is_price_known() {
+            return Ok(());
+        }
+
         let store = &self.store;
         let policy = self.policy();
         let tier = policy.free_tier;

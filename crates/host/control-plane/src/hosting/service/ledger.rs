@@ -259,6 +259,9 @@ impl Ledgers<'_> {
             .policy
             .get()
             .terms(&subscription.id, usage.evaluate(limits, now).bytes);
+        if !self.policy.is_price_known() {
+            terms = subscription.ledger.terms();
+        }
         terms.is_paused = subscription.lifecycle.is_on_hold();
         if !subscription.is_served() {
             terms.bytes = 0;

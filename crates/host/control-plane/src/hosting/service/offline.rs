@@ -43,6 +43,11 @@ pub(crate) struct OfflineCharges<'a> {
 }
 
 impl OfflineCharges<'_> {
+    /// Time offline is free while the price is unknown, because a charge could be too high.
+    fn has_price(&self) -> bool {
+        self.policy.get().pricing.is_some() && self.policy.is_price_known()
+    }
+
     /// Returns the offline spaces that `subscription` wants hosted. For a self-funded space's
     /// subscription, that includes the space itself even before a pass has been submitted. `now` is
     /// in seconds since 1970.
@@ -55,7 +60,7 @@ impl OfflineCharges<'_> {
             SubscriptionId::Space(space) => Some(space),
             SubscriptionId::Account(_) => subscription.referrer_id(),
         });
-        let Some(root) = root.filter(|_| self.policy.get().pricing.is_some()) else {
+        let Some(root) = root.filter(|_| self.has_price()) else {
             return Ok(Vec::new());
         };
 
@@ -89,7 +94,7 @@ impl OfflineCharges<'_> {
         now: u64,
     ) -> Result<Vec<OfflineSpace>, StoreError> {
         let mut spaces = self.offline_spaces_of(Some(subscription), now).await?;
-        if let Some(space) = attaching.filter(|_| self.policy.get().pricing.is_some()) {
+        if let Some(space) = attaching.filter(|_| self.has_price()) {
             spaces.extend(self.store.offline_spaces(space, now).await?);
         }
         spaces.retain(|offline| offline.is_paused);

@@ -6,7 +6,7 @@ use minca_hosting::lifecycle::idle_deadline;
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::SharedPolicy;
 use minca_hosting::retention::{Cause, Clocks};
-use minca_hosting::review::{Outlook, QuotaReview};
+use minca_hosting::review::{Outlook, PassChange, QuotaReview};
 use minca_hosting::subscription::{JsonText, State, Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
@@ -24,6 +24,9 @@ use super::{
 
 /// How often a subscription is reviewed while one of its spaces waits for a payment.
 const UNPAID_POLL_SECONDS: u64 = 60 * 60;
+
+/// When a review is repeated that had to do without the stored price.
+const UNKNOWN_PRICE_RETRY_SECONDS: u64 = 60 * 60;
 
 /// The delay, in seconds, before a review tries again to merge a backup that it could not read.
 const MERGE_RETRY_SECONDS: u64 = 5 * 60;
@@ -165,6 +168,10 @@ impl Reviewer<'_> {
         }
         let was_stopped = subscription.lifecycle.stopped.is_some();
         subscription.update_service(policy, clocks);
+        if !self.policy.is_price_known() {
+            subscription.lifecycle.stopped.take_if(|_| !was_stopped);
+            deadlines.push(clocks.now + UNKNOWN_PRICE_RETRY_SECONDS);
+        }
         let stopped = subscription.lifecycle.stopped;
         if !was_stopped && stopped.is_some_and(|ending| ending.cause == Cause::Lapsed) {
             match *evidence {
@@ -340,7 +347,11 @@ impl Reviewer<'_> {
         let Some(referrer) = subscription.referrer_id() else {
             return Ok(None);
         };
-        let review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
+        let mut review = QuotaReview::decide(&measured.usage, &measured.limits, tier, clocks);
+        if !self.policy.is_price_known() {
+            review.notice.take_if(|_| measured.usage.notice.is_none());
+            (review.changes).retain(|(_, change)| !matches!(change, PassChange::Withhold { .. }));
+        }
         // Anyone with an invite to a space can attach that space as a carry space in its founder's
         // name. To keep a stranger from causing a quota notice for the founder's account in this
         // way, give the notice only if the carry space contains a pass, which shows that the
@@ -384,8 +395,11 @@ impl Reviewer<'_> {
             policy: &self.policy.get(),
             clocks,
         };
-        let (endings, next_at) = outlook.endings();
+        let (mut endings, next_at) = outlook.endings();
         let retention = &mut subscription.lifecycle.retention;
+        if !self.policy.is_price_known() {
+            endings.retain(|ending| retention.notice_for(*ending).is_some());
+        }
         retention.update(endings, self.policy.get().retention_days, clocks.latest);
         if retention.needs_final_warning(clocks.now) {
             let addresses = self.notices.progress_of_addresses(&subscription.id).await?;
@@ -407,7 +421,8 @@ impl Reviewer<'_> {
             store.finish_restoring().await?;
         }
         let policy = self.policy_fingerprint();
-        if store.reviewed_policy().await?.as_ref() != Some(&policy) {
+        if self.policy.is_price_known() && store.reviewed_policy().await?.as_ref() != Some(&policy)
+        {
             let idle_at = self.idle_deadline_from(self.time.latest_time().await?);
             let mut last = None;
             while let Some(id) = store

@@ -25,6 +25,7 @@ mod self_service;
 mod sign_ups;
 mod standing;
 mod statements;
+mod stored_decisions;
 mod strangers;
 mod stripe;
 mod support;

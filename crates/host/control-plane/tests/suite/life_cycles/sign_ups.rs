@@ -2,7 +2,6 @@
 
 use minca_record::content_id::ContentId;
 use serde_json::{Value, json};
-use store::{DecisionContent, DecisionKey};
 
 use super::user::User;
 use super::world::{MB, World, free_tier, priced};
@@ -84,16 +83,6 @@ async fn only_opening_reopens_sign_ups() {
         assert_closed(&world, &newcomer, true).await;
     }
     assert_eq!(world.try_admin("PUT", "sign-ups", json!({})).await.0, 422);
-
-    // This is what the previous release reads.
-    let stored = world
-        .store()
-        .decision(&DecisionKey::sign_up_cap().id())
-        .await;
-    assert_eq!(
-        stored.unwrap().unwrap().content,
-        DecisionContent::SignUpCap(0)
-    );
 
     world.restore().await;
     assert_closed(&world, &newcomer, true).await;

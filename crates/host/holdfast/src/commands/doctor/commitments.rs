@@ -1,13 +1,27 @@
-//! Reports the settings that are not in force yet, because they take something from subscribers.
+//! Reports the decisions that are not in force: changes that wait, and kinds of a later build.
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use control_plane::web::{APPROVAL_DELAYED, describe_rises_for_staff};
 
-use super::Storage;
+use super::{Finding, Storage};
 
 impl Storage {
+    pub(super) async fn unknown_decisions(self: Arc<Self>) -> Result<Option<Finding>> {
+        let Some(database) = &self.database else {
+            return Ok(None);
+        };
+        let kinds = database.store().unknown_decision_kinds().await?;
+        Ok((!kinds.is_empty()).then(|| {
+            Finding::Warn(format!(
+                "a later build has stored kinds of decision that this one keeps, but does not \
+                 apply: {}. Upgrade to apply them",
+                kinds.join(", ")
+            ))
+        }))
+    }
+
     /// The name and the text of each line.
     pub(super) async fn coming_changes(self: Arc<Self>) -> Result<Vec<(&'static str, String)>> {
         let (Some(database), Ok(Some(settings))) = (&self.database, self.config.hosting()) else {

@@ -255,6 +255,10 @@ async fn check_storage(
     if let Some(finding) = erasures.transpose() {
         report.line("erasures", finding)?;
     }
+    let decisions = with_timeout(Arc::clone(&storage).unknown_decisions()).await;
+    if let Some(finding) = decisions.transpose() {
+        report.line("decisions", finding)?;
+    }
 
     match with_timeout(Arc::clone(&storage).coming_changes()).await {
         Ok(changes) => {

@@ -26,7 +26,10 @@ async fn state(store: &Store, key: &RecordKey) -> RecordState {
 pub(crate) async fn a_page_has_the_row_tombstone_and_pending_backup_of_each_record(store: &Store) {
     let entry = pay(store, 1, "card:1", 500, 1).await.unwrap().remove(0);
     let subscription = store.subscription(&id(1)).await.unwrap().unwrap();
-    let content = DecisionContent::SignUpCap(1);
+    let content = DecisionContent::SignUps(store::SignUps {
+        per_day: Some(1),
+        is_closed: false,
+    });
     store.decide(&content, "ann", 7).await.unwrap();
     let decision = store.decision(&content.key().id()).await.unwrap().unwrap();
     let number = store.begin_audit_entry(&audit::call(1, 9)).await.unwrap();

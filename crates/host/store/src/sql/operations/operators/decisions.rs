@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::content_id::ContentId;
+use serde_json::Value;
 
 use super::erasure;
 use crate::error::{StoreFuture, StoreResult, corrupt};
@@ -39,6 +40,10 @@ const REVISION: &str = "SELECT revision FROM decisions WHERE id = $1";
 
 pub(crate) const PAGE: &str =
     select_decisions!(where "(kind, name) > ($1, $2) AND kind <= $3 ORDER BY kind, name LIMIT $4");
+
+/// Selects one decision of each kind above `$1`.
+const LATER_KINDS: &str = select_decisions!(where
+    "(kind, name) IN (SELECT kind, min(name) FROM decisions WHERE kind > $1 GROUP BY kind) ORDER BY kind");
 
 /// Deletes a decision both by id and by key, so that a row is found even if one of the two is
 /// damaged.
@@ -238,6 +243,23 @@ impl Store {
         self.decisions(first, DecisionKey::OPERATOR, usize::MAX)
     }
 
+    /// Returns the names of the kinds of decision that are stored, but that only a later build knows.
+    pub fn unknown_decision_kinds(&self) -> StoreFuture<'_, Vec<String>> {
+        self.run(operation("unknown_decision_kinds"), async move {
+            let last = DecisionKey::LAST_KIND;
+            let found: Vec<Decision> = self.read_intact(LATER_KINDS, &[&last]).await?;
+            let names = found.iter().filter_map(|decision| match &decision.content {
+                // Serde writes a variant as an object with one member, or else as a string.
+                DecisionContent::Unknown(_, Value::Object(content)) => {
+                    content.keys().next().cloned()
+                }
+                DecisionContent::Unknown(_, content) => content.as_str().map(str::to_owned),
+                _ => None,
+            });
+            Ok(names.collect())
+        })
+    }
+
     fn decisions(
         &self,
         after: DecisionKey,
@@ -355,7 +377,8 @@ async fn put_in_force(
 ) -> StoreResult<()> {
     let content = &decision.content;
     let key = content.key();
-    let document = serde_json::to_vec(decision)
+    let document = decision
+        .encode()
         .map_err(|_| corrupt("a decision cannot be serialized as JSON"))?;
     let params: Params = &[
         &key.id(),
@@ -500,8 +523,7 @@ impl_from_row!(DecisionFlags {
 impl FromRow for Decision {
     fn from_row(row: Row) -> StoreResult<Decision> {
         let damaged = || corrupt("an operator's decision is damaged");
-        let decision: Decision =
-            serde_json::from_slice(row.get("document")?).map_err(|_| damaged())?;
+        let decision = Decision::decode(row.get("document")?).ok_or_else(damaged)?;
         let content = &decision.content;
         let key = content.key();
         let expected = (decision.revision, key.id(), content.suspended_space());
