@@ -2,8 +2,8 @@
 
 use minca_record::content_id::ContentId;
 use store::{
-    BackupKind, BackupState, DecisionContent, DeletionPermit, RecordKey, RecordKind, RecordRow,
-    RecordState, Store, SuspensionTarget, WalletRecord,
+    BackupKind, BackupState, Decision, DecisionContent, DeletionPermit, RecordKey, RecordKind,
+    RecordRow, RecordState, SignUps, Store, SuspensionTarget, WalletRecord,
 };
 
 use super::hosting_helpers::{account_of, attach};
@@ -26,7 +26,7 @@ async fn state(store: &Store, key: &RecordKey) -> RecordState {
 pub(crate) async fn a_page_has_the_row_tombstone_and_pending_backup_of_each_record(store: &Store) {
     let entry = pay(store, 1, "card:1", 500, 1).await.unwrap().remove(0);
     let subscription = store.subscription(&id(1)).await.unwrap().unwrap();
-    let content = DecisionContent::SignUps(store::SignUps {
+    let content = DecisionContent::SignUps(SignUps {
         per_day: Some(1),
         is_closed: false,
     });
@@ -114,4 +114,26 @@ pub(crate) async fn decisions_are_applied_to_a_page_of_restored_subscriptions(st
         assert!(!row.lifecycle.is_admitted);
         assert_eq!(row.revision > backup.revision, number < 3);
     }
+}
+
+pub(crate) async fn each_unknown_kind_of_decision_is_named_once(store: &Store) {
+    let close = |sign_ups: &mut SignUps| sign_ups.is_closed = true;
+    store.change_sign_ups(close, "ann", 7).await.unwrap();
+    assert!(store.unknown_decision_kinds().await.unwrap().is_empty());
+
+    for (kind, name, tag) in [
+        (99, "a", "discount"),
+        (99, "b", "discount"),
+        (98, "", "holiday"),
+    ] {
+        let document = format!(
+            r#"{{"revision":1,"by":"","at":1,"key":{{"kind":{kind},"name":"{name}"}},"content":{{"{tag}":5}}}}"#
+        );
+        let decision = Decision::decode(document.as_bytes()).unwrap();
+        store.restore_decision(&decision, 0).await.unwrap();
+        let found = store.decision(&decision.content.key().id()).await;
+        assert_eq!(found.unwrap(), Some(decision));
+    }
+    let kinds = store.unknown_decision_kinds().await.unwrap();
+    assert_eq!(kinds, ["holiday", "discount"]);
 }
