@@ -32,6 +32,8 @@ jobs:
           import json, os, tomllib
           with open("tests/groups.toml", "rb") as file:
               groups = list(tomllib.load(file)["groups"])
+          # This one has its own workflow, because a new release of Minca can fail it.
+          groups.remove("minca")
           # The gate runs these two on every push, including that of a release's tag.
           if os.environ["GITHUB_EVENT_NAME"] == "push":
               groups = [group for group in groups if group not in ("lint", "core")]

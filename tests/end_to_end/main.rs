@@ -8,6 +8,7 @@ mod durability;
 mod files;
 mod hosting;
 mod mailbox;
+mod minca;
 mod scale;
 mod support;
 mod sync;

@@ -62,6 +62,13 @@ def require(program_names, group_names):
         sys.exit("\n".join([f"not installed, or out of date: {', '.join(missing)}. {remedy}", *hints]))
 
 
+def missing_folders(name):
+    """Says what to do about each of a group's variables that names no folder."""
+    variables = GROUPS[name].get("variables", {})
+    unset = [variable for variable in variables if not os.path.isdir(ENVIRONMENT.get(variable, ""))]
+    return [f"set {variable} to a folder with {variables[variable]}" for variable in unset]
+
+
 def duration(started):
     return "{}m{:02}s".format(*divmod(round(time.monotonic() - started), 60))
 
@@ -108,7 +115,7 @@ def is_privileged():
     return subprocess.run("unshare --mount true", shell=True, capture_output=True).returncode == 0
 
 
-def run_tests(tests, environment, nextest_arguments):
+def run_tests(tests, environment, nextest_arguments, wrapper):
     """Runs each test in its own process, except as tests/groups.toml says. Returns whether all passed."""
     shared = [test for test in tests if test.group or test.path.startswith(tuple(CONFIG["single-process-tests"]))]
     results = []
@@ -117,18 +124,23 @@ def run_tests(tests, environment, nextest_arguments):
         selection = ["--test", target] if target else ["--lib"]
         names = [test.name for test in shared if test.binary == binary]
         command = ["cargo", "test", "--locked", "-p", package, *selection, "--", "--ignored", "--exact"]
-        results.append(succeeds([*command, *names], environment))
+        results.append(succeeds([*wrapper, *command, *names], environment))
     if filters := [f"-Ebinary_id(={test.binary}) & test(={test.name})" for test in tests if test not in shared]:
         command = ["cargo", "nextest", "run", *TARGETS, "--run-ignored=all", *filters, *nextest_arguments]
-        results.append(succeeds(command, environment))
+        results.append(succeeds([*wrapper, *command], environment))
     return all(results)
 
 
 def run_group(name, arguments):
     """Runs a group to its end, also after a failure. Returns whether it passed, and a summary."""
+    if remedies := missing_folders(name):
+        return False, "; ".join(remedies)
     group, (tests, repeated) = GROUPS[name], select(name, arguments.only)
+    wrapper = group.get("wrapper", "").split()
     # `testkit::services::require` fails a test that uses any other program.
     environment = ENVIRONMENT | {"TEST_PROGRAMS": " ".join(["root", *group.get("needs", [])])}
+    # Each test runs in its own crate's folder.
+    environment |= {variable: os.path.abspath(environment[variable]) for variable in group.get("variables", {})}
     skipped = [test for test in tests if test.name.endswith("_as_root") and not is_privileged()]
     tests = [test for test in tests if test not in skipped]
     commands = group.get("setup", []) + ([] if arguments.only else group.get("commands", []))
@@ -140,10 +152,10 @@ def run_group(name, arguments):
         if not succeeds(["bash", "-eo", "pipefail", "-c", command], environment):
             failures.append(command)
         print(f"-- took {duration(started)}")
-    if not run_tests(tests, environment, arguments.nextest):
+    if not run_tests(tests, environment, arguments.nextest, wrapper):
         failures.append("tests")
     environment["HOLDFAST_TEST_POSTGRES"] = str(programs.TOOLS / "postgres-18/bin")
-    if not run_tests(repeated, environment, arguments.nextest):
+    if not run_tests(repeated, environment, arguments.nextest, wrapper):
         failures.append("tests on Postgres 18")
 
     counts = {"tests": tests, "tests on Postgres 18": repeated, "commands": commands, "skipped without root": skipped}
@@ -168,7 +180,7 @@ def run(names, arguments):
         summaries.append((has_passed, f"{name:<15}{verdict}{duration(started):>8}  {details}"))
         print(f"== {summaries[-1][1]}")
 
-    if any("tests" in GROUPS[name] for name in names):
+    if any("tests" in GROUPS[name] and not missing_folders(name) for name in names):
         step("compiling", lambda: (True, f"grouped tests: {sum(map(len, members().values()))}"))
     if arguments.all:
         step("fast tier", lambda: (succeeds(["./test"], os.environ), ""))

@@ -1,0 +1,56 @@
+//! Runs Minca's real library and host against this tree. The scenarios are in `tests/minca`.
+
+mod holdfast_host;
+mod reference_host;
+mod scenario;
+
+use holdfast_host::{Host, Pricing, Store};
+
+/// Defines a test for each scenario. Its file has the test's name.
+macro_rules! scenarios {
+    ($store:expr, $pricing:expr, [$($name:ident),+ $(,)?]) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $name() {
+            Box::pin(Host::check(stringify!($name), $store, $pricing)).await;
+        }
+    )+};
+}
+
+mod sqlite {
+    use super::{Host, Pricing, Store};
+
+    scenarios!(Store::Sqlite, Pricing::Paid, [paying, paying_space]);
+    scenarios!(
+        Store::Sqlite,
+        Pricing::Free,
+        [
+            taking_turns,
+            recovery,
+            files,
+            invites,
+            removal,
+            partial_copies,
+            one_per,
+            lines,
+            killed_host,
+            idle,
+            capture,
+            member_joins,
+            member_misses_a_key,
+            app_joins,
+            recovery_codes,
+            data_folders,
+        ]
+    );
+}
+
+mod cluster {
+    use super::{Host, Pricing, Store};
+
+    scenarios!(Store::Cluster, Pricing::Paid, [paying]);
+    scenarios!(
+        Store::Cluster,
+        Pricing::Free,
+        [taking_turns, files, removal, killed_host]
+    );
+}

@@ -1,0 +1,43 @@
+// The host under test, and what a scenario can ask the driver to do to it.
+
+import process from "node:process";
+import { createInterface } from "node:readline";
+
+const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+
+async function request(action: string): Promise<void> {
+  console.log(`request: ${action}`);
+  if ((await answers.next()).done) throw new Error(`nobody answered the request: ${action}`);
+}
+
+export class Host {
+  /** The address that a user enters in an app. */
+  readonly url: string;
+  readonly did: string;
+
+  private constructor(url: string, did: string) {
+    this.url = url;
+    this.did = did;
+  }
+
+  static async at(url: string): Promise<Host> {
+    const response = await fetch(`${url}/.well-known/minca-host`);
+    const { did } = (await response.json()) as { did: string };
+    return new Host(url, did);
+  }
+
+  /** Pays on a checkout page. */
+  pay(checkout: string): Promise<void> {
+    return request(`pay ${checkout}`);
+  }
+
+  /** Sends SIGKILL to every process of the host. */
+  kill(): Promise<void> {
+    return request("kill");
+  }
+
+  /** Starts the killed host again, at the same address. */
+  start(): Promise<void> {
+    return request("start");
+  }
+}

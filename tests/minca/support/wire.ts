@@ -1,0 +1,111 @@
+// Records what the nodes of this process exchange with a host, and checks that they fall quiet.
+
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+import { eventually } from "./wait.ts";
+
+/** A sync message, or the event `open` or `close` of a socket. */
+export interface Message {
+  type: string;
+  sums?: Record<string, string>;
+  shallow?: boolean;
+  chunk?: number | "list";
+  version?: { id: string };
+  versions?: { id: string }[];
+}
+
+export interface Entry {
+  space: string;
+  /** The session DID of the node. */
+  device: string;
+  direction: "sent" | "received";
+  message: Message;
+}
+
+/** Everything so far, oldest first. */
+export const traffic: Entry[] = [];
+
+/** How long a host gets to react to a hello. */
+const REACTION_MS = 1_000;
+
+const HEARTBEAT_MS = 30_000;
+
+globalThis.WebSocket = class extends WebSocket {
+  #device = "";
+
+  constructor(...parameters: ConstructorParameters<typeof WebSocket>) {
+    super(...parameters);
+    this.addEventListener("message", (event) => this.#recordFrame("received", event.data));
+    for (const type of ["open", "close"]) this.addEventListener(type, () => this.#record("received", { type }));
+  }
+
+  override send(data: Parameters<WebSocket["send"]>[0]): void {
+    if (typeof data === "string") this.#device ||= JSON.parse(data).did ?? "";
+    this.#recordFrame("sent", data);
+    super.send(data);
+  }
+
+  #recordFrame(direction: Entry["direction"], data: unknown): void {
+    if (!(data instanceof ArrayBuffer || data instanceof Uint8Array)) return;
+    const envelope = JSON.parse(new TextDecoder().decode(data));
+    if (envelope.type === "sync") this.#record(direction, envelope.payload);
+  }
+
+  #record(direction: Entry["direction"], message: Message): void {
+    // A mailbox's socket names no space.
+    const space = new URL(this.url).searchParams.get("space");
+    if (space) traffic.push({ space, device: this.#device, direction, message });
+  }
+};
+
+// A node compares its sums with the host's at each heartbeat. Keeping those timers lets a scenario
+// run them at once, instead of waiting half a minute for each.
+const heartbeats = new Map<unknown, () => void>();
+const { setInterval, clearInterval } = globalThis;
+Object.assign(globalThis, {
+  setInterval(callback: () => void, period?: number, ...rest: []) {
+    const timer = setInterval(callback, period, ...rest);
+    if (period === HEARTBEAT_MS) heartbeats.set(timer, callback);
+    return timer;
+  },
+  clearInterval(timer: NodeJS.Timeout) {
+    heartbeats.delete(timer);
+    clearInterval(timer);
+  },
+});
+
+function describe({ space, device, direction, message }: Entry): string {
+  return `space ${space.slice(-4)}, device ${device.slice(-4)}: ${direction} ${message.type}`;
+}
+
+export function recentTraffic(): string {
+  return traffic.slice(-30).map(describe).join("\n");
+}
+
+/** Asserts that the nodes say hello during `action`, and that nothing else happens on any socket. */
+export async function assertOnlyHellos(action: () => Promise<void>): Promise<void> {
+  const start = traffic.length;
+  await action();
+  const entries = traffic.slice(start);
+  assert.deepEqual(entries.filter((entry) => entry.message.type !== "hello").map(describe), []);
+  assert.ok(entries.length > 0, "no node said hello");
+
+  // Two peers that answer each other's hellos for ever are not quiet either.
+  for (const [sender, hellos] of Map.groupBy(entries, describe)) assert.ok(hellos.length <= 3, sender);
+}
+
+async function beat(): Promise<void> {
+  for (const heartbeat of heartbeats.values()) heartbeat();
+  await sleep(REACTION_MS);
+}
+
+/** Waits for a heartbeat that finds no difference, and asserts that the next one finds none either. */
+export async function untilQuiet(): Promise<void> {
+  await eventually(() => assertOnlyHellos(beat));
+  await assertOnlyHellos(beat);
+}
+
+/** The versions in the entries, including repeated ones. */
+export function versionsIn(entries: Entry[]): { id: string }[] {
+  return entries.flatMap(({ message }) => message.versions ?? message.version ?? []);
+}
