@@ -3,11 +3,15 @@
 use std::path::Path;
 use std::process::Command;
 
+use minca_record::constitution::Visibility;
+use minca_sync::handshake::Nonce;
 use sqlx::{Connection, PgConnection};
 use testkit::postgres_server::Server;
+use testkit::raw_client::{RawChallenge, RawHello, RawSocket, UpgradeRequest};
 
 use crate::support::{
-    Kit, expect_success, holdfast, migrate_with_shards, output_text, run_command,
+    Kit, WAIT, expect_success, holdfast, migrate_with_shards, new_account_with_space, output_text,
+    run_command,
 };
 
 /// Asserts that every check printed one line and that exactly `failing` failed.
@@ -145,4 +149,45 @@ fn a_check_that_blocks_times_out() {
     expect_success(Command::new("mkfifo").arg(&pipe));
     let flag = format!("--store-url-file={}", pipe.display());
     assert!(doctor(data.path(), &[&flag], &["database"]).contains("timed out"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_and_the_console_name_an_unknown_sync_version() {
+    const FINDING: &str =
+        "sync version 99 within the last day, but this build speaks versions 8 and 9";
+    let mut kit = Kit::start().await;
+    let (account, space) = new_account_with_space(Visibility::Public);
+    kit.host_space(&space).await;
+    let id = space.id().to_string();
+    let upgrade = UpgradeRequest::for_space(&id);
+    let socket = RawSocket::open(kit.host().address(), &upgrade, WAIT).await;
+    let mut socket = socket.unwrap();
+    let hello = |challenge: &RawChallenge| {
+        let RawChallenge { node, nonce } = challenge;
+        RawHello::new(&id, node, nonce, account.root_key(), &Nonce([7; 16]))
+    };
+    socket.handshake(WAIT, hello).await.unwrap();
+    let hello = br#"{"type":"sync","payload":{"v":99,"type":"hello","sums":{}}}"#;
+    socket.send_binary(hello).await.unwrap();
+
+    let data = kit.config().data;
+    let mut doctor = holdfast(&data, "doctor");
+    doctor.arg(format!("--listen={}", kit.host().address()));
+    testkit::eventually!(output_text(&doctor.output().unwrap()).contains(FINDING));
+
+    let console = format!("http://{}/console", kit.host().admin_address());
+    let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+    let client = client.build().unwrap();
+    let token = expect_success(&mut holdfast(&data, "admin-token"));
+    let login = client
+        .post(format!("{console}/login"))
+        .header("sec-fetch-site", "same-origin")
+        .header("content-type", "application/x-www-form-urlencoded")
+        .body(format!("token={}", token.trim()));
+    let login = login.send().await.unwrap();
+    let cookie = login.headers()["set-cookie"].to_str().unwrap();
+    let request = client.get(format!("{console}/"));
+    let request = request.header("cookie", cookie.split(';').next().unwrap());
+    let page = request.send().await.unwrap().text().await.unwrap();
+    assert!(page.contains(FINDING), "{page}");
 }

@@ -70,7 +70,7 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
 
         // Without `checksFiles`, the host would reverse the reconciliation.
         let hello = json!({
-            "v": 8, "type": "hello", "sums": {}, "shallow": true, "checksFiles": true,
+            "v": 9, "type": "hello", "sums": {}, "shallow": true, "checksFiles": true,
         });
         let reply = request(&mut socket, hello, |message| message["reply"] == true).await;
         assert_eq!(
@@ -80,7 +80,7 @@ async fn the_shallow_set_is_the_first_and_current_version_before_and_after_a_res
 
         // An empty id list is answered with the host's id list.
         let round = json!({
-            "v": 8, "type": "reconcile", "id": 1,
+            "v": 9, "type": "reconcile", "id": 1,
             "collection": "app.note", "message": "YQAAAgA", "shallow": true,
         });
         let response = request(&mut socket, round, |message| {

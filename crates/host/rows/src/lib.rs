@@ -101,6 +101,7 @@ impl VersionRow {
             retain: self.retain,
             deleted: self.deleted,
             whole: self.is_whole(),
+            always_shallow: self.is_always_shallow(),
         }
     }
 }
@@ -127,14 +128,12 @@ pub struct VersionMeta {
     pub deleted: bool,
     /// Whether it is stored whole instead of as a stub. A delete is always whole.
     pub whole: bool,
+    /// Whether it is in the shallow set even without a body (05 §5.1). The stored sums follow this
+    /// value, which was decided when the version was stored. A later rule may differ.
+    pub always_shallow: bool,
 }
 
 impl VersionMeta {
-    /// Whether it is in the shallow set even without a body (05 §5.1).
-    pub fn is_always_shallow(&self) -> bool {
-        is_always_shallow(&self.key, self.seq, self.retain, self.deleted)
-    }
-
     /// The input for checking that a later version follows this one (02 §4.7).
     pub fn chain_position(&self) -> minca_record::version::ChainEntry {
         minca_record::version::ChainEntry {

@@ -15,6 +15,7 @@ use instrumentation::Symptoms;
 use minca_hosting::constants::DESCRIPTION_PATH;
 use minca_hosting::device::ParsedDescription;
 use minca_record::did::Did;
+use minca_record::protocol::Protocol;
 use parking_lot::Mutex;
 use store::Store;
 use tokio::time::{sleep, timeout};
@@ -186,9 +187,24 @@ impl StatusMonitor {
             status.symptoms = symptoms
                 .map(|symptom| symptom.advice().to_owned())
                 .collect();
+            let versions = monitor.symptoms().unknown_versions().into_iter();
+            status.unknown_versions = versions.map(describe_unknown_version).collect();
             status
         })
     }
+}
+
+fn describe_unknown_version(number: u64) -> String {
+    let remedy = if number > Protocol::LATEST.number {
+        "Upgrade Holdfast"
+    } else {
+        "Their users must update the app"
+    };
+    format!(
+        "Devices have used sync version {number} within the last day, but this build speaks \
+         versions {}. They look connected, and nothing of theirs is stored. {remedy}.",
+        Protocol::supported()
+    )
 }
 
 /// Checks the public address `url`, if there is one, and the cluster's state.

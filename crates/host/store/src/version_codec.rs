@@ -206,8 +206,8 @@ fn meta_checksum(meta: &VersionMeta, root: &str) -> i32 {
     ]))
 }
 
-/// Decodes a version's id, collection, key, seq, genesis, account, `retain`, `deleted`, `whole` and
-/// checksum, starting at column `first`. Returns `None` if the row is damaged.
+/// Decodes a version's id, collection, key, seq, genesis, account, `retain`, `deleted`, `whole`,
+/// checksum and `always_shallow`, starting at column `first`. Returns `None` if the row is damaged.
 pub(crate) fn decode_meta(row: &Row, first: usize) -> Option<VersionMeta> {
     let root: &str = row.get(first + 5).ok()?;
     let meta = VersionMeta {
@@ -221,6 +221,7 @@ pub(crate) fn decode_meta(row: &Row, first: usize) -> Option<VersionMeta> {
         retain: row.get(first + 6).ok()?,
         deleted: row.get(first + 7).ok()?,
         whole: row.get(first + 8).ok()?,
+        always_shallow: row.get(first + 10).ok()?,
     };
     (row.get::<i32>(first + 9).ok()? == meta_checksum(&meta, root)).then_some(meta)
 }

@@ -46,4 +46,4 @@ pub use encoding::{base64url, file_name, hex, time};
 pub use identity::{derive, did, note, signature, signing};
 pub use policy::command;
 pub use storage::{placement, segment, store_key};
-pub use version::{fork, line, links, loose, record_key, requirement};
+pub use version::{fork, line, links, loose, protocol, record_key, requirement};

@@ -1,6 +1,7 @@
 //! Shallow sets: a collection without the stubs of intermediate versions (05 §5.1).
 
 use minca_record::json::{Object, Value};
+use minca_record::record_key::is_line_key;
 
 use crate::sum::Sum;
 
@@ -28,13 +29,9 @@ impl Depth {
 }
 
 /// Whether a version is in the shallow set even without a body: a first version, a retained
-/// version, a delete, or a version whose record key has the form `<owner>.line:<hash>` (05 §5.1,
-/// 09 §7).
+/// version, a delete, or a version whose record key has the form of a line's (05 §5.1, 09 §7).
 pub fn is_always_shallow(key: &str, seq: u64, retain: bool, deleted: bool) -> bool {
-    let is_base32 = |byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
-    let is_hash = |text: &str| text.len() == 26 && text.bytes().all(is_base32);
-    let is_line = |(owner, name)| is_hash(owner) && is_hash(name);
-    seq == 0 || retain || deleted || key.split_once(".line:").is_some_and(is_line)
+    seq == 0 || retain || deleted || is_line_key(key)
 }
 
 /// The sums of a set of versions at both depths, or a delta to such sums.

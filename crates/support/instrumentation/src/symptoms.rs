@@ -15,6 +15,9 @@ const QUIET_TIME: Duration = Duration::from_secs(2 * 60);
 /// How long a sign is reported without recurring.
 const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The most unknown sync versions that are remembered.
+const MAX_UNKNOWN_VERSIONS: usize = 4;
+
 /// A fault of the set-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Symptom {
@@ -93,7 +96,11 @@ struct History {
 
 /// The symptoms of one process. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Symptoms(Arc<Mutex<BTreeMap<Symptom, History>>>);
+pub struct Symptoms {
+    histories: Arc<Mutex<BTreeMap<Symptom, History>>>,
+    /// With the time of each one's last message, the latest first.
+    unknown_versions: Arc<Mutex<Vec<(u64, Instant)>>>,
+}
 
 impl Symptoms {
     /// Records evidence. Each symptom is logged once.
@@ -106,8 +113,24 @@ impl Symptoms {
         self.current_at(Instant::now())
     }
 
+    /// Records that a device speaks a sync version that this release does not. Devices that work
+    /// do not contradict this.
+    pub fn observe_unknown_version(&self, number: u64) {
+        let mut versions = self.unknown_versions.lock();
+        versions.retain(|(known, _)| *known != number);
+        versions.insert(0, (number, Instant::now()));
+        versions.truncate(MAX_UNKNOWN_VERSIONS);
+    }
+
+    /// The unknown sync versions of the last day, the latest first.
+    pub fn unknown_versions(&self) -> Vec<u64> {
+        let versions = self.unknown_versions.lock();
+        let recent = versions.iter().filter(|(_, at)| at.elapsed() < LIFETIME);
+        recent.map(|(number, _)| *number).collect()
+    }
+
     fn observe_at(&self, Evidence(symptom, is_present): Evidence, now: Instant) {
-        let mut histories = self.0.lock();
+        let mut histories = self.histories.lock();
         let history = histories.entry(symptom).or_default();
         if !is_present {
             history.seen_at = None;
@@ -124,7 +147,7 @@ impl Symptoms {
     }
 
     fn current_at(&self, now: Instant) -> Vec<Symptom> {
-        let histories = self.0.lock();
+        let histories = self.histories.lock();
         let is_recent = |history: &History| history.seen_at.is_some_and(|at| now - at < LIFETIME);
         let current = histories.iter().filter(|(_, history)| is_recent(history));
         current.map(|(symptom, _)| *symptom).collect()

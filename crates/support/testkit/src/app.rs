@@ -12,13 +12,14 @@ use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::files::{CHUNK_SIZE, ChunkList, FileId, FileRef};
 use minca_record::json::{Object, Value};
+use minca_record::protocol::Protocol;
 use minca_record::signing::SigningKey;
 use minca_sync::envelope::{Envelope, Kind, write_sync, write_who};
 use minca_sync::frame::Frame;
 use minca_sync::handshake::Nonce;
 use minca_sync::message::{
-    MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Message, Part, WantFile, write_file_bytes,
-    write_file_done, write_want_file,
+    MAX_CHUNKS_PER_REPLY, MAX_FILE_BYTES, Message, Part, WantFile, in_version, stated_version,
+    write_file_bytes, write_file_done, write_want_file,
 };
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -46,6 +47,8 @@ pub struct Session {
     pub space: ContentId,
     pub account: SigningKey,
     pub key: SigningKey,
+    /// The only version that the app speaks.
+    pub protocol: Protocol,
 }
 
 /// An app's state.
@@ -65,8 +68,10 @@ pub struct App {
 
 impl App {
     pub fn start(session: Session) -> App {
+        let mut records = SyncClient::new(session.key.did(), session.host, ClientConfig::default());
+        records.protocol = session.protocol;
         let device = Arc::new(Mutex::new(Device {
-            records: SyncClient::new(session.key.did(), session.host, ClientConfig::default()),
+            records,
             files: FileClient::default(),
             welcomes: 0,
             own_files: HashMap::new(),
@@ -113,7 +118,9 @@ impl Device {
     /// Handles a message from the host, and returns the reply to a `want-file`.
     fn receive(&mut self, bytes: &[u8]) -> Vec<Vec<u8>> {
         let envelope = Envelope::parse(Frame::Binary(bytes)).unwrap().unwrap();
-        if envelope.kind != Kind::Sync {
+        if envelope.kind != Kind::Sync
+            || stated_version(bytes) != Some(self.records.protocol.number)
+        {
             return Vec::new();
         }
 
@@ -270,6 +277,7 @@ async fn converse(mut socket: RawSocket, session: &Session, device: &Mutex<Devic
         };
         messages.extend(device.lock().unwrap().poll());
         for message in messages {
+            let message = in_version(&message, session.protocol).unwrap_or(message);
             socket.queue(&RawFrame::new(BINARY, message));
         }
     }

@@ -11,7 +11,7 @@ use minca_record::did::Did;
 use minca_record::hash::sha256;
 use minca_record::json::{Object, Value};
 use minca_record::note::sign_note;
-use minca_record::record_key::owned_key;
+use minca_record::protocol::Protocol;
 use minca_record::{base64url, signing::SigningKey};
 
 /// Derives a deterministic signing key from a number.
@@ -192,6 +192,8 @@ impl<'a> Draft<'a> {
 pub struct VersionSigner {
     pub key: SigningKey,
     pub did: Did,
+    /// The version whose rule gives new records their keys.
+    pub protocol: Protocol,
     space: ContentId,
     lines: HashMap<String, (u64, Option<ContentId>)>,
 }
@@ -201,6 +203,7 @@ impl VersionSigner {
         VersionSigner {
             did: key.did(),
             key,
+            protocol: Protocol::LATEST,
             space: space.id(),
             lines: HashMap::new(),
         }
@@ -336,7 +339,8 @@ impl VersionSigner {
 
         match draft.prev {
             None => {
-                let mut key = owned_key(&self.did.to_string(), draft.name);
+                let root = self.did.to_string();
+                let mut key = self.protocol.owned_key(&root, collection, draft.name);
                 // `sys.*` collections do not allow owned keys (02 §4.1).
                 if collection.starts_with("sys.") {
                     key = key.replacen('.', ":", 1);

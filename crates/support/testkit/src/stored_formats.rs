@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use minca_record::segment::SEGMENT_FORMAT;
+
 use crate::files_below;
 
 /// The tags of caches, which a later release discards, and of formats that nothing stores.
@@ -31,7 +33,7 @@ pub fn fixtures() -> PathBuf {
 
 /// The formats that this tree writes.
 pub fn in_source() -> BTreeSet<String> {
-    let mut formats = BTreeSet::new();
+    let mut formats = BTreeSet::from([format!("minca-record SEGMENT_FORMAT {SEGMENT_FORMAT}")]);
     let migrations = repository().join("migrations");
     for file in files_below(&migrations) {
         if file.extension().is_some_and(|extension| extension == "sql") {

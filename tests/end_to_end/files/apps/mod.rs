@@ -1,6 +1,7 @@
 //! The reference client gets all its files despite slow links, restarts and outages.
 
 mod site;
+mod versions;
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use minca_record::constitution::Constitution;
 use minca_record::derive::identity_key;
 use minca_record::files::FileRef;
+use minca_record::protocol::Protocol;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use testkit::app::{App, Session, files_member};
@@ -49,7 +50,11 @@ pub struct Site {
 
 impl Site {
     pub async fn start(layout: Layout) -> Site {
-        let flags = ["--lease-ttl=15s"];
+        Site::start_with(layout, &[]).await
+    }
+
+    pub async fn start_with(layout: Layout, flags: &[&str]) -> Site {
+        let flags = [&["--lease-ttl=15s"], flags].concat();
         let mut cluster = Cluster::direct(BINARY, &flags);
         let (fronts, workers) = match layout {
             Layout::OneProcess => {
@@ -93,6 +98,20 @@ impl Site {
         self.cluster.run(self.workers[0], &line).await;
     }
 
+    /// Sets the version of the apps that start, and of the records that are written, from now on.
+    pub fn speak(&mut self, protocol: Protocol) {
+        self.signer.protocol = protocol;
+    }
+
+    /// The sum of one series over `nodes`.
+    pub async fn metric(&self, nodes: &[NodeId], series: &str) -> usize {
+        let mut sum = 0.0;
+        for node in nodes {
+            sum += self.cluster[*node].metric(series).await;
+        }
+        sum as usize
+    }
+
     fn address(&self) -> SocketAddr {
         let front = self.cluster[self.fronts[0]].address();
         self.proxy.as_ref().map_or(front, LoadBalancer::address)
@@ -113,6 +132,7 @@ impl Site {
             space: self.space.id(),
             account: key(1),
             key: session_key,
+            protocol: self.signer.protocol,
         })
     }
 
@@ -172,12 +192,8 @@ impl Site {
     /// Waits until the host has every file that was written.
     pub async fn until_stored(&self) {
         until("the host has the files", async || {
-            let mut stored = 0.0;
-            for worker in &self.workers {
-                let series = r#"minca_host_file_fetches_total{result="stored"}"#;
-                stored += self.cluster[*worker].metric(series).await;
-            }
-            stored as usize >= self.file_count
+            let series = r#"minca_host_file_fetches_total{result="stored"}"#;
+            self.metric(&self.workers, series).await >= self.file_count
         })
         .await;
     }

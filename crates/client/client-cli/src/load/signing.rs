@@ -103,7 +103,7 @@ impl ScriptPlan {
             let mut ids = Vec::new();
             let mut encoded = Vec::new();
             for _ in 0..self.schedule.versions_in(number) {
-                let key = new_record_key(&root, randomness)?;
+                let key = new_record_key(&root, COLLECTION, randomness)?;
                 let body = Object::from([("text", random_text(self.text_bytes, randomness)?)]);
                 let body =
                     self.space

@@ -169,7 +169,7 @@ impl Drafter<'_> {
             None if !has_rules(collection) => {
                 hex::encode(&random_bytes::<16>(&mut *replica.randomness)?)
             }
-            None => new_record_key(&root, &mut *replica.randomness)?,
+            None => new_record_key(&root, collection, &mut *replica.randomness)?,
         };
 
         // Peers would not accept a successor of a version in another collection or a refused chain.

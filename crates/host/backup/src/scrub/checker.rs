@@ -107,6 +107,7 @@ fn check_rows(
     validated: &ValidatedVersion,
 ) -> Option<InconsistencyKind> {
     let version = &validated.checked.version;
+    let stored = page.rows.versions.get(&id);
     let expected = VersionMeta {
         id: version.id(),
         collection: version.collection().to_owned(),
@@ -117,9 +118,11 @@ fn check_rows(
         retain: version.retain(),
         deleted: version.deleted(),
         whole: !version.is_stub(),
+        // The shallow sums check this.
+        always_shallow: stored.is_some_and(|stored| stored.always_shallow),
     };
     let timestamp = page.timestamps.get(&id).copied();
-    if page.rows.versions.get(&id) != Some(&expected) || timestamp != Some(version.item().0) {
+    if stored != Some(&expected) || timestamp != Some(version.item().0) {
         return Some(InconsistencyKind::Row { version: id });
     }
     let head = page.rows.records.get(version.key());

@@ -309,7 +309,7 @@ fn compare(
 
     // Fast path: if encoding the stored versions reproduces the segment exactly, the segment need
     // not be parsed.
-    let mut expected = SegmentWriter::new();
+    let mut expected = SegmentWriter::in_format_of(&bytes);
     for version in &intact {
         expected.push(&encode_version(version));
     }

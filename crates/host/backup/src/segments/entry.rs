@@ -1,8 +1,7 @@
-//! Parses segments into entries, without validating the versions.
+//! Identifies the entries of a segment, without validating the versions.
 
 use minca_record::content_id::ContentId;
-use minca_record::json::{self, Value};
-use minca_record::segment::SEGMENT_FORMAT;
+use minca_record::json::Value;
 
 /// The identifying fields of an unvalidated version in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,20 +24,5 @@ impl SegmentEntry {
             key: text("key")?.to_owned(),
             is_whole: version.get("body").is_some(),
         })
-    }
-}
-
-/// Parses a segment into its versions, as JSON. Returns `None` if the segment is malformed or has
-/// an unknown format.
-///
-/// The protocol's parser treats a malformed or unknown segment as empty. The host must distinguish
-/// such a segment from an empty one, because only an empty segment is safe to delete.
-pub fn parse_segment(bytes: &[u8]) -> Option<Vec<Value>> {
-    let mut segment = json::from_slice(bytes, json::MAX_PARSE_DEPTH)
-        .ok()?
-        .into_object()?;
-    match (segment.get("v")?.as_u64()?, segment.remove("versions")?) {
-        (SEGMENT_FORMAT, Value::Array(entries)) => Some(entries),
-        _ => None,
     }
 }

@@ -24,9 +24,10 @@ use crate::keys::{self, WriterId};
 
 pub use budget::SegmentBudget;
 pub use compact::{Compaction, CompactionStats};
-pub use entry::{SegmentEntry, parse_segment};
+pub use entry::SegmentEntry;
 pub use flush::{FlushStats, PendingSegment, flush_space};
 pub use flush_policy::{FlushBacklog, FlushPolicy};
+pub use minca_record::segment::parse_segment;
 pub(crate) use segmenter::{PackedSegment, Segmenter, encode_version};
 pub(crate) use unrecorded::unrecorded_segments_within;
 pub use unrecorded::{UnrecordedSegments, unrecorded_segments};

@@ -110,7 +110,7 @@ mod tests {
         let one = versions[0].id;
         let two = versions[1].id;
         let expected = format!(
-            "{{\"v\":8,\"versions\":[{{\"body\":\"xxx\",\"id\":\"{one}\",\"seq\":0}},{{\"proof\":{{\"sig\":1}},\"id\":\"{two}\",\"seq\":0}}]}}"
+            "{{\"v\":9,\"versions\":[{{\"body\":\"xxx\",\"id\":\"{one}\",\"seq\":0}},{{\"proof\":{{\"sig\":1}},\"id\":\"{two}\",\"seq\":0}}]}}"
         );
         assert_eq!(packed.len(), 1);
         assert_eq!(

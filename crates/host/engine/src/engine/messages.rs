@@ -174,7 +174,10 @@ impl Engine {
         else {
             return;
         };
-        self.fetcher.add_source(id, now);
+        // Until then, the front-end does not know the peer's version, and a request could be lost.
+        if peer.sync.has_spoken() {
+            self.fetcher.add_source(id, now);
+        }
 
         let is_identified = !peer.connection.presence().is_blocked();
         let io = &mut peer
@@ -319,7 +322,7 @@ impl Engine {
                 .connection
                 .io(&self.judge, &mut self.cpu, &mut self.out, now);
             peer.inbox.tick(io);
-            peer.sync.tick(has_input, io, &self.ingest);
+            peer.sync.tick(has_input, io, &self.sets, &self.ingest);
             if peer.downloads.next_wake().is_some_and(|at| at <= now) {
                 io.wake();
             }

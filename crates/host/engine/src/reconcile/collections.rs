@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::message::{Hello, Holds, MAX_HELLO_COLLECTIONS, is_system};
 use minca_sync::run::Run;
 use minca_sync::shallow::{Depth, Sums};
 use minca_sync::sum::Sum;
 
 use crate::memory;
-
-/// Maximum `sys.*` collections repeated in every hello when the others are listed in rotation.
-const MAX_PINNED: usize = 100;
 
 /// Collections per unit of hello weight. Delays and rate limits scale with the weight, which bounds
 /// hello traffic in bytes.
@@ -36,21 +34,12 @@ pub(super) fn weight_of(hello: &Hello) -> u64 {
     of_names(&mut hello.sums.keys()).max(held)
 }
 
-/// The fingerprints for a hello that cannot list every collection.
-pub(super) struct Excerpt<'a> {
-    pub(super) fingerprints: Vec<(&'a str, [u8; 16])>,
-    /// The number of fingerprints that are not repeated in the next excerpt.
-    pub(super) rotating: usize,
-}
-
 /// The sum of every collection with at least one committed version.
 #[derive(Debug)]
 pub(super) struct Collections {
     sums: BTreeMap<String, Sums>,
     /// Total length of the names.
     name_bytes: usize,
-    /// Where the next excerpt starts among the rotating collections.
-    excerpt_offset: usize,
 }
 
 impl Collections {
@@ -58,11 +47,10 @@ impl Collections {
         Collections {
             name_bytes: sums.iter().map(|(name, _)| name.len()).sum(),
             sums: sums.into_iter().collect(),
-            excerpt_offset: 0,
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.sums.len()
     }
 
@@ -72,6 +60,12 @@ impl Collections {
 
     pub(super) fn memory(&self) -> usize {
         self.len() * memory::COLLECTION + self.name_bytes
+    }
+
+    /// The number of access changes.
+    pub(super) fn access_changes(&self) -> u64 {
+        let sums = (ACCESS_COLLECTIONS.iter()).filter_map(|name| self.sum(name, Depth::Full));
+        sums.map(|sum| sum.count()).sum()
     }
 
     /// `None` if the collection has no stored version.
@@ -105,27 +99,16 @@ impl Collections {
             .map(move |(name, sums)| (name.as_str(), sums.at(depth).fingerprint()))
     }
 
-    /// As many fingerprints as every peer accepts. `sys.*` collections come first, and the others
-    /// rotate.
-    pub(super) fn next_excerpt(&mut self, holds: &Holds, depth: Depth) -> Excerpt<'_> {
-        let held = self.sums.iter().filter(|(name, _)| holds.includes(name));
-        let (mut listed, mut others): (Vec<_>, Vec<_>) =
-            held.partition(|(name, _)| is_system(name));
-        others.extend(listed.drain(listed.len().min(MAX_PINNED)..));
-
-        let rotating = (MAX_HELLO_COLLECTIONS - listed.len()).min(others.len());
-        let start = self.excerpt_offset.checked_rem(others.len()).unwrap_or(0);
-        listed.extend(others.into_iter().cycle().skip(start).take(rotating));
-        self.excerpt_offset = self.excerpt_offset.wrapping_add(rotating);
-
-        let fingerprints = listed
-            .into_iter()
-            .map(|(name, sums)| (name.as_str(), sums.at(depth).fingerprint()))
-            .collect();
-        Excerpt {
-            fingerprints,
-            rotating,
-        }
+    /// As many fingerprints as every peer accepts, those of `sys.*` first.
+    pub(super) fn excerpt<'a>(
+        &'a self,
+        holds: &'a Holds,
+        depth: Depth,
+    ) -> Vec<(&'a str, [u8; 16])> {
+        let all = || self.fingerprints([holds; 2], depth, None);
+        let system = all().filter(|(name, _)| is_system(name));
+        let others = all().filter(|(name, _)| !is_system(name));
+        system.chain(others).take(MAX_HELLO_COLLECTIONS).collect()
     }
 
     /// The collections that both sides hold and whose sums differ or are missing on one side.

@@ -12,6 +12,7 @@ use minca_sync::shallow::Depth;
 use super::collections::weight_of;
 use super::item_sets::HELLO_AFTER_COMMIT;
 use super::listing::{Format, Listing};
+use super::refusals::Refusals;
 use super::{ItemSets, PeerSync};
 use crate::config::EngineConfig;
 use crate::connection::{PeerIo, RESPONSE_TIMEOUT};
@@ -34,9 +35,6 @@ const GREETING_WAIT: Millis = 10_000;
 
 /// Memory limit for the collections of a hello that the host lacks. A later hello finds the others.
 const MAX_UNKNOWN_NAME_BYTES: usize = 16 << 20;
-
-/// Memory limit for queued collection names. Above it, names from earlier hellos are dropped.
-const MAX_QUEUED_NAME_BYTES: usize = 2 << 20;
 
 /// A pessimistic round-trip time, within which a peer's next request is expected.
 const ROUND_TRIP: Millis = 500;
@@ -76,8 +74,6 @@ pub(super) struct Hellos {
     level_at: Option<Millis>,
     /// When the current transfer counts as paused, unless it continues.
     busy_until: Millis,
-    /// When collections that an unmarked excerpt omits may next be reconciled.
-    next_full_comparison: Millis,
 }
 
 impl Hellos {
@@ -97,7 +93,6 @@ impl Hellos {
             reply_at: None,
             level_at: None,
             busy_until: 0,
-            next_full_comparison: 0,
         }
     }
 
@@ -131,7 +126,7 @@ impl Hellos {
     }
 
     /// How many times an exchange of hellos with this peer counts in delays and rate limits.
-    fn weight(&self, sets: &mut ItemSets) -> u64 {
+    fn weight(&self, sets: &ItemSets) -> u64 {
         let is_long = matches!(self.format, Format::Pages | Format::Silent);
         let max = if is_long && !self.is_partial_peer() {
             usize::MAX
@@ -145,12 +140,12 @@ impl Hellos {
         LEVEL_HELLO_INTERVAL.max(self.long_delay)
     }
 
-    fn update_format(&mut self, sets: &mut ItemSets, ingest: &Ingest) {
+    fn update_format(&mut self, sets: &ItemSets, ingest: &Ingest) {
         let holds = ingest.filter().holds();
         self.format = (self.listing).format(&self.interests, sets.collections(), holds);
         self.long_delay = match self.format {
             Format::Pages => HELLO_AFTER_COMMIT * self.weight(sets),
-            Format::Whole | Format::Held | Format::Excerpts | Format::Silent => 0,
+            Format::Whole | Format::Held | Format::Excerpt | Format::Silent => 0,
         };
     }
 
@@ -215,6 +210,7 @@ impl PeerSync {
     pub(crate) fn set_interests(&mut self, interests: Interests) {
         self.hellos.interests = interests;
         self.hellos.listing.knows_peer = true;
+        self.has_spoken = true;
         self.count_names();
     }
 
@@ -269,6 +265,10 @@ impl PeerSync {
     ) -> Comparison {
         let has_new_interests = !self.has_interests_of(&hello);
         self.gaps.on_hello(&hello, has_new_interests);
+        // A partial copy may have dropped a collection, and now needs it again.
+        if has_new_interests {
+            self.refusals = Refusals::default();
+        }
         let hellos = &mut self.hellos;
         hellos.interests = Interests {
             holds: hello.holds.clone(),
@@ -342,6 +342,7 @@ impl PeerSync {
     ) -> Comparison {
         let now = io.now();
         let mut differing = sets.collections().differing(hello, ingest.filter().holds());
+        (self.refusals).on_hello(&differing, sets.collections().access_changes());
         let comparison = if differing.is_empty() {
             self.first_downloads.on_level();
             self.deliveries.on_level(now);
@@ -365,22 +366,6 @@ impl PeerSync {
         let replies_now = reply_at.is_some_and(|at| at <= now || differing.is_empty());
         if self.initiates(io) {
             differing.retain(|name| !self.sessions.is_active(name));
-            // Earlier releases of Holdfast's client cut their list short without saying so.
-            let is_excerpt = hello.checks_files
-                && !hello.extent.is_stated()
-                && hello.sums.len() >= MAX_HELLO_COLLECTIONS;
-            if is_excerpt && now < self.hellos.next_full_comparison {
-                differing.retain(|name| hello.sums.contains_key(name.as_str()));
-                if self.sessions.name_bytes() < MAX_QUEUED_NAME_BYTES {
-                    let omitted = self
-                        .sessions
-                        .queued()
-                        .filter(|collection| !hello.sums.contains_key(*collection));
-                    differing.extend(omitted.map(str::to_owned));
-                }
-            } else {
-                self.hellos.next_full_comparison = now + HELLO_INTERVAL;
-            }
             self.sessions.replace_queue(differing, sets);
             if ingest.restore_wait().is_loading_versions() {
                 self.sessions.allow_downloads(hello);
@@ -404,7 +389,7 @@ impl PeerSync {
         let hellos = &mut self.hellos;
         hellos.update_format(sets, ingest);
         let is_first = hellos.greeted_at.is_none();
-        if is_first && hellos.format == Format::Excerpts && !hellos.listing.knows_peer {
+        if is_first && hellos.format == Format::Excerpt && !hellos.listing.knows_peer {
             let due = *hellos.greeting_at.get_or_insert(io.now() + GREETING_WAIT);
             if io.now() < due {
                 return;

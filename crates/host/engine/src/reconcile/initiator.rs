@@ -66,14 +66,6 @@ impl Sessions {
         self.queued_names.contains(collection) || self.is_active(collection)
     }
 
-    pub(super) fn queued(&self) -> impl Iterator<Item = &str> {
-        self.queued.iter().map(|(_, name)| &**name)
-    }
-
-    pub(super) fn name_bytes(&self) -> usize {
-        self.name_bytes
-    }
-
     pub(super) fn enqueue(&mut self, collection: String, sets: &ItemSets) {
         let name = Arc::<str>::from(collection);
         if self.queued_names.insert(Arc::clone(&name)) {
@@ -205,7 +197,7 @@ impl PeerSync {
             }
             io.out().record_limit("reconciled_malformed");
         }
-        self.end_session(session, io, ingest);
+        self.end_session(session, io, sets, ingest);
     }
 
     /// Continues the response and the session that were blocked on the items of `collection`.
@@ -248,11 +240,11 @@ impl PeerSync {
                 let (collection, depth) = session.key();
                 io.send(|buffer| write_reconcile(buffer, id, collection, *depth, &message));
             }
-            Step::Done => return self.end_session(session, io, ingest),
+            Step::Done => return self.end_session(session, io, sets, ingest),
             Step::Overflow => {
                 io.out().record_limit("session");
                 let collection = session.collection().to_owned();
-                self.end_session(session, io, ingest);
+                self.end_session(session, io, sets, ingest);
                 // The next session starts once these ids have arrived, or else after a hello.
                 self.hello_by(now + RESPONSE_TIMEOUT);
                 if self.wants.ids().includes(&collection) {
@@ -266,10 +258,10 @@ impl PeerSync {
 
     /// Ends a session. Offers go out newest first. Requests go out oldest first, which usually is
     /// dependency order.
-    fn end_session(&mut self, session: Session, io: &PeerIo<'_>, ingest: &Ingest) {
+    fn end_session(&mut self, session: Session, io: &PeerIo<'_>, sets: &ItemSets, ingest: &Ingest) {
         self.wants.note_dependencies(session.stalled_versions());
         let waiting = session.waiting_versions().to_vec();
-        let ((collection, depth), have, mut need) = session.into_differences();
+        let ((collection, depth), mut have, mut need) = session.into_differences();
         // The peer may have sent these on an earlier connection, and is not asked for them again.
         for id in waiting.iter().chain(&need) {
             if ingest.waiting().contains(id) || ingest.was_refused(io.did(), *id) {
@@ -291,6 +283,11 @@ impl PeerSync {
                 self.wants.push(id, &collection, priority);
             }
         }
+        // Holdfast's client accepts the keys of every version.
+        if !self.interests().checks_files {
+            let access_changes = sets.collections().access_changes();
+            (self.refusals).delay_repeats(&collection, &mut have, access_changes, io.now());
+        }
         self.offers.add(have.into_iter().rev(), &collection);
         // After a reversed session, a hello with differing sums would make the peer start another
         // session, in an endless loop.
@@ -305,6 +302,7 @@ impl PeerSync {
         &mut self,
         has_input: bool,
         io: &mut PeerIo<'_>,
+        sets: &ItemSets,
         ingest: &Ingest,
     ) {
         let now = io.now();
@@ -323,7 +321,7 @@ impl PeerSync {
             |session: &mut Session| session.awaited_since().is_some_and(|at| at <= cutoff);
         let expired: Vec<_> = self.sessions.active.extract_if(.., is_expired).collect();
         for session in expired {
-            self.end_session(session, io, ingest);
+            self.end_session(session, io, sets, ingest);
         }
         io.wake();
     }

@@ -73,8 +73,8 @@ impl ItemSets {
         HELLO_AFTER_COMMIT * self.collections.hello_weight(MAX_HELLO_COLLECTIONS)
     }
 
-    pub(super) fn collections(&mut self) -> &mut Collections {
-        &mut self.collections
+    pub(super) fn collections(&self) -> &Collections {
+        &self.collections
     }
 
     /// The sums of every collection with a committed version.
@@ -265,7 +265,7 @@ impl ItemSets {
             // A batch's rows stay on the overlay until the next round is planned.
             if let Some(version) = pipeline
                 .placed(id)
-                .filter(|version| !version.is_always_shallow())
+                .filter(|version| !version.always_shallow)
             {
                 let change = Sums::for_body_change(id.digest(), has_body);
                 self.collections.apply(&version.collection, &change);

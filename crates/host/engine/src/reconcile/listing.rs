@@ -13,12 +13,6 @@ use crate::connection::PeerIo;
 use crate::ingest::Ingest;
 use crate::ticket::Interests;
 
-/// Maximum [excerpts](Format::Excerpts) that are sent at once.
-const MAX_EXCERPTS: usize = 32;
-
-/// The backlog in bytes above which no further excerpt is sent.
-const MAX_EXCERPT_BACKLOG: usize = 16 << 20;
-
 /// How the host lists its collections for one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
@@ -28,9 +22,8 @@ pub(super) enum Format {
     Held,
     /// Every collection that the peer holds, in as many pages as they need.
     Pages,
-    /// A different part of the collections each time, for earlier releases of Holdfast's client and
-    /// for a peer that has sent no hello.
-    Excerpts,
+    /// As many collections as every peer accepts, for a peer that has sent no hello.
+    Excerpt,
     /// No hello. The reference client would reconcile each collection that an excerpt omits, after
     /// every excerpt. The host initiates all sessions instead.
     Silent,
@@ -67,8 +60,6 @@ pub(super) struct Listing {
     unfinished: Option<Unfinished>,
     /// The `reply` flag of a hello that follows the unfinished one.
     queued: Option<bool>,
-    /// Whether the space was being restored at the previous hello. `None` before the first.
-    was_restoring: Option<bool>,
 }
 
 impl Listing {
@@ -79,10 +70,9 @@ impl Listing {
         holds: &Holds,
     ) -> Format {
         let fits = |held| fits_plain_hello(collections.names([holds, held]));
-        let is_app = self.knows_peer && !peer.checks_files;
         if peer.reads_long_hellos {
             Format::Pages
-        } else if is_app && self.is_peer_over_limit {
+        } else if self.is_peer_over_limit {
             Format::Silent
         } else if fits(&Holds::All) {
             // A partial copy may begin to hold a collection while a hello is in transit, and would
@@ -90,10 +80,10 @@ impl Listing {
             Format::Whole
         } else if fits(&peer.holds) {
             Format::Held
-        } else if is_app {
+        } else if self.knows_peer {
             Format::Silent
         } else {
-            Format::Excerpts
+            Format::Excerpt
         }
     }
 
@@ -104,15 +94,11 @@ impl Listing {
         reply: bool,
         peer: &Interests,
         io: &mut PeerIo<'_>,
-        collections: &mut Collections,
+        collections: &Collections,
         ingest: &Ingest,
     ) {
         let holds = ingest.filter().holds();
         let is_restoring = ingest.restore_wait().is_loading_versions();
-        let was_restoring = self.was_restoring;
-        if format != Format::Silent {
-            self.was_restoring = Some(is_restoring);
-        }
         let mut send = |sums: Vec<(&str, [u8; 16])>, extent| {
             io.send(|buffer| {
                 write_hello(buffer, holds, sums, reply);
@@ -121,7 +107,6 @@ impl Listing {
                     add_restoring(buffer);
                 }
             });
-            io.backlog()
         };
 
         match format {
@@ -138,22 +123,7 @@ impl Listing {
                 self.queued = Some(reply && self.queued.unwrap_or(true));
             }
             Format::Pages => self.unfinished = Some(Unfinished::new(reply, ingest)),
-            Format::Excerpts => {
-                // The peer could otherwise count as synced before it knows every collection.
-                let lists_all = was_restoring.is_none_or(|was| was && !is_restoring);
-                let total = collections.len();
-                let mut rotated = 0;
-                for _ in 0..if lists_all { MAX_EXCERPTS } else { 1 } {
-                    let excerpt = collections.next_excerpt(holds, peer.depth);
-                    let is_last =
-                        excerpt.rotating == 0 || rotated + excerpt.fingerprints.len() >= total;
-                    rotated += excerpt.rotating;
-                    if send(excerpt.fingerprints, Extent::Excerpt) > MAX_EXCERPT_BACKLOG || is_last
-                    {
-                        break;
-                    }
-                }
-            }
+            Format::Excerpt => send(collections.excerpt(holds, peer.depth), Extent::Excerpt),
         }
     }
 

@@ -23,6 +23,7 @@
 //!   (`confirmation`).
 //! - A hello is complete, or says that it is not, or is not sent (`listing`).
 //! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
+//! - Versions that a peer refuses are offered again ever less often (`refusals`).
 //! - During a restore, sessions that could cause an upload stay queued for up to a minute. The
 //!   peer's own requests for those collections stay open, so they confirm nothing.
 //! - A peer does not time out while the host has unhandled input from it (04 §7.2).
@@ -40,6 +41,7 @@ mod item_sets;
 mod listing;
 mod offers;
 mod priority;
+mod refusals;
 mod responder;
 mod reversal;
 mod session;
@@ -60,6 +62,7 @@ pub(crate) use hello::{Comparison, HELLO_AFTER_SKIP};
 use initiator::Sessions;
 pub(crate) use item_sets::ItemSets;
 use offers::Offers;
+use refusals::Refusals;
 use responder::{Response, SlowedWants};
 use reversal::{Discards, Reversals};
 pub(crate) use wants::MessageSizes;
@@ -89,8 +92,10 @@ pub(crate) struct PeerSync {
     first_downloads: FirstDownloads,
     gaps: Gaps,
     deliveries: Deliveries,
+    refusals: Refusals,
     /// Memory used by collection names in the peer's hellos. Cached, because there can be thousands.
     name_bytes: usize,
+    has_spoken: bool,
 }
 
 impl PeerSync {
@@ -109,7 +114,9 @@ impl PeerSync {
             first_downloads: FirstDownloads::default(),
             gaps: Gaps::default(),
             deliveries: Deliveries::default(),
+            refusals: Refusals::default(),
             name_bytes: 0,
+            has_spoken: false,
             config,
         }
     }
@@ -151,8 +158,14 @@ impl PeerSync {
     }
 
     /// Runs the timers of transfers. `has_input` is whether the peer's inbox has messages.
-    pub(crate) fn tick(&mut self, has_input: bool, io: &mut PeerIo<'_>, ingest: &Ingest) {
-        self.expire_requests(has_input, io, ingest);
+    pub(crate) fn tick(
+        &mut self,
+        has_input: bool,
+        io: &mut PeerIo<'_>,
+        sets: &ItemSets,
+        ingest: &Ingest,
+    ) {
+        self.expire_requests(has_input, io, sets, ingest);
         self.expire_first_downloads(has_input, io);
         self.offers.tick(io);
         self.withheld.expire(io.now());
@@ -207,6 +220,11 @@ impl PeerSync {
         self.hello_by(now + HELLO_AFTER_SKIP);
     }
 
+    /// Whether the peer has sent a sync message, or has come with a ticket.
+    pub(crate) fn has_spoken(&self) -> bool {
+        self.has_spoken
+    }
+
     /// Whether the peer has asked for a version that it cannot get.
     pub(crate) fn has_gap(&self) -> bool {
         !self.gaps.is_empty()
@@ -221,6 +239,7 @@ impl PeerSync {
         self.sessions = Sessions::default();
         self.wants.clear();
         self.offers = Offers::default();
+        self.refusals = Refusals::default();
         self.first_downloads = FirstDownloads::default();
         self.hellos.cancel();
         self.count_names();
@@ -248,6 +267,7 @@ impl PeerSync {
             + self.first_downloads.memory()
             + self.gaps.memory()
             + self.deliveries.memory()
+            + self.refusals.memory()
     }
 
     /// Whether another engine could take the peer over: neither side waits for a reply, and no

@@ -204,45 +204,6 @@ fn a_peer_that_fills_the_ingest_queue_does_not_starve_others() {
     assert_eq!(host.rows.versions.len(), 22);
 }
 
-#[test]
-#[ignore = "slow: ./test core"]
-fn hellos_are_capped_and_rotate_through_all_collections() {
-    let (mut host, mut signer) = host_and_signer(EngineConfig::default());
-    let names: Vec<String> = (0..1_100).map(|n| format!("app.c{n}")).collect();
-    for chunk in names.chunks(200) {
-        let versions: Vec<Object> = chunk
-            .iter()
-            .map(|collection| {
-                signer.write(&Draft {
-                    collection,
-                    ..Draft::first(collection, "x")
-                })
-            })
-            .collect();
-        host.receive_versions(1, &versions);
-        host.settle();
-    }
-    host.take_sent(1);
-    for peer in 20..24 {
-        let mut named = std::collections::BTreeSet::new();
-        host.join(peer, key(peer).did());
-        // Only earlier releases of Holdfast's client get excerpts.
-        let Message::Hello(mut greeting) = hello(&[], false) else {
-            unreachable!()
-        };
-        greeting.checks_files = true;
-        host.receive_sync(peer, Message::Hello(greeting));
-        let messages = host.take_sent(peer);
-        let hellos = hellos(&messages);
-        assert!(hellos.len() >= 2);
-        for hello in hellos {
-            assert!(hello.sums.len() <= 1_000);
-            named.extend(hello.sums.keys().map(ToString::to_string));
-        }
-        assert_eq!(named.len(), 1_100);
-    }
-}
-
 /// Answers each pending `reconcile` as a peer that holds `items`. Returns whether there was one.
 fn answer_sessions(host: &mut Host, peer: u64, items: &SortedItems) -> bool {
     let mut answered = false;

@@ -7,7 +7,7 @@ use crate::support::host_and_signer;
 use crate::support::responder::{answer, did_after, hello};
 use engine::{CpuCosts, EngineConfig, Event, Metric, PeerId, PeerMessage};
 use minca_record::json::Object;
-use minca_record::record_key::derive_owner_part;
+use minca_record::record_key::owned_key;
 use minca_sync::message::{Message, PartSelection, Reconcile, RequestId, Want, WantFile};
 use minca_sync::negentropy::{SortedItems, initiate};
 use minca_sync::shallow::Depth;
@@ -421,14 +421,14 @@ fn an_access_change_overtakes_rate_limited_requests() {
 fn stored_before_throttling(config: EngineConfig, has_notes: bool) -> usize {
     let (mut host, mut signer) = host_and_signer(config);
     let account = key(1);
-    let owner = derive_owner_part(&account.did().to_string());
+    let root = account.did().to_string();
     for n in 0..10 {
         let name = format!("r{n}");
         let draft = Draft::first(&name, "one");
         let device = key(50 + n);
         let version = if has_notes {
             VersionSigner::new(device.clone(), &host.space).write_with(&draft, |version| {
-                version.insert("key", format!("{owner}.{name}"));
+                version.insert("key", owned_key(&root, draft.collection, &name));
                 version.insert("proof", note(&account, &device.did(), "/record"));
             })
         } else {

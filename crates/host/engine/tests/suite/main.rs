@@ -38,6 +38,7 @@ mod restoring;
 mod send_window;
 mod shallow;
 mod support;
+mod sync_versions;
 mod unstored_writes;
 mod upstream_wire;
 mod validation;

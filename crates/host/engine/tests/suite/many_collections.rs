@@ -324,13 +324,10 @@ fn each_kind_of_peer_gets_a_list_that_it_can_read() {
     let Message::Hello(app) = hello(&[], false) else {
         unreachable!()
     };
-    let earlier_release = Hello {
-        checks_files: true,
-        ..app.clone()
-    };
     let client = Hello {
+        checks_files: true,
         extent: Extent::WHOLE,
-        ..earlier_release.clone()
+        ..app.clone()
     };
     let partial_client = Hello {
         holds: Holds::Only(["app.c00007".into()].into()),
@@ -356,10 +353,8 @@ fn each_kind_of_peer_gets_a_list_that_it_can_read() {
         [PeerMessage::Sync(Message::Hello(hello))] if hello.sums.len() == 1_200
     );
 
-    let excerpts = [(1_000, Extent::Excerpt); 2];
     let cases = [
-        (None, &excerpts[..]),
-        (Some(earlier_release), &excerpts),
+        (None, &[(1_000, Extent::Excerpt)][..]),
         (Some(app), &[]),
         (Some(client), &[(1_200, Extent::WHOLE)]),
         (Some(partial_client), &[(1, Extent::WHOLE)]),

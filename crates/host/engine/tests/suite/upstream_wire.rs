@@ -112,7 +112,7 @@ fn is_answered(hash: &str, chunks: Value) -> bool {
     host.join(1, key(1).did());
     host.take_sent(1);
     let want = Object::from([
-        ("v", 8_u32.into()),
+        ("v", 9_u32.into()),
         ("type", "want-file".into()),
         ("id", 1_u32.into()),
         ("hash", hash.into()),

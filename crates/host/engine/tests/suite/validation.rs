@@ -86,10 +86,11 @@ fn a_note_cached_for_one_key_is_rejected_for_another() {
     let note = sign_note(payload, &account);
 
     let write_with_note = |signer: &mut VersionSigner, note: &Value| -> Value {
-        let owner = minca_record::record_key::derive_owner_part(&account.did().to_string());
         let draft = Draft::first("a", "words");
+        let root = account.did().to_string();
+        let key = minca_record::record_key::owned_key(&root, draft.collection, "a");
         let version = signer.write_with(&draft, |version| {
-            version.insert("key", format!("{owner}.a"));
+            version.insert("key", key);
             version.insert("proof", note.clone());
         });
         version.into()

@@ -10,7 +10,9 @@ use minca_record::one_per::{OnePerKey, derived_key};
 use minca_record::record_key::owned_key;
 use minca_record::topics::{TagKey, Topic, tags};
 
-use super::scenario::{ALICE, AMY, BOB, CAROL, DAN, Scenario, assert_verdict, note, record, value};
+use super::scenario::{
+    ALICE, AMY, BOB, CAROL, COLLECTION, DAN, Scenario, assert_verdict, note, record, value,
+};
 
 fn facts(explanation: &Explanation) -> &RecordFacts {
     explanation.record.as_ref().unwrap()
@@ -304,7 +306,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
 fn changing_a_fixed_field_is_refused() {
     let mut scenario = Scenario::public();
     let defined = scenario.define(ALICE, &[], r#","rules":{"fixed":["kind"]}"#);
-    let key = owned_key(&scenario.account(ALICE), "fixed");
+    let key = owned_key(&scenario.account(ALICE), COLLECTION, "fixed");
     let with_key = |write: Write| Write {
         key: Some(key.clone()),
         retain: true,
@@ -402,7 +404,7 @@ fn system_records_require_only_membership() {
 fn a_delete_reports_its_command_and_whether_the_author_created_the_record() {
     let mut scenario = Scenario::public();
     let bob = scenario.assign(ALICE, &[], BOB, "editor");
-    let key = owned_key(&scenario.account(ALICE), "shared");
+    let key = owned_key(&scenario.account(ALICE), COLLECTION, "shared");
     let with_key = |body: Option<Value>| Write {
         key: Some(key.clone()),
         body,
@@ -456,7 +458,7 @@ fn failures_in_steps_one_to_six_report_the_step_number() {
         Some("note-shape"),
     );
 
-    let key = owned_key(&scenario.account(BOB), "theirs");
+    let key = owned_key(&scenario.account(BOB), COLLECTION, "theirs");
     let id = scenario.write(
         ALICE,
         &[],

@@ -25,7 +25,7 @@ pub const DAN: Person = 4;
 /// A marker that appears in bodies and must never appear in an explanation.
 pub const SECRET: &str = "hush";
 
-const COLLECTION: &str = "app.note";
+pub const COLLECTION: &str = "app.note";
 
 pub struct Scenario {
     pub space: Space,
@@ -109,7 +109,8 @@ impl Scenario {
         let account = self.account(by.0);
         let count = self.versions.len();
         let key = write.key;
-        let key = key.unwrap_or_else(|| owned_key(&account, &format!("record{count}")));
+        let key = key
+            .unwrap_or_else(|| owned_key(&account, &write.collection, &format!("record{count}")));
         let position = self
             .current
             .get(&key)

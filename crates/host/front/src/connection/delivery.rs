@@ -329,12 +329,16 @@ pub(super) fn queue_answers(peer: &mut Peer, relay: &mut Relay) {
 }
 
 /// Passes a binary message to the relay. Text messages are ignored (04 §9).
-pub(super) fn receive(peer: &Peer, relay: &mut Relay, message: Incoming) {
+pub(super) fn receive(peer: &mut Peer, relay: &mut Relay, message: Incoming) {
     let metrics = &peer.shared.metrics;
     if let Incoming::Binary(message) = message {
         metrics.messages.with_label_values(&["binary"]).inc();
         metrics.bytes_in.inc_by(message.len() as u64);
         relay.on_input(message, Instant::now().into_std());
+        peer.socket.protocol = relay.protocol();
+        if let Some(number) = relay.unknown_version() {
+            peer.shared.set_up.observe_unknown_version(number);
+        }
     } else {
         metrics.messages.with_label_values(&["text"]).inc();
     }

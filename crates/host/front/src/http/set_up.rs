@@ -1,4 +1,4 @@
-//! Notices from the requests that a proxy hides its clients' addresses.
+//! Notices faults of the set-up from the requests, such as a proxy that hides clients' addresses.
 
 use std::net::IpAddr;
 
@@ -28,6 +28,10 @@ impl SetUpWatch {
 
     pub(crate) fn observe(&self, evidence: Evidence) {
         self.symptoms.observe(evidence);
+    }
+
+    pub(crate) fn observe_unknown_version(&self, number: u64) {
+        self.symptoms.observe_unknown_version(number);
     }
 
     /// Examines a request that `peer` sent or forwarded.

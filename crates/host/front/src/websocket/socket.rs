@@ -8,6 +8,8 @@ use crate::websocket::frame::{
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use minca_record::protocol::Protocol;
+use minca_sync::message::in_version;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -33,6 +35,8 @@ pub(crate) struct Socket {
     pub(crate) decoder: Decoder,
     /// The frame type of the inbox's messages.
     pub(crate) inbox_frames: Data,
+    /// The version in which the inbox's sync messages are sent.
+    pub(crate) protocol: Protocol,
     /// Buffered input. The bytes from `unread_offset` onward have not been decoded.
     unread: Vec<u8>,
     unread_offset: usize,
@@ -101,6 +105,7 @@ impl Socket {
             io,
             decoder: Decoder::new(message_limit),
             inbox_frames: Data::Binary,
+            protocol: Protocol::LATEST,
             unread,
             unread_offset: 0,
             writing: None,
@@ -289,6 +294,8 @@ impl Socket {
         }
 
         if let Some(payload) = inbox.next_outgoing() {
+            // Other sockets may share the message, so it is never changed in place.
+            let payload = in_version(&payload, self.protocol).map_or(payload, Bytes::from);
             let kind = self.inbox_frames;
             let size = payload.len();
             let header = data_frame_header(kind, size);

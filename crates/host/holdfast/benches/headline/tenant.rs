@@ -98,13 +98,22 @@ impl Tenant {
 
     /// Signs the first version of a new record.
     pub(crate) fn write_new_record(&mut self) -> Version {
-        let key = new_record_key(&self.device.account().did(), &mut SystemRandomness);
+        let key = new_record_key(
+            &self.device.account().did(),
+            COLLECTION,
+            &mut SystemRandomness,
+        );
         self.write_record(key.unwrap(), Position::FIRST)
     }
 
     /// Signs a new record that names `file`.
     pub(crate) fn write_file(&mut self, file: &FileRef) -> Version {
-        let key = new_record_key(&self.device.account().did(), &mut SystemRandomness).unwrap();
+        let key = new_record_key(
+            &self.device.account().did(),
+            COLLECTION,
+            &mut SystemRandomness,
+        )
+        .unwrap();
         let body = Object::from([("text", "a file")]).into();
         let body = self
             .space

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Hello, Message, RequestId, WantFile};
+use minca_sync::message::{Hello, Message, RequestId, WantFile, stated_version};
 
 use crate::parking::{Parking, interests_digest};
 use crate::{INBOUND_WINDOW, Window};
@@ -83,6 +83,14 @@ fn parse_envelope(message: &[u8]) -> Option<Envelope> {
 pub(super) fn parse_sync(message: &[u8]) -> Option<Message> {
     let envelope = parse_envelope(message).filter(|envelope| envelope.kind == Kind::Sync)?;
     Message::from_json(envelope.payload).ok()
+}
+
+/// The `v` of a sync message. `None` for any other message.
+pub(super) fn sync_version(message: &[u8]) -> Option<u64> {
+    stated_version(message).or_else(|| {
+        let envelope = parse_envelope(message).filter(|envelope| envelope.kind == Kind::Sync)?;
+        envelope.payload.as_object()?.get("v")?.as_u64()
+    })
 }
 
 /// Parses a `want-file`, without the cost of parsing any other message.

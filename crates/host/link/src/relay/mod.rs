@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minca_record::did::Did;
+use minca_record::protocol::Protocol;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
 use minca_sync::message::{Message, is_hello_that_checks_files, is_plain_stored};
@@ -158,6 +159,8 @@ pub struct Relay {
     is_closed: bool,
     /// Whether the device's hellos say that it checks its files, as Holdfast's client does.
     checks_files: bool,
+    /// The `v` of the device's first sync message.
+    sync_version: Option<u64>,
     files: Option<Box<FileRequests>>,
     /// When the latest message of at least [`UPLOAD_BYTES`] arrived.
     uploaded_at: Option<Instant>,
@@ -192,6 +195,7 @@ impl Relay {
             has_received_input: false,
             is_closed: false,
             checks_files: false,
+            sync_version: None,
             files: None,
             uploaded_at: None,
             ticket_number: 0,
@@ -209,6 +213,21 @@ impl Relay {
     /// Whether the socket is parked, with or without a worker that watches it.
     pub fn is_parked(&self) -> bool {
         self.parking.is_some()
+    }
+
+    /// The version in which the device must get its messages. Workers write only the latest.
+    pub fn protocol(&self) -> Protocol {
+        // An earlier release of Holdfast's client refuses newer records, and its removals would then
+        // withdraw them for everyone. Its sync must fail instead.
+        let asked = self.sync_version.filter(|_| !self.checks_files);
+        asked
+            .and_then(Protocol::from_number)
+            .unwrap_or(Protocol::LATEST)
+    }
+
+    /// The device's sync version, if this release does not speak it.
+    pub fn unknown_version(&self) -> Option<u64> {
+        (self.sync_version).filter(|number| Protocol::from_number(*number).is_none())
     }
 
     /// Whether the connection's worker has failed, or no longer owns the shard.
@@ -307,6 +326,7 @@ impl Relay {
             self.who = Some(message.clone());
         }
         self.checks_files |= is_hello_that_checks_files(&message);
+        self.sync_version = self.sync_version.or_else(|| input::sync_version(&message));
         if message.len() >= UPLOAD_BYTES {
             self.uploaded_at = Some(now);
         }

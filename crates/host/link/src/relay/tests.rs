@@ -606,3 +606,33 @@ fn many_small_messages_do_not_displace_an_uncredited_write() {
     }
     assert_eq!(relay.unhandled_writes(), 1);
 }
+
+#[test]
+fn the_first_sync_message_chooses_the_version_except_for_holdfasts_client() {
+    let [oldest, ..] = Protocol::ALL;
+    let after = |messages: &[Bytes]| {
+        let mut relay = attached();
+        for message in messages {
+            relay.on_input(message.clone(), Instant::now());
+        }
+        (relay.protocol(), relay.unknown_version())
+    };
+    let plain = |number: u64, members: &str| {
+        let payload = format!(r#"{{"v":{number},"type":"hello","sums":{{}}{members}}}"#);
+        Bytes::from(write_sync(&HOST, |out| out.extend(payload.bytes())))
+    };
+    let who = Bytes::from(r#"{"type":"who","payload":{"v":8}}"#);
+
+    assert_eq!(after(std::slice::from_ref(&who)), (Protocol::LATEST, None));
+    assert_eq!(after(&[who, plain(8, ""), plain(9, "")]), (oldest, None));
+    assert_eq!(
+        after(&[plain(9, ""), plain(8, "")]),
+        (Protocol::LATEST, None)
+    );
+    assert_eq!(after(&[write(1)]), (oldest, None));
+    assert_eq!(
+        after(&[plain(8, r#","checksFiles":true"#)]),
+        (Protocol::LATEST, None)
+    );
+    assert_eq!(after(&[plain(99, "")]), (Protocol::LATEST, Some(99)));
+}

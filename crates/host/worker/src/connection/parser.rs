@@ -12,9 +12,10 @@ use bytes::Bytes;
 use engine::PeerMessage;
 use jobs::consume_budget_for;
 use minca_record::json::{Value, count_values};
+use minca_record::protocol::Protocol;
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Message, MessageError, SYNC_VERSION, exceeded_limit};
+use minca_sync::message::{Message, MessageError, exceeded_limit};
 use prometheus::IntCounterVec;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -212,7 +213,7 @@ impl Parser {
             *logged_at = Some(Instant::now());
             tracing::warn!(
                 version,
-                supported = SYNC_VERSION,
+                supported = Protocol::supported(),
                 "a device uses another version of the sync protocol, so it cannot sync; upgrade \
                  Holdfast if that version is newer, or else the app"
             );
@@ -279,8 +280,8 @@ mod tests {
         let parse = |payload: &str| {
             parse_message(format!(r#"{{"type":"sync","payload":{payload}}}"#).as_bytes()).0
         };
-        let newer = parse(r#"{"v":9,"type":"hello","sums":{}}"#);
-        assert_matches!(newer, PeerMessage::UnknownVersion(9));
+        let newer = parse(r#"{"v":99,"type":"hello","sums":{}}"#);
+        assert_matches!(newer, PeerMessage::UnknownVersion(99));
         for other in [r#"{"type":"hello"}"#, r#"{"v":8,"type":"new"}"#] {
             assert_matches!(parse(other), PeerMessage::Ignored);
         }

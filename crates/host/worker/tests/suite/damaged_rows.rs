@@ -58,7 +58,10 @@ async fn populate() -> (TestWorker, Constitution, Vec<Object>) {
             return founder.write(&draft);
         }
         device.write_with(&draft, |version| {
-            version.insert("key", owned_key(&key(1).did().to_string(), &name));
+            version.insert(
+                "key",
+                owned_key(&key(1).did().to_string(), draft.collection, &name),
+            );
             version.insert("proof", note(&key(1), &key(2).did(), "/"));
         })
     };

@@ -7,7 +7,7 @@ use crate::crypto::content_id::ContentId;
 use crate::identity::derive::{SpaceKey, hkdf};
 use crate::json::Value;
 use crate::version::links::Link;
-use crate::version::record_key::owned_key;
+use crate::version::protocol::Protocol;
 
 const PUBLIC_ONE_PER: &str = "minca/public-one-per/v1|";
 const ONE_PER: &str = "minca/one-per/v1";
@@ -43,8 +43,8 @@ impl OnePerKey {
     }
 }
 
-/// The record key that a first version must have under `onePer`. Returns `None` if the version
-/// lacks a value for one of `parts`, in which case no key is valid.
+/// The record key for a new record under `onePer`. Returns `None` if the version lacks a value for
+/// one of `parts`, in which case no key is valid.
 ///
 /// `root` is the DID of the writing account.
 pub fn derived_key(
@@ -55,12 +55,28 @@ pub fn derived_key(
     body: &Value,
     links: &[Link<'_>],
 ) -> Option<String> {
+    let [.., latest] = derived_keys(key, collection, parts, root, body, links)?;
+    Some(latest)
+}
+
+/// Like [`derived_key`], for each of [`Protocol::ALL`]. A first version may have any of these keys.
+pub fn derived_keys(
+    key: &OnePerKey,
+    collection: &str,
+    parts: &[KeyPart],
+    root: &str,
+    body: &Value,
+    links: &[Link<'_>],
+) -> Option<[String; Protocol::ALL.len()]> {
     let text = mac_input(collection, parts, root, body, links)?;
-    let name = format!("one:{}", key.digest(text.as_bytes()));
-    if parts.contains(&KeyPart::Author) {
-        return Some(owned_key(root, &name));
-    }
-    Some(name)
+    let digest = key.digest(text.as_bytes());
+    Some(Protocol::ALL.map(|protocol| {
+        if parts.contains(&KeyPart::Author) {
+            protocol.owned_key(root, collection, &format!("one:{digest}"))
+        } else {
+            protocol.shared_key(collection, &digest)
+        }
+    }))
 }
 
 /// The HMAC input: the collection name, then one line per part.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::one_per::{OnePerKey, derived_key};
+use super::one_per::{OnePerKey, derived_keys};
 use super::topics::{TagKey, tags};
 use super::{Definition, is_sealed_body};
 use crate::json::{Text, Value};
@@ -33,7 +33,7 @@ pub enum RuleError {
     #[error("a first version under `onePer` or `fixed` must carry `retain`")]
     NotRetained,
     /// The record key is not the one that `onePer` derives.
-    #[error("the key of a first version must be the one that `onePer` derives")]
+    #[error("the key of a first version must be one that `onePer` derives")]
     OnePer,
     /// A `fixed` field differs from the first version.
     #[error("a field listed in `fixed` must keep its value from the first version")]
@@ -253,8 +253,8 @@ fn check_one_per(
     ) else {
         return Ok(());
     };
-    let key = derived_key(key, version.collection(), parts, root, body, &content.links);
-    let is_derived = key.as_deref() == Some(version.key());
+    let keys = derived_keys(key, version.collection(), parts, root, body, &content.links);
+    let is_derived = keys.is_some_and(|keys| keys.iter().any(|key| key == version.key()));
     is_derived.then_some(()).ok_or(RuleError::OnePer)
 }
 

@@ -8,7 +8,7 @@ use super::{Definition, KeyPart, is_sealed_body, parse_definition};
 use crate::crypto::content_id::ContentId;
 use crate::json::Value;
 use crate::version::Version;
-use crate::version::record_key::{is_shared_key, owner_part};
+use crate::version::record_key::owner_part;
 
 /// The state of a collection's definition, as seen by this peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,20 +69,24 @@ impl DefinitionStatus {
         let is_new = version.seq() == 0 && has_rules(version.collection());
         match self {
             DefinitionStatus::Unreadable => Ok(()),
-            _ if is_new && !self.allows_key(version.key()) => Err(RuleError::OnePerKey),
+            _ if is_new && !self.allows_key(version) => Err(RuleError::OnePerKey),
             DefinitionStatus::Contested => Err(RuleError::Contested),
             _ => Ok(()),
         }
     }
 
-    /// Whether a new record may use `key`. The forms `one:…` and `<owner>.one:…` are reserved for
-    /// `onePer` rules: the second for rules that include `@author`, the first for all others.
-    fn allows_key(&self, key: &str) -> bool {
-        let owned_name = owner_part(key).and_then(|owner| key.get(owner.len() + 1..));
+    /// Whether a new record may use its key. A key that does not name its collection is reserved
+    /// for `onePer` rules if it has their form: `<owner>.one:…` for rules that include `@author`,
+    /// and `one:…` for all others.
+    fn allows_key(&self, version: &Version) -> bool {
+        let key = version.key();
         let parts = self
             .definition()
             .and_then(|definition| definition.rules.one_per.as_ref());
-        !is_shared_key(owned_name.unwrap_or(key))
-            || parts.is_some_and(|parts| parts.contains(&KeyPart::Author) == owned_name.is_some())
+        let is_owned = owner_part(key).is_some();
+        // Finding the key's rule costs a hash, so the cheap tests come first.
+        !key.contains("one:")
+            || parts.is_some_and(|parts| parts.contains(&KeyPart::Author) == is_owned)
+            || !(version.key_protocol()).is_some_and(|protocol| protocol.reserves(key))
     }
 }

@@ -4,11 +4,11 @@
 use crate::crypto::hash::sha256;
 use crate::encoding::hex;
 use crate::json::{self, Value};
+use crate::version::protocol::Protocol;
 
-/// The only supported segment format.
-pub const SEGMENT_FORMAT: u64 = 8;
+/// The format of new segments. Those of every [`Protocol`] are read.
+pub const SEGMENT_FORMAT: u64 = Protocol::LATEST.number;
 
-const HEADER: &[u8] = b"{\"v\":8,\"versions\":[";
 const TRAILER: &[u8] = b"]}";
 const EXTENSION: &str = ".seg";
 const MIN_COUNTER_DIGITS: usize = 6;
@@ -30,8 +30,20 @@ impl Default for SegmentWriter {
 impl SegmentWriter {
     /// Creates an empty segment.
     pub fn new() -> SegmentWriter {
+        SegmentWriter::for_protocol(Protocol::LATEST)
+    }
+
+    /// Creates an empty segment in the format of `segment`, so that the two can be compared. An
+    /// unknown format gives the latest.
+    pub fn in_format_of(segment: &[u8]) -> SegmentWriter {
+        let mut writers = Protocol::ALL.into_iter().map(SegmentWriter::for_protocol);
+        let same = writers.find(|writer| segment.starts_with(&writer.bytes));
+        same.unwrap_or_default()
+    }
+
+    fn for_protocol(protocol: Protocol) -> SegmentWriter {
         SegmentWriter {
-            bytes: HEADER.to_vec(),
+            bytes: format!(r#"{{"v":{},"versions":["#, protocol.number).into_bytes(),
             count: 0,
         }
     }
@@ -67,18 +79,22 @@ impl SegmentWriter {
     }
 }
 
-/// Returns a segment's unvalidated versions: the entries that are objects with a string `id`. Input
-/// that is not a segment of the supported format yields no versions (05 §16.3).
-pub fn segment_versions(bytes: &[u8]) -> Vec<Value> {
-    let Ok(Value::Object(mut segment)) = json::from_slice(bytes, json::MAX_PARSE_DEPTH) else {
-        return Vec::new();
-    };
-    if segment.get("v").and_then(Value::as_u64) != Some(SEGMENT_FORMAT) {
-        return Vec::new();
+/// Returns all of a segment's entries, unvalidated. `None` if the segment is malformed or has an
+/// unknown format, which a caller must tell from an empty segment before it deletes or skips one.
+pub fn parse_segment(bytes: &[u8]) -> Option<Vec<Value>> {
+    let segment = json::from_slice(bytes, json::MAX_PARSE_DEPTH).ok()?;
+    let mut segment = segment.into_object()?;
+    Protocol::from_number(segment.get("v")?.as_u64()?)?;
+    match segment.remove("versions")? {
+        Value::Array(entries) => Some(entries),
+        _ => None,
     }
-    let Some(Value::Array(mut versions)) = segment.remove("versions") else {
-        return Vec::new();
-    };
+}
+
+/// Returns a segment's unvalidated versions: the entries that are objects with a string `id`. Input
+/// that is not a segment of a supported format yields no versions (05 §16.3).
+pub fn segment_versions(bytes: &[u8]) -> Vec<Value> {
+    let mut versions = parse_segment(bytes).unwrap_or_default();
     versions.retain(|version| {
         let id = version.as_object().and_then(|object| object.get("id"));
         id.is_some_and(|id| id.as_text().is_some())

@@ -10,6 +10,7 @@ pub mod line;
 pub mod links;
 pub mod loose;
 mod parts;
+pub mod protocol;
 pub mod record_key;
 pub mod requirement;
 mod shape;
@@ -102,6 +103,12 @@ impl Version {
         };
         let payload = proof.as_object()?.get("payload")?.as_object()?;
         payload.str_member("iss")
+    }
+
+    /// The version of the protocol whose rule lets the [claimed root](Version::claimed_root) create
+    /// a record at this key. `None` if no rule does.
+    pub(crate) fn key_protocol(&self) -> Option<protocol::Protocol> {
+        protocol::Protocol::allowing(self.key(), self.claimed_root()?, self.collection())
     }
 
     /// The record's collection.

@@ -1,17 +1,12 @@
 //! The syntax of record keys, including owned and shared keys (02 §4.1).
 
-use data_encoding::BASE32_NOPAD;
-
-use crate::crypto::hash::sha256_of_parts;
-use crate::encoding::hex::is_hex;
+use super::protocol::Protocol;
 
 /// Maximum length of a record key, in characters (02 §10).
 pub(crate) const MAX_RECORD_KEY: usize = 128;
 
-/// Length of the owner part of an owned key, in characters.
-const OWNER_LEN: usize = 26;
-
-const OWNER_LABEL: &[u8] = b"minca/record-owner/v1|";
+/// Length of the hashes in keys, such as the owner part, in characters.
+const TAG_LEN: usize = 26;
 
 /// Whether `key` is a record key: `^[a-z0-9:._-]{1,128}$` (02 §4.1).
 pub fn is_record_key(key: &str) -> bool {
@@ -22,27 +17,28 @@ pub fn is_record_key(key: &str) -> bool {
 /// key (02 §4.1).
 pub fn owner_part(key: &str) -> Option<&str> {
     let (owner, name) = key.split_once('.')?;
-    let is_owner = owner.len() == OWNER_LEN
-        && owner
-            .bytes()
-            .all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
-    (is_owner && !name.is_empty() && is_record_key(key)).then_some(owner)
+    (is_tag(owner) && !name.is_empty() && is_record_key(key)).then_some(owner)
 }
 
-/// Whether `key` is a shared key: `^one:[0-9a-f]{40}$` (02 §4.1).
+/// Whether `key` has the form of a shared key, in any supported version (02 §4.1).
 pub fn is_shared_key(key: &str) -> bool {
-    key.strip_prefix("one:").is_some_and(|hex| is_hex(hex, 40))
+    (Protocol::ALL.iter()).any(|protocol| protocol.has_shared_form(key))
 }
 
-/// Derives the prefix that marks a record key as owned by the account `root` (02 §4.1).
-pub fn derive_owner_part(root: &str) -> String {
-    let digest = sha256_of_parts(&[OWNER_LABEL, root.as_bytes()]);
-    BASE32_NOPAD.encode(&digest[..16]).to_ascii_lowercase()
+/// Whether `key` has the form of a line's key, in any supported version (09 §7).
+pub fn is_line_key(key: &str) -> bool {
+    (Protocol::ALL.iter()).any(|protocol| protocol.has_line_form(key))
 }
 
-/// Builds the key `<owner>.<name>` for the account with DID `root` (02 §4.1).
-pub fn owned_key(root: &str, name: &str) -> String {
-    format!("{}.{name}", derive_owner_part(root))
+/// Builds the key `<owner>.<name>` for a new record of the account `root` in `collection`
+/// (02 §4.1).
+pub fn owned_key(root: &str, collection: &str, name: &str) -> String {
+    Protocol::LATEST.owned_key(root, collection, name)
+}
+
+pub(super) fn is_tag(text: &str) -> bool {
+    let is_base32 = |byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
+    text.len() == TAG_LEN && text.bytes().all(is_base32)
 }
 
 fn is_key_byte(byte: u8) -> bool {
@@ -64,14 +60,5 @@ mod tests {
     fn multibyte_key_does_not_panic() {
         let key = format!("{}é.x", "a".repeat(25));
         assert_eq!(owner_part(&key), None);
-    }
-
-    #[test]
-    fn owned_key_starts_with_the_owner_part() {
-        let key = owned_key(
-            "did:key:zDnaed8DYZ8Hx21hjLc7fE9TXMkDUV65S3ys8HtLrnPC1piwd",
-            "x",
-        );
-        assert_eq!(owner_part(&key), Some("qovqsjh67br54lk2vzutwcypue"));
     }
 }

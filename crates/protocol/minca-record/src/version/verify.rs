@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::record_key::{derive_owner_part, is_shared_key, owner_part};
+use super::record_key::{is_shared_key, owner_part};
 use super::requirement::{is_access_collection, required_for_account, required_for_version};
 use super::{ShapeError, Version};
 use crate::crypto::content_id::ContentId;
@@ -83,8 +83,9 @@ pub enum VersionError {
     NotForAccount,
     /// This is a first version, and its account may not use the record key in this collection.
     #[error(
-        "a first version's key must be `<owner>.<name>` with its own account's owner part, or \
-         `one:<40 hex digits>`; in `sys.*` it must have neither form"
+        "a first version's key must be `<owner>.<name>` with its own account's owner part for \
+         its collection, or a shared `one:` key of its collection; in `sys.*` it must have neither \
+         form"
     )]
     KeyOwner,
 }
@@ -318,9 +319,10 @@ pub fn check_scope_in_own_space(version: &Version, note: &Note) -> Result<(), Ve
     Err(VersionError::NotForAccount)
 }
 
-/// Step 6: a first version's record key must be a shared key or be owned by the version's account.
-/// In `sys.*` collections, neither form is allowed (02 §4.1). The account is the
-/// [claimed root](Version::claimed_root), so a received version must pass [`check_note`] first.
+/// Step 6: a first version's record key must be a shared key or be owned by the version's account,
+/// under the rule of any supported version. In `sys.*` collections, the forms of every rule are
+/// refused (02 §4.1). The account is the [claimed root](Version::claimed_root), so a received
+/// version must pass [`check_note`] first.
 ///
 /// # Errors
 /// [`VersionError::KeyOwner`].
@@ -328,13 +330,11 @@ pub fn check_owner(version: &Version) -> Result<(), VersionError> {
     if version.seq() > 0 {
         return Ok(());
     }
-    let owner = owner_part(version.key());
-    let is_shared = is_shared_key(version.key());
+    let key = version.key();
     let is_allowed = if version.collection().starts_with("sys.") {
-        !is_shared && owner.is_none()
+        !is_shared_key(key) && owner_part(key).is_none()
     } else {
-        let is_owner = |root: &str| owner == Some(&derive_owner_part(root));
-        is_shared || version.claimed_root().is_some_and(is_owner)
+        version.key_protocol().is_some()
     };
     is_allowed.then_some(()).ok_or(VersionError::KeyOwner)
 }

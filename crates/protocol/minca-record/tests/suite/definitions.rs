@@ -6,7 +6,7 @@ use minca_record::derive::SpaceKey;
 use minca_record::hex;
 use minca_record::json::Value;
 use minca_record::links::Link;
-use minca_record::one_per::{OnePerKey, derived_key};
+use minca_record::one_per::{OnePerKey, derived_keys};
 use minca_record::topics::{TagKey, Topic, tags};
 use serde_json::Value as Case;
 
@@ -52,7 +52,7 @@ fn one_per_keys_match_the_vectors() {
         let body = to_value(&case["body"]);
         let links = to_value(&case["links"]);
         let links = parse_links(&links);
-        let derived = derived_key(
+        let derived = derived_keys(
             &key,
             string(case, "collection"),
             &parts,
@@ -60,6 +60,7 @@ fn one_per_keys_match_the_vectors() {
             &body,
             &links,
         );
+        let derived = derived.map(|[oldest, ..]| oldest);
         assert_eq!(derived.as_deref(), case["key"].as_str(), "{}", case["name"]);
     }
 }

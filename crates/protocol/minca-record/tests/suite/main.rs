@@ -18,6 +18,7 @@ mod member_order;
 mod notes;
 mod placement;
 mod policies;
+mod protocols;
 mod record_sections;
 mod rules;
 mod sealed_files;

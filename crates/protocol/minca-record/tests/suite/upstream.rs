@@ -8,9 +8,9 @@ use minca_record::did::Did;
 use minca_record::json::{self, MAX_MESSAGE_DEPTH, Object, Value};
 use minca_record::links::Link;
 use minca_record::note::Note;
-use minca_record::one_per::{OnePerKey, derived_key};
+use minca_record::one_per::{OnePerKey, derived_keys};
 use minca_record::policy::{Pattern, Policy, Selector};
-use minca_record::record_key::owned_key;
+use minca_record::protocol::Protocol;
 use minca_record::requirement::Requirement;
 use minca_record::topics::{TagKey, Topic, tags};
 use minca_record::{envelope, hex, version};
@@ -68,7 +68,9 @@ fn evaluate(case: &Case) -> Value {
             String::from_utf8(parsed.canonical()).unwrap().into()
         }
         "versionValid" => Value::from(version::check(value("version"), id(case, "space")).is_ok()),
-        "ownedKey" => owned_key(text("root"), text("name")).into(),
+        "ownedKey" => Protocol::ALL[0]
+            .owned_key(text("root"), "", text("name"))
+            .into(),
         "onePerKey" => one_per_key(case, &links(&value("links"))).into(),
         "tag" => tag(case, &links(&value("links"))).into(),
         "definitionValid" => parse_definition(text("key"), &value("body")).is_ok().into(),
@@ -115,7 +117,7 @@ fn one_per_key(case: &Case, links: &[Link<'_>]) -> String {
         .unwrap();
     let collection = string(case, "collection");
     let root = string(case, "root");
-    derived_key(
+    let [oldest, ..] = derived_keys(
         &key,
         collection,
         &parts,
@@ -123,7 +125,8 @@ fn one_per_key(case: &Case, links: &[Link<'_>]) -> String {
         &to_value(&case["body"]),
         links,
     )
-    .unwrap()
+    .unwrap();
+    oldest
 }
 
 fn tag(case: &Case, links: &[Link<'_>]) -> String {

@@ -77,7 +77,10 @@ fn versions() -> impl Strategy<Value = Object> {
                 ("collection", Value::from("app.todo.item")),
                 ("space", Value::from(space().to_string())),
                 ("createdAt", Value::from("2026-09-26T12:00:00.000Z")),
-                ("key", owned_key(&author().did().to_string(), "a").into()),
+                (
+                    "key",
+                    owned_key(&author().did().to_string(), "app.todo.item", "a").into(),
+                ),
                 ("seq", Value::from(seq)),
                 ("log", Value::from(Object::from([("n", 0u32)]))),
             ] {

@@ -9,11 +9,13 @@ mod id;
 mod pages;
 mod reconcile;
 mod stored;
+mod version_field;
 mod versions;
 mod want;
 mod write;
 
 use minca_record::json::{Object, Value};
+use minca_record::protocol::Protocol;
 
 pub use file::{
     FileBytes, FileDone, MAX_CHUNKS_PER_REPLY, MAX_CHUNKS_PER_REQUEST, MAX_FILE_BYTES, Part,
@@ -24,6 +26,7 @@ pub use id::RequestId;
 pub use pages::{HelloPages, Joined, fits_plain_hello, write_hello_page};
 pub use reconcile::{MAX_NEGENTROPY_BYTES, Reconcile, ReconcileReply, Reconciled};
 pub use stored::{MAX_STORED_IDS, Stored, is_plain_stored};
+pub use version_field::{in_version, stated_version};
 pub use versions::{PushUpdate, Versions, prepare_batch};
 pub use want::{MAX_IDS, Want};
 pub use write::{
@@ -33,8 +36,8 @@ pub use write::{
     write_versions, write_versions_with, write_want, write_want_file,
 };
 
-/// The `v` field of every sync message (`SYNC_PROTOCOL_VERSION` in the specification).
-pub const SYNC_VERSION: u64 = 8;
+/// The `v` field of the sync messages that this crate writes. It parses those of every [`Protocol`].
+pub const SYNC_VERSION: u64 = Protocol::LATEST.number;
 
 /// A sync message received from a peer.
 #[derive(Debug, Clone, PartialEq)]
@@ -68,8 +71,11 @@ pub enum MessageError {
     /// The payload is not a JSON object.
     #[error("expected an object")]
     NotAnObject,
-    /// `v` is not [`SYNC_VERSION`]. Has its value, if that is a non-negative integer.
-    #[error("unsupported sync version; expected `v` 8")]
+    /// `v` is no supported [`Protocol`]'s. Has its value, if that is a non-negative integer.
+    #[error(
+        "unsupported sync version; this release speaks {}",
+        Protocol::supported()
+    )]
     UnsupportedVersion(Option<u64>),
     /// `type` is missing or not a string.
     #[error("`type` must be a string")]
@@ -115,7 +121,7 @@ impl Message {
     pub fn from_json(payload: Value) -> Result<Self, MessageError> {
         let mut object = payload.into_object().ok_or(MessageError::NotAnObject)?;
         let version = object.get("v").and_then(Value::as_u64);
-        if version != Some(SYNC_VERSION) {
+        if version.and_then(Protocol::from_number).is_none() {
             return Err(MessageError::UnsupportedVersion(version));
         }
         let kind = object.get("type").and_then(Value::as_text);

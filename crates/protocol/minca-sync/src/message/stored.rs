@@ -3,15 +3,14 @@
 use minca_record::{
     content_id::ContentId,
     json::{Object, Value},
+    protocol::Protocol,
 };
 
 use super::MessageError;
+use super::version_field::{find_version, skip_plain_string};
 
 /// Maximum number of entries processed in a `stored` (05 §4).
 pub const MAX_STORED_IDS: usize = 2000;
-
-/// The longest DID or id, in bytes, that [`is_plain_stored`] accepts.
-const MAX_PLAIN_STRING_BYTES: usize = 128;
 
 /// An acknowledgement that the peer has stored these versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,19 +56,9 @@ pub fn is_plain_stored(message: &[u8]) -> bool {
 
 /// Returns the text between the brackets of `ids`, if all the text around it has the plain form.
 fn plain_id_list(message: &[u8]) -> Option<&[u8]> {
-    let from = message.strip_prefix(br#"{"type":"sync","from":"#)?;
-    skip_plain_string(from)?
-        .strip_prefix(br#","payload":{"v":8,"type":"stored","ids":["#)?
+    let (number, digits) = find_version(message)?;
+    Protocol::from_number(number)?;
+    message[digits.end..]
+        .strip_prefix(br#","type":"stored","ids":["#)?
         .strip_suffix(b"]}}")
-}
-
-/// Returns the text after a leading JSON string that has only ASCII letters, digits and colons.
-fn skip_plain_string(text: &[u8]) -> Option<&[u8]> {
-    let contents = text.strip_prefix(b"\"")?;
-    let length = contents
-        .iter()
-        .take(MAX_PLAIN_STRING_BYTES)
-        .take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b':')
-        .count();
-    contents[length..].strip_prefix(b"\"")
 }

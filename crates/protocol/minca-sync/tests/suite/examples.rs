@@ -15,7 +15,7 @@ use crate::vectors::from_hex;
 
 #[test]
 fn section_4_hello() {
-    let example = r#"{"v":8,"type":"hello","holds":"all","sums":{"app.todo.item":"2e255099d6d6bee307c8e7075acc78f9","sys.role":"0fc7e595db07fda274b7780656316457"}}"#;
+    let example = r#"{"v":9,"type":"hello","holds":"all","sums":{"app.todo.item":"2e255099d6d6bee307c8e7075acc78f9","sys.role":"0fc7e595db07fda274b7780656316457"}}"#;
     let sums = [
         ("app.todo.item", "2e255099d6d6bee307c8e7075acc78f9"),
         ("sys.role", "0fc7e595db07fda274b7780656316457"),
@@ -43,7 +43,7 @@ fn section_4_hello() {
 /// `minca-access` covers the keeper limit.
 #[test]
 fn section_17_constants() {
-    assert_eq!(SYNC_VERSION, 8);
+    assert_eq!(SYNC_VERSION, 9);
     assert_eq!(VERSION, 0x61);
     assert_eq!(FINGERPRINT_BYTES, 16);
     assert_eq!(FrameLimit::new(32_000), Some(FrameLimit::SYNC));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
+use minca_record::protocol::Protocol;
 use minca_record::version::Version;
 use minca_sync::message::{Holds, MAX_STORED_IDS, Message, RequestId, Stored, is_system};
 use minca_sync::shallow::Depth;
@@ -46,7 +47,13 @@ impl SyncClient {
     }
 
     fn has_received(&self, id: &ContentId) -> bool {
-        self.store.contains(id) || self.waiting.contains(id)
+        self.store.contains(id) || self.waiting.contains(id) || self.refused.contains(id)
+    }
+
+    fn accepts_key(&self, version: &Version) -> bool {
+        let root = version.claimed_root().unwrap_or_default();
+        let rule = Protocol::allowing(version.key(), root, version.collection());
+        version.seq() > 0 || rule.is_none_or(|rule| rule == self.protocol)
     }
 
     fn ingest(&mut self, mut versions: Vec<Version>) {
@@ -59,6 +66,10 @@ impl SyncClient {
         let mut stored = Vec::new();
         let mut ancestors: BTreeMap<Box<str>, BTreeSet<ContentId>> = BTreeMap::new();
         while let Some(version) = queue.pop_front() {
+            if !self.accepts_key(&version) {
+                self.refused.insert(version.id());
+                continue;
+            }
             // A shallow copy trusts the host for the versions between the first and the current.
             let prev = version.prev().filter(|_| self.depth == Depth::Full);
             let chain = prev.into_iter().chain(version.genesis());

@@ -1,8 +1,8 @@
 //! A sans-I/O model of how upstream's client syncs one space with a host (05 §5–9).
 //!
-//! The model follows upstream's `116183ec` and the 1 MiB rule of `c6f1baf4`, including the faults
-//! that a host must tolerate. It checks no signatures or permissions, and transfers no files. It
-//! also tracks pending writes to `sys.*`, which upstream's client does not.
+//! The model includes the faults that a host must tolerate, and the group `minca` runs the real
+//! client. It refuses the record keys of another version, checks no signatures or permissions, and
+//! transfers no files. It also tracks pending writes to `sys.*`, which upstream's client does not.
 //!
 //! The caller owns the socket and the clock. After [`SyncClient::connect`], it calls
 //! [`SyncClient::receive`] and [`SyncClient::tick`], and sends each [`SyncClient::next_message`].
@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 use minca_record::json::Object;
+use minca_record::protocol::Protocol;
 use minca_record::version::Version;
 use minca_sync::message::{Extent, Hello, Holds, Message, PushUpdate, RequestId, Want};
 use minca_sync::shallow::Depth;
@@ -112,6 +113,8 @@ impl Socket {
 
 /// One device's copy of a space. It panics if the host sends an invalid message.
 pub struct SyncClient {
+    /// The version whose record keys the device accepts.
+    pub protocol: Protocol,
     did: Did,
     initiates: bool,
     config: ClientConfig,
@@ -119,6 +122,8 @@ pub struct SyncClient {
     depth: Depth,
     store: Store,
     waiting: Waiting,
+    /// The versions that the device has refused, and does not request again.
+    refused: HashSet<ContentId>,
     /// By collection: the missing versions that a stored version names as its `log.prev`.
     gaps: BTreeMap<Box<str>, BTreeSet<ContentId>>,
     pending: BTreeSet<ContentId>,
@@ -136,6 +141,7 @@ impl SyncClient {
     /// An empty, disconnected full copy. It initiates if `did` sorts before `host` (05 §6.2).
     pub fn new(did: Did, host: Did, config: ClientConfig) -> SyncClient {
         SyncClient {
+            protocol: Protocol::LATEST,
             did,
             initiates: did < host,
             config,
@@ -143,6 +149,7 @@ impl SyncClient {
             depth: Depth::Full,
             store: Store::default(),
             waiting: Waiting::default(),
+            refused: HashSet::new(),
             gaps: BTreeMap::new(),
             pending: BTreeSet::new(),
             is_synced: false,

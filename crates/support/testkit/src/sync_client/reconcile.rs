@@ -162,7 +162,8 @@ impl SyncClient {
 
     /// Transfers what a session found, however it ended.
     fn end_session(&mut self, collection: &str, session: &Session) {
-        let need = newest_first(&session.found.need);
+        let mut need = newest_first(&session.found.need);
+        need.retain(|id| !self.refused.contains(id));
         if is_system(collection) {
             self.socket().wants.push_front(collection, &need);
         } else {

@@ -133,19 +133,20 @@ impl Draft {
     }
 }
 
-/// Generates a record key owned by the account `root`: its owner part and 26 random base32
-/// characters (02 §4.1).
+/// Generates a record key that the account `root` owns in `collection`: its owner part and 26
+/// random base32 characters (02 §4.1).
 ///
 /// # Errors
 /// [`RandomnessError`] if the random number generator fails.
 pub fn new_record_key(
     root: &Did,
+    collection: &str,
     randomness: &mut dyn Randomness,
 ) -> Result<String, RandomnessError> {
     let name = BASE32_NOPAD
         .encode(&random_bytes::<16>(randomness)?)
         .to_ascii_lowercase();
-    Ok(owned_key(&root.to_string(), &name))
+    Ok(owned_key(&root.to_string(), collection, &name))
 }
 
 #[cfg(test)]
@@ -153,13 +154,14 @@ mod tests {
     use super::*;
     use crate::model::identity::Account;
     use crate::model::identity::randomness::SeededRandomness;
+    use minca_record::protocol::Protocol;
     use minca_record::record_key::{is_record_key, owner_part};
 
     const SPACE: &str = "blm7z6wkumdjs43sxki3lv27z5x6qtwa345vmlzjco2mxxau3jmhq";
 
     fn draft(account: &Account) -> Draft {
         let did = account.did().to_string();
-        let key = owned_key(&did, "mfrggzdfmztwq2lknnwg23tpoa");
+        let key = Protocol::ALL[0].owned_key(&did, "app.todo.item", "mfrggzdfmztwq2lknnwg23tpoa");
         let log = LogPosition { n: 0, prev: None };
         let created_at = UnixTime::from_milliseconds(1_790_424_000_000);
         let space = ContentId::parse(SPACE).unwrap();
@@ -234,11 +236,11 @@ mod tests {
     #[test]
     fn new_record_key_is_owned_by_the_account() {
         let did = Account::from_seed([3; 16]).did();
-        let key = new_record_key(&did, &mut SeededRandomness::new(1)).unwrap();
+        let key = new_record_key(&did, "app.note", &mut SeededRandomness::new(1)).unwrap();
         assert!(is_record_key(&key));
         assert_eq!(
             owner_part(&key),
-            owner_part(&owned_key(&did.to_string(), "x"))
+            owner_part(&owned_key(&did.to_string(), "app.note", "x"))
         );
         assert_eq!(key.len(), 26 + 1 + 26);
     }

@@ -75,7 +75,8 @@ fn counter_of((_, name): &SegmentKey) -> u64 {
 
 /// Returns whether a segment that matches its hash has a format that this release reads.
 pub(super) fn has_known_format(segment: &[u8]) -> bool {
-    !segment_versions(segment).is_empty() || segment == SegmentWriter::new().finish()
+    !segment_versions(segment).is_empty()
+        || segment == SegmentWriter::in_format_of(segment).finish()
 }
 
 /// Returns `None` if the segment has vanished.

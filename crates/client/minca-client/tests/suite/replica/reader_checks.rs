@@ -58,7 +58,7 @@ fn vote() -> Write {
 
 /// Returns a vote at a key that `onePer` does not derive.
 fn second_vote(writer: &Replica) -> Write {
-    let key = new_record_key(&account_did(writer), &mut SeededRandomness::new(5));
+    let key = new_record_key(&account_did(writer), VOTES, &mut SeededRandomness::new(5));
     Write {
         key: Some(key.unwrap()),
         ..vote()

@@ -182,7 +182,7 @@ async fn unparsable_segment_is_kept(backend: Backend) {
     let host = host_with_dropped_bodies(backend).await;
     let (writer, ..) = host.bucket_segments().await.pop_first().unwrap();
     let unparsable = [
-        r#"{"v":9,"versions":[]}"#,
+        r#"{"v":99,"versions":[]}"#,
         r#"{"v":8,"versions":[7]}"#,
         "zstd",
     ];

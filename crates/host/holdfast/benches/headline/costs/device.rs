@@ -162,6 +162,7 @@ impl Device {
             space: self.replica.space().id(),
             account: device.account().root_key().clone(),
             key: device.key().clone(),
+            protocol: minca_record::protocol::Protocol::LATEST,
         });
         for version in self.offline.drain(..) {
             app.device().records.write_offline(version.object());

@@ -116,6 +116,9 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                         report.line("proxy", Ok(Finding::Warn(symptom.clone())))?;
                     }
                 }
+                for warning in &status.unknown_versions {
+                    report.line("sync version", Ok(Finding::Warn(warning.clone())))?;
+                }
             }
             report.line("ports", check_ports(&loaded.config, &host))?;
             if let Some(folder) = &loaded.config.files.spool_folder {

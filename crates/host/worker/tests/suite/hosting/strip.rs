@@ -54,7 +54,7 @@ async fn unreferenced_collections_are_stripped_from_the_database_and_the_bucket(
         opened.policy.mode == IngestMode::All
     };
     wait_until(&ingests_all).await;
-    let key = owned_key(&owner.signer.did.to_string(), "note");
+    let key = owned_key(&owner.signer.did.to_string(), "app.notes", "note");
     let note = owner.record_in("app.notes", &key, Object::new());
     fixture.write(2, &owner, &note).await;
     let own = owner.record("own", Object::new());

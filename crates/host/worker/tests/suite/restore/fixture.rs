@@ -56,9 +56,11 @@ pub(crate) async fn simulate_database_loss_with(
     let membership = founder.assign(&key(2).did(), "guest", true, &seen);
     seen = vec![version_id(&membership)];
     versions.push(membership);
-    let owner = minca_record::record_key::derive_owner_part(&key(2).did().to_string());
+    let draft = Draft::first("", "one");
+    let protocol = minca_record::protocol::Protocol::LATEST;
+    let owner = protocol.owner_part(&key(2).did().to_string(), draft.collection);
     for number in 0..notes {
-        versions.push(member.write_with(&Draft::first("", "one"), |version| {
+        versions.push(member.write_with(&draft, |version| {
             version.insert("key", format!("{owner}.{number}"));
             version.insert("seen", vec![seen[0].to_string().into()]);
         }));

@@ -46,7 +46,7 @@ fn pair_with_raw_file(stored: &[u8]) -> ([Replica; 2], TestLink, FileRef) {
 }
 
 fn own_key(replica: &Replica, name: &str) -> String {
-    minca_record::record_key::owned_key(&replica.device().account().did().to_string(), name)
+    minca_record::record_key::owned_key(&replica.device().account().did().to_string(), NOTES, name)
 }
 
 /// Writes a version that references a file.

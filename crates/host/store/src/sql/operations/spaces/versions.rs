@@ -311,7 +311,7 @@ const READ: &str = "WITH keys AS MATERIALIZED (
         WHERE v.no IS NOT NULL OR r.current IS NOT NULL
     )
     SELECT found.position, m.id, c.name, m.key, m.seq, m.genesis, a.did,
-        m.retain, m.deleted, m.deleted OR m.body IS NOT NULL, m.checksum,
+        m.retain, m.deleted, m.deleted OR m.body IS NOT NULL, m.checksum, m.always_shallow,
         coalesce(m.no = found.current, false), coalesce(m.key = found.key, false), first.id
     FROM found
     INNER JOIN versions m ON m.space = found.space
@@ -324,9 +324,9 @@ const READ: &str = "WITH keys AS MATERIALIZED (
 mod read_column {
     /// The version's id, which is the first of the columns that `decode_meta` reads.
     pub(super) const VERSION: usize = 1;
-    pub(super) const IS_CURRENT: usize = 11;
-    pub(super) const HAS_RECORD_KEY: usize = 12;
-    pub(super) const FIRST_VERSION: usize = 13;
+    pub(super) const IS_CURRENT: usize = 12;
+    pub(super) const HAS_RECORD_KEY: usize = 13;
+    pub(super) const FIRST_VERSION: usize = 14;
 }
 
 /// One input row of the [`READ`] statement. The row holds at most one version id and at most one
