@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use minca_record::content_id::ContentId;
+use minca_record::version::Version;
 use minca_sync::message::is_system;
 use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 use tokio::sync::OwnedMutexGuard;
@@ -374,8 +375,14 @@ impl<'a> ReplicaGuard<'a> {
             self.report_all_records();
             self.space.reload_watchers();
         } else {
+            // A version also decides whether its key's twins count.
+            let keys_of = |version: &Version| {
+                let mut keys = self.store().twins_of(version.key());
+                keys.push(version.key().to_owned());
+                keys
+            };
             self.report(|| {
-                ChangedKeys::Only(versions().map(|version| version.key().to_owned()).collect())
+                ChangedKeys::Only(versions().flat_map(|version| keys_of(&version)).collect())
             });
             self.report_lost_edits(|| {
                 let mut received = versions()
@@ -384,11 +391,15 @@ impl<'a> ReplicaGuard<'a> {
                 if received.peek().is_some() {
                     self.collect_withdrawn_writes();
                 }
-                received.any(|version| !self.store().lost_edits().at(version.key()).is_empty())
+                received.flat_map(|version| keys_of(&version)).any(|key| {
+                    !self.store().lost_edits().at(&key).is_empty() || self.lost_twin(&key).is_some()
+                })
             });
             for watcher in self.space.watchers() {
                 for version in versions() {
-                    watcher.mark(version.collection(), version.key());
+                    for key in keys_of(&version) {
+                        watcher.mark(version.collection(), &key);
+                    }
                 }
             }
         }

@@ -89,7 +89,8 @@ impl SpaceHandle {
         self.inspect(|replica| replica.records(Some(collection)))
     }
 
-    /// Returns the record at `key`, or `None` if it is unknown or deleted.
+    /// Returns the record at `key`, or `None` if it is unknown or deleted. Unlike a
+    /// [`Collection`](crate::Collection), the untyped calls never go to the key's twin.
     ///
     /// # Errors
     /// A local failure.

@@ -219,7 +219,7 @@ pub(crate) fn derived_key(replica: &Replica, write: &Write) -> Result<Option<Str
         return Ok(None);
     };
     let account = replica.device.account().did();
-    rules::one_per_key(replica.space(), definition, write, &account)
+    rules::one_per_key(replica, definition, write, &account)
 }
 
 /// Returns whether `onePer` or `fixed` required `retain` on this version.

@@ -2,6 +2,7 @@
 //! edits.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use clock::UnixTime;
 use minca_access::history::Verdict;
@@ -68,11 +69,15 @@ impl Replica {
             .collect()
     }
 
-    /// Returns the lost edits of all collections, in the order in which they were lost.
+    /// Returns the lost edits of all collections, in the order in which they were lost. Those that
+    /// have lost to a twin come last.
     pub(crate) fn lost_edits(&self) -> Vec<Version> {
         self.collect_withdrawn_writes();
         let mut edits = self.store.lost_edits().all();
         edits.retain(|edit| self.is_offered(edit));
+        let keys = self.store.keys_with_twins();
+        let twins = keys.iter().filter_map(|key| self.lost_twin(key));
+        edits.extend(twins.map(Arc::unwrap_or_clone));
         edits
     }
 
@@ -130,9 +135,10 @@ impl Replica {
         if self.store.lost_edits().is_imported(edit) {
             return self.import_risk(&record, edit);
         }
-        record
-            .has_newer_work(edit)
-            .then_some(RestoreRisk::NewerWork)
+        // Two first versions replace the same thing: nothing.
+        let loss = self.loss_to_twin(edit.key());
+        let has_edited_twin = loss.is_some_and(|loss| loss.winner.seq() > 0);
+        (has_edited_twin || record.has_newer_work(edit)).then_some(RestoreRisk::NewerWork)
     }
 
     fn import_risk(&self, record: &RecordVersions<'_>, edit: &Version) -> Option<RestoreRisk> {
@@ -224,24 +230,32 @@ impl Replica {
         let lost = edits
             .find(|edit| edit.id() == id && self.is_offered(edit))
             .or(replaced)
+            .or_else(|| self.lost_twin(key).map(Arc::unwrap_or_clone))
+            .filter(|edit| edit.id() == id)
             .ok_or(WriteError::NoRecord)?;
-        let write = repetition(self.space(), &lost)?;
+        let mut write = repetition(self.space(), &lost)?;
+        write.key = Some(self.live_key(lost.collection(), key));
         let version = self.drafter().prepare(write, now)?;
+        let is_at_twin = version.key() != key;
 
-        let winner = RecordVersions::of(&lost, self.gatekeeper(), &self.store).visible();
+        let winner = RecordVersions::of(&version, self.gatekeeper(), &self.store).visible();
         let winner =
             winner.filter(|winner| is_erased_content(&self.store, self.gatekeeper(), winner));
 
         // Storing the version erases any other kind of lost edit.
-        if self.store.lost_edits().is_imported(&lost) {
+        if is_at_twin || self.store.lost_edits().is_imported(&lost) {
             self.store.erase_lost_edit(&id);
+        }
+        if is_at_twin {
+            self.store.lost_edits().mark_reported(id);
         }
         self.stage_own(version);
         // This follows the write, because a restored delete erases the record's replaced edit.
-        match winner {
-            Some(winner) => self.store.keep_replaced(&winner),
-            None if is_replaced => self.store.erase_replaced(key),
-            None => {}
+        if is_replaced && (is_at_twin || winner.is_none()) {
+            self.store.erase_replaced(key);
+        }
+        if let Some(winner) = winner {
+            self.store.keep_replaced(&winner);
         }
         Ok(self.commit_own()?)
     }

@@ -27,6 +27,7 @@ mod rotation;
 mod rules;
 mod schema;
 pub(crate) mod succession;
+mod twins;
 mod validation;
 mod write;
 

@@ -159,7 +159,7 @@ impl Drafter<'_> {
         let mut derived_key = None;
         let mut tags = write.tags.clone();
         if let Some(definition) = status.definition() {
-            derived_key = rules::one_per_key(space, definition, &write, &root)?;
+            derived_key = rules::one_per_key(replica, definition, &write, &root)?;
             tags = rules::required_tags(space, definition, &write)?;
         }
 

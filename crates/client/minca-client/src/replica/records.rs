@@ -125,8 +125,9 @@ impl Replica {
     }
 
     /// Returns the records of one collection or of all, ordered by key. Each is the latest version
-    /// that stands (03 §5). Deleted records are omitted. Generated keys do not follow the order of
-    /// writing; sort by [`Record::created_at`] for that.
+    /// that stands (03 §5). Deleted records are omitted, and so are those that have lost to a
+    /// [twin](crate::Collection). Generated keys do not follow the order of writing; sort by
+    /// [`Record::created_at`] for that.
     pub fn records(&self, collection: Option<&str>) -> Vec<Record> {
         let Some(collection) = collection else {
             let collections = self.store.sums().map(|(name, _)| name);
@@ -149,10 +150,12 @@ impl Replica {
         let records = keys.iter().filter_map(|key| self.record(key));
         records
             .filter(|record| record.collection == collection)
+            .filter(|record| self.loss_to_twin(&record.key).is_none())
             .collect()
     }
 
-    /// Returns the record at `key`, resolved as in [`records`](Replica::records).
+    /// Returns the record at `key`, resolved as in [`records`](Replica::records), even if it has
+    /// lost to a twin.
     pub fn record(&self, key: &str) -> Option<Record> {
         let version = self.resolve(self.store.current(key)?)?;
         self.to_record(&version)
@@ -196,10 +199,15 @@ impl Replica {
         // If this is interrupted, the index mixes verdicts under the old and the new conditions.
         watermark.set(judged);
         let index = self.store.record_index();
-        for key in self
+        let mut keys = self
             .store
-            .keys_changed_after(judged, |name| !self.is_rescued_by_app(name))
-        {
+            .keys_changed_after(judged, |name| !self.is_rescued_by_app(name));
+        let twins: Vec<String> = keys
+            .iter()
+            .flat_map(|key| self.store.twins_of(key))
+            .collect();
+        keys.extend(twins);
+        for key in keys {
             let current = self
                 .store
                 .current(&key)
@@ -212,6 +220,7 @@ impl Replica {
                     undecided.set(mark);
                 }
             }
+            let visible = visible.filter(|_| self.loss_to_twin(&key).is_none());
             match visible.and_then(|version| self.summarize(&version)) {
                 Some(summary) if index.contains(&summary) => {}
                 Some(summary) => index.put(&summary),

@@ -23,10 +23,10 @@ pub(super) fn is_final(status: &DefinitionStatus) -> bool {
     definition.is_some_and(|definition| definition.rules.is_final)
 }
 
-/// Derives the record key under a `onePer` rule. Returns `None` without such a rule, or for a
-/// delete.
+/// Derives the record key under a `onePer` rule, which is an existing twin's if there is one.
+/// Returns `None` without such a rule, or for a delete.
 pub(super) fn one_per_key(
-    space: &Space,
+    replica: &Replica,
     definition: &Definition,
     write: &Write,
     root: &Did,
@@ -34,12 +34,21 @@ pub(super) fn one_per_key(
     let (Some(parts), Some(body)) = (&definition.rules.one_per, &write.body) else {
         return Ok(None);
     };
-    let secret = space.one_per_key().ok_or(WriteError::FirstKeyMissing)?;
-    let root = root.to_string();
+    let secret = replica
+        .space()
+        .one_per_key()
+        .ok_or(WriteError::FirstKeyMissing)?;
     let links = parse_links(write);
-    derived_key(&secret, &write.collection, parts, &root, body, &links)
-        .map(Some)
-        .ok_or(WriteError::NoOnePerKey)
+    let key = derived_key(
+        &secret,
+        &write.collection,
+        parts,
+        &root.to_string(),
+        body,
+        &links,
+    )
+    .ok_or(WriteError::NoOnePerKey)?;
+    Ok(Some(replica.live_key_of(root, &write.collection, &key)))
 }
 
 /// Computes the tags that the definition's topics require.

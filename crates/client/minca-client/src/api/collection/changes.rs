@@ -57,7 +57,12 @@ impl<T: DeserializeOwned> Changes<T> {
     }
 
     fn read(&self, key: String) -> Result<Change<T>> {
-        Ok(match self.collection.record(&key)?.map(Item::try_from) {
+        // A record that has lost to its twin leaves the collection.
+        let record = self
+            .collection
+            .record(&key)?
+            .filter(|record| record.key == key);
+        Ok(match record.map(Item::try_from) {
             Some(Ok(item)) => Change::Written(item),
             Some(Err(unfit)) => Change::Unfit(unfit),
             None => Change::Deleted(key),

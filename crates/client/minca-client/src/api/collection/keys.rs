@@ -24,7 +24,8 @@ pub(super) fn owned(
         Object::from([("@name", name)]),
     )?;
     // The prefix `one:` is reserved for collections that have the rule (02 §4.1).
-    Ok(key.replacen(".one:", ".name:", 1))
+    let key = key.replacen(".one:", ".name:", 1);
+    Ok(replica.live_key_of(account, collection, &key))
 }
 
 /// Returns the key of the record whose single `onePer` field is `name`.
@@ -44,13 +45,9 @@ pub(super) fn shared(
         return Err(WriteError::NoSharedKeys);
     };
     let account = replica.device().account().did();
-    derive(
-        replica,
-        collection,
-        parts,
-        &account,
-        Object::from([(field.clone(), name)]),
-    )
+    let fields = Object::from([(field.clone(), name)]);
+    let key = derive(replica, collection, parts, &account, fields)?;
+    Ok(replica.live_key_of(&account, collection, &key))
 }
 
 fn derive(

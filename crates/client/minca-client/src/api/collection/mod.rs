@@ -36,6 +36,11 @@ pub use query::{Cursor, Page, Query};
 /// changes nothing writes nothing. A [`SealedFile`] anywhere in `T` is attached for as long as the
 /// value contains it.
 ///
+/// Each sync version derives another key for one name or `onePer` identity. These *twins* stand for
+/// one record: a call with either key reads or writes the one that counts, so [`Item::key`] can
+/// differ from the argument. If devices have created both, they conflict like two edits. Queries
+/// omit the loser, which [`SpaceHandle::record`] still reads.
+///
 /// # Errors
 /// Every call can return a [local failure](SpaceHandle). The *write errors* are:
 ///
@@ -78,8 +83,8 @@ impl<T> Collection<T> {
         self
     }
 
-    /// Derives this account's key for any `name`, such as `"settings"`. All its devices get the
-    /// same key.
+    /// Derives this account's key for any `name`, such as `"settings"`. All its devices get a
+    /// key of the same record.
     ///
     /// # Errors
     /// [`WriteError::FirstKeyMissing`] until a sync brings the space's first key.
@@ -121,11 +126,11 @@ impl<T> Collection<T> {
     /// The errors of [`SpaceHandle::write`].
     pub fn delete(&self, key: &str) -> Result<bool> {
         self.space.change(|replica, now| {
-            let exists = self.record_in(replica, key).is_some();
-            if exists {
-                replica.delete(key, now)?;
+            let record = self.record_in(replica, key);
+            if let Some(record) = &record {
+                replica.delete_with_twins(&record.key, now)?;
             }
-            Ok(exists)
+            Ok(record.is_some())
         })
     }
 
@@ -135,7 +140,7 @@ impl<T> Collection<T> {
 
     fn record_in(&self, replica: &Replica, key: &str) -> Option<Record> {
         replica
-            .record(key)
+            .record(&replica.live_key(&self.name, key))
             .filter(|record| record.collection == *self.name)
     }
 
@@ -154,9 +159,12 @@ impl<T> Collection<T> {
             if current.map(|record| record.id) != base.map(|record| record.id) {
                 return Ok(None);
             }
-            let write = edit.clone().into_write(replica, &self.name, key)?;
+            let key = key.map(|key| replica.live_key(&self.name, key));
+            let write = edit
+                .clone()
+                .into_write(replica, &self.name, key.as_deref())?;
             // A `onePer` rule has arrived meanwhile.
-            if write.key.as_deref() != key {
+            if write.key != key {
                 return Ok(None);
             }
             let version = replica.write(write, now)?;
@@ -184,9 +192,9 @@ impl<T: DeserializeOwned> Collection<T> {
     /// # Errors
     /// A local failure.
     pub fn history(&self, key: &str) -> Result<Vec<Result<Item<T>, Unfit>>> {
-        let records = self
-            .space
-            .inspect(|replica| replica.earlier_versions(&self.name, key))?;
+        let records = self.space.inspect(|replica| {
+            replica.earlier_versions(&self.name, &replica.live_key(&self.name, key))
+        })?;
         Ok(records.into_iter().map(Item::try_from).collect())
     }
 

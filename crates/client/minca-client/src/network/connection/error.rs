@@ -5,7 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use minca_record::did::Did;
+use minca_record::json::Value;
 use minca_sync::close::Close;
+use minca_sync::message::SYNC_VERSION;
 use thiserror::Error;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -231,6 +233,15 @@ pub enum ConnectionError {
         /// One of the collections that the host does not hold.
         collection: Box<str>,
     },
+    /// The host speaks an earlier sync version, so it stores nothing from this device.
+    #[error(
+        "the host speaks sync version {version}, and this device needs version {SYNC_VERSION}: ask \
+         the host's operator to upgrade it"
+    )]
+    OutdatedHost {
+        /// The host's sync version.
+        version: u64,
+    },
     /// The awaited condition was not met in time. The connection remains usable.
     #[error("timed out after {} s ({status})", .elapsed.as_secs_f32())]
     TimedOut {
@@ -261,6 +272,18 @@ impl From<tungstenite::Error> for ConnectionError {
             }
             error => ConnectionError::WebSocket(Box::new(error)),
         }
+    }
+}
+
+/// Fails if a host's sync message has an earlier version. A later one is no error, because such a
+/// host may greet in its own version before it answers in the device's.
+pub(super) fn check_sync_version(payload: &Value) -> Result<(), ConnectionError> {
+    let version = payload
+        .as_object()
+        .and_then(|message| message.get("v")?.as_u64());
+    match version {
+        Some(version) if version < SYNC_VERSION => Err(ConnectionError::OutdatedHost { version }),
+        _ => Ok(()),
     }
 }
 

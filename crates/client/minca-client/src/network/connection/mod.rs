@@ -59,7 +59,7 @@ use crate::replica::protocol::{
     Counts, Effect, Event, MIN_PROGRESS_BYTES, SyncStatus, TransferError,
 };
 use dial::Socket;
-use error::message_or_error;
+use error::{check_sync_version, message_or_error};
 use flow::Flow;
 use polling::{Ping, Wait};
 use stream::SEND_BUFFER_BYTES;
@@ -689,6 +689,7 @@ impl Connection {
         }
 
         self.check_replica(replica)?;
+        payloads.iter().try_for_each(check_sync_version)?;
         let before = Progress::of(replica, &self.node);
         let effects = replica.on_messages(self.node, payloads)?;
         if Progress::of(replica, &self.node).is_ahead_of(&before, is_long) {

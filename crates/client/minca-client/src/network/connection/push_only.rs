@@ -12,7 +12,8 @@ use minca_sync::message::{Message as SyncMessage, write_push_update, write_versi
 use tokio_tungstenite::tungstenite::Message;
 
 use super::dial::{self, DialParams, Socket};
-use super::error::{ConnectionError, DialError, message_or_error};
+use super::error::{ConnectionError, DialError, check_sync_version, message_or_error};
+use crate::replica::protocol::parse_message;
 
 /// Encodes a request for versions (05 §6.4). The request id is constant, so send one at a time.
 pub fn want(from: &Did, ids: &[ContentId]) -> Vec<u8> {
@@ -93,18 +94,20 @@ impl ResponseReader {
     /// Returns the ids in the next `stored` message. Other messages are skipped.
     ///
     /// # Errors
-    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
+    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`], or
+    /// [`ConnectionError::OutdatedHost`].
     pub async fn next_stored(&mut self) -> Result<Vec<ContentId>, ConnectionError> {
-        self.next_matching(parse_stored).await
+        self.next_matching(stored_ids).await
     }
 
     /// Returns the next `stored` message, or the next hello that is not a reply. Other messages are
     /// skipped.
     ///
     /// # Errors
-    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
+    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`], or
+    /// [`ConnectionError::OutdatedHost`].
     pub async fn next_feedback(&mut self) -> Result<Feedback, ConnectionError> {
-        self.next_matching(|bytes| match parse_sync_message(bytes)? {
+        self.next_matching(|message| match message {
             SyncMessage::Stored(stored) => Some(Feedback::Stored(stored.ids)),
             SyncMessage::Hello(hello) if !hello.reply => Some(Feedback::Announcement),
             _ => None,
@@ -116,11 +119,12 @@ impl ResponseReader {
     /// response in messages that name no request. Other messages are skipped.
     ///
     /// # Errors
-    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`].
+    /// [`ConnectionError::Closed`] or [`ConnectionError::WebSocket`], or
+    /// [`ConnectionError::OutdatedHost`].
     pub async fn next_versions(&mut self) -> Result<Vec<Value>, ConnectionError> {
         let mut versions = Vec::new();
         loop {
-            let next = self.next_matching(|bytes| match parse_sync_message(bytes)? {
+            let next = self.next_matching(|message| match message {
                 SyncMessage::Versions(part) => Some(part),
                 _ => None,
             });
@@ -134,31 +138,35 @@ impl ResponseReader {
 
     async fn next_matching<T>(
         &mut self,
-        parse: fn(&[u8]) -> Option<T>,
+        select: fn(SyncMessage) -> Option<T>,
     ) -> Result<T, ConnectionError> {
         loop {
             if let Message::Binary(bytes) = message_or_error(self.stream.next().await)?
-                && let Some(parsed) = parse(&bytes)
+                && let Some(payload) = sync_payload(&bytes)
             {
-                return Ok(parsed);
+                check_sync_version(&payload)?;
+                if let Some(selected) = parse_message(payload).ok().and_then(select) {
+                    return Ok(selected);
+                }
             }
         }
     }
 }
 
-fn parse_stored(bytes: &[u8]) -> Option<Vec<ContentId>> {
-    match parse_sync_message(bytes)? {
+fn stored_ids(message: SyncMessage) -> Option<Vec<ContentId>> {
+    match message {
         SyncMessage::Stored(stored) => Some(stored.ids),
         _ => None,
     }
 }
 
 pub(super) fn parse_sync_message(bytes: &[u8]) -> Option<SyncMessage> {
+    parse_message(sync_payload(bytes)?).ok()
+}
+
+fn sync_payload(bytes: &[u8]) -> Option<Value> {
     let envelope = Envelope::parse(Frame::Binary(bytes)).ok()??;
-    match envelope.kind {
-        Kind::Sync => SyncMessage::from_json(envelope.payload).ok(),
-        _ => None,
-    }
+    (envelope.kind == Kind::Sync).then_some(envelope.payload)
 }
 
 #[cfg(test)]
@@ -171,6 +179,7 @@ mod tests {
 
     #[test]
     fn parse_stored_ignores_other_messages() {
+        let parse_stored = |bytes: &[u8]| stored_ids(parse_sync_message(bytes)?);
         let did = Account::from_seed([1; 16]).did();
         let id = ContentId::of(b"version");
         let stored = write_sync(&did, |out| write_stored(out, [&id]));

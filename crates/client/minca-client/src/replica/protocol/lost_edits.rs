@@ -18,7 +18,7 @@ use minca_record::time::parse_date_time;
 use minca_record::version::{Version, supersedes};
 
 use super::gatekeeper::{Gatekeeper, author_account, is_access_change};
-use super::replaced;
+use super::{replaced, twins};
 use crate::model::space::OpenedBody;
 use crate::storage::local_store::LocalStore;
 
@@ -47,6 +47,7 @@ pub(crate) fn stage(
     let delete = version.deleted().then(|| version.clone());
     let is_new = store.stage(version, is_own);
     erase_obsolete(store, gatekeeper, &key);
+    twins::dismiss_equal(store, gatekeeper, &key);
     if let Some(delete) = delete.filter(|_| is_new) {
         replaced::erase_after_own_delete(store, gatekeeper, &delete);
     }

@@ -20,6 +20,7 @@ mod pending;
 mod progress;
 mod records;
 pub(crate) mod replaced;
+pub(crate) mod twins;
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,9 @@ use minca_record::did::Did;
 use minca_record::files::{FileId, FileRef};
 use minca_record::json::Value;
 use minca_record::version::Version;
-use minca_sync::message::{Holds, Message, Versions, write_push_update};
+use minca_sync::message::{
+    Holds, Message, MessageError, SYNC_VERSION, Versions, write_push_update,
+};
 
 pub use event::{Effect, Event, SyncStatus, TransferError};
 pub(crate) use files::CONCLUSIVE_ANSWER_MS;
@@ -53,6 +56,16 @@ use records::RecordSync;
 
 /// Lower bound for [`SyncMachine::reduce_message_size`].
 const MIN_BATCH_BYTES: usize = 16 * 1024;
+
+/// Parses a message of the one sync version that a device speaks. A peer of an earlier version
+/// would refuse this device's records.
+pub(crate) fn parse_message(payload: Value) -> Result<Message, MessageError> {
+    let object = payload.as_object().ok_or(MessageError::NotAnObject)?;
+    match object.get("v").and_then(Value::as_u64) {
+        Some(SYNC_VERSION) => Message::from_json(payload),
+        other => Err(MessageError::UnsupportedVersion(other)),
+    }
+}
 
 /// The state of one connected peer.
 #[derive(Debug, Default)]
@@ -173,7 +186,7 @@ impl SyncMachine {
         store.commit()?;
         let mut batches = Vec::new();
         for payload in payloads {
-            match Message::from_json(payload) {
+            match parse_message(payload) {
                 Err(error) => self.outbox.emit(Event::MessageDropped { from, error }),
                 Ok(Message::Versions(batch)) => batches.push(batch),
                 Ok(message) => {

@@ -27,13 +27,14 @@ pub(crate) use space::SpaceDatabase;
 use sql::{Sql, id_column};
 use version_cache::VersionCache;
 
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 
 /// Each later format, with the statements that convert the format before it.
-const MIGRATIONS: [(u32, &str); 3] = [
+const MIGRATIONS: [(u32, &str); 4] = [
     (2, include_str!("format-2.sql")),
     (3, include_str!("format-3.sql")),
     (4, include_str!("format-4.sql")),
+    (5, include_str!("format-5.sql")),
 ];
 
 /// More than the number of distinct statements.

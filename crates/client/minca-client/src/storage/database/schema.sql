@@ -171,6 +171,14 @@ CREATE TABLE reported_versions (
     PRIMARY KEY (space, id)
 ) WITHOUT ROWID;
 
+-- The keys that two sync versions derive for one record, if both have a version. A pair has two rows.
+CREATE TABLE twins (
+    space INTEGER NOT NULL,
+    key TEXT NOT NULL,
+    twin TEXT NOT NULL,
+    PRIMARY KEY (space, key, twin)
+) WITHOUT ROWID;
+
 -- The remaining tables are caches.
 
 -- The revision up to which a task has processed the versions. It counts only while `conditions` hold.

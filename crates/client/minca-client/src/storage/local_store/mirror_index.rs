@@ -4,7 +4,7 @@
 //! The index is only a cache. An entry is used while its file has the same stamp, so a stale or
 //! restored index only causes files to be read again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minca_record::content_id::ContentId;
 use rusqlite::{Result, Row, params};
@@ -82,11 +82,14 @@ impl MirrorIndex {
             .all(query, params![self.mirror], parse_segment)
     }
 
-    /// Returns the segments that have a body which the store has dropped.
-    pub(crate) fn segments_with_superseded_body(&self) -> Vec<SegmentKey> {
+    /// Returns the segments that have a body which the store has dropped. `format-5.sql` also
+    /// marks those of an earlier sync version in this way.
+    pub(crate) fn segments_with_superseded_body(&self) -> BTreeSet<SegmentKey> {
         let query = "SELECT writer, name FROM segments WHERE space = ?1 AND mirror = ?2 AND has_superseded_body";
-        self.database
-            .all(query, params![self.mirror], |row| row.try_into())
+        let keys = self
+            .database
+            .all(query, params![self.mirror], |row| row.try_into());
+        keys.into_iter().collect()
     }
 
     /// Adds a segment with its stored versions, and whether each is a stub in the segment.

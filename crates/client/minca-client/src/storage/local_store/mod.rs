@@ -11,6 +11,7 @@ mod queries;
 pub(crate) mod record_index;
 mod replaced;
 mod rows;
+mod twins;
 pub(crate) mod verified_files;
 mod watermark;
 

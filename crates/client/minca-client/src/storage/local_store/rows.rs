@@ -4,7 +4,7 @@ use minca_record::version::Version;
 use minca_sync::sum::Sum;
 use rusqlite::{Result, params};
 
-use super::{confirmations, file_references, lines, mirror_index};
+use super::{confirmations, file_references, lines, mirror_index, twins};
 use crate::storage::database::sql::{Sql, checksum, malformed};
 
 /// A version's JSON, and its body's place there. Reading a record parses only the body.
@@ -91,6 +91,7 @@ pub(super) fn insert(
         ],
     )?;
     lines::compare_with_neighbours(sql, space, line, row, version)?;
+    twins::pair(sql, space, version)?;
     if is_own {
         confirmations::add(sql, space, version.id().digest(), collection)?;
     }

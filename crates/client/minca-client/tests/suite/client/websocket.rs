@@ -221,6 +221,18 @@ async fn close_codes_are_reported_during_and_after_the_handshake() {
 }
 
 #[tokio::test]
+async fn a_host_of_an_earlier_sync_version_fails_the_sync_and_is_named() {
+    let space = space(Visibility::Private);
+    let host = FakeHost::start(space.constitution_json(), Behavior::Speaks(8)).await;
+    let mut device = replica(space, 11);
+    let mut connection = open(&host, &mut device).await;
+    let synced = connection.sync_until_level(&mut device, TIMEOUT).await;
+    let error = synced.unwrap_err();
+    assert_matches!(error, ConnectionError::OutdatedHost { version: 8 });
+    assert!(error.to_string().contains("speaks sync version 8"));
+}
+
+#[tokio::test]
 async fn older_read_keys_are_proven_too() {
     let space = space(Visibility::Private);
     let host = FakeHost::start(space.constitution_json(), Behavior::Normal).await;

@@ -3,6 +3,7 @@
 mod conflicts;
 mod edits;
 mod queries;
+mod twins;
 
 use minca_client::Collection;
 use minca_client::files::SealedFile;

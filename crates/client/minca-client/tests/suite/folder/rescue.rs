@@ -485,18 +485,21 @@ fn a_rebuilt_or_converted_database_has_the_bodies_that_await_a_rescue() {
         DELETE FROM lost_edit_files;
         DROP TABLE replaced_edits;
         DROP TABLE kept_files;
+        DROP TABLE twins;
         ALTER TABLE lost_edits DROP COLUMN needs_decision;
         ALTER TABLE lost_edits DROP COLUMN is_imported;
         PRAGMA user_version = 1;";
     const TO_FORMAT_2: &str = "
         DROP TABLE replaced_edits;
         DROP TABLE kept_files;
+        DROP TABLE twins;
         ALTER TABLE lost_edits DROP COLUMN needs_decision;
         ALTER TABLE lost_edits DROP COLUMN is_imported;
         PRAGMA user_version = 2;";
     const TO_FORMAT_3: &str = "
         DROP TABLE replaced_edits;
         DROP TABLE kept_files;
+        DROP TABLE twins;
         ALTER TABLE lost_edits DROP COLUMN needs_decision;
         PRAGMA user_version = 3;";
     for (statements, is_damaged) in [

@@ -61,6 +61,8 @@ pub(crate) enum Behavior {
     ForgetsFilesEvery(usize),
     /// Fetches no files.
     WithoutFiles,
+    /// States this sync version in its messages.
+    Speaks(u64),
 }
 
 impl Hosted {
@@ -241,6 +243,13 @@ async fn relay(
             _ if is_welcome => {
                 client.send(message).await.ok()?;
                 Message::binary(write_who(&key.did(), None))
+            }
+            (Behavior::Speaks(version), Some(_)) => {
+                let mut payload = payload.clone().into_object()?;
+                payload.insert("v", version);
+                Message::binary(write_sync(&key.did(), |out| {
+                    out.extend(payload.canonical())
+                }))
             }
             (_, Some("hello")) if hosted.is_restoring.load(SeqCst) => {
                 let mut hello = payload.canonical();

@@ -675,7 +675,7 @@ fn failed_disk_write_stops_writing_ingesting_and_serving() {
     assert!(broken.create(NOTES, text("lost"), at(1)).is_err());
     assert_eq!(broken.records(None), []);
     let id = ContentId::of(b"any version");
-    let want = format!(r#"{{"v":8,"type":"want","id":1,"ids":["{id}"]}}"#);
+    let want = format!(r#"{{"v":9,"type":"want","id":1,"ids":["{id}"]}}"#);
     let want = from_slice(want.as_bytes(), MAX_MESSAGE_DEPTH).unwrap();
     assert!(broken.on_message(peer, want).is_err());
 }
