@@ -166,7 +166,6 @@ impl Site {
         member("sync");
         member(r#"write app.note "unsent""#);
         self.populate_keys();
-        self.populate_unread_segment();
 
         self.run("bob", &format!("hub init tree --host {url}"));
         for text in ["first\n", "second\n"] {

@@ -1,18 +1,19 @@
 //! Records at derived keys and at line keys, whose forms depend on the sync version, and a segment
 //! that an earlier build could not read.
 
-use std::process::Command;
-
-use minca_client::{SpaceHandle, to_body};
-use minca_record::segment::SegmentName;
+use minca_client::{SpaceHandle, Write, to_body};
+use minca_record::protocol::Protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Site, word_after};
-use crate::support::{expect_success, files_below};
+use crate::support::files_below;
 
 pub(super) const RECOVERY_CODE: &str = "uma-recovery-code";
+/// Only the fixture `0.5.0.5` has this mirror.
 pub(super) const MIRROR_WITH_UNREAD_SEGMENT: &str = "vic-mirror";
+/// This file exists if the spaces have records in [`TWINS`].
+const HAS_TWINS: &str = "uma-twins";
 const SUBSCRIPTION: &str = "uma-subscription";
 const STORED_EXPORT: &str = "uma-export.tar";
 const LATER_EXPORT: &str = "uma-later-export.tar";
@@ -26,6 +27,9 @@ const LINES: [(&str, &str); 2] = [
     ("app.ledger", "line:mfrggzdfmztwq2lknnwg23tpoa"),
     ("app.line", "line"),
 ];
+
+/// The collection with a record at the key of each sync version.
+const TWINS: &str = "app.twin";
 
 /// The records' count in an archive. Their earlier versions are stubs.
 const STORED_COUNT: u32 = 4;
@@ -70,6 +74,7 @@ impl Site {
         let subscription = words.find(|word| word.starts_with("did:") && !earlier.contains(word));
         self.write(SUBSCRIPTION, subscription.expect(&listed));
 
+        self.populate_twins();
         for count in 1..=STORED_COUNT {
             self.set_counts("uma", count);
         }
@@ -85,6 +90,9 @@ impl Site {
         }
         self.run("host", "holdfast verify --repair");
         self.expect_counts("uma", LATER_COUNT);
+        if self.root.join(HAS_TWINS).exists() {
+            self.check_twins();
+        }
         self.export_keys(LATER_EXPORT);
     }
 
@@ -159,57 +167,56 @@ impl Site {
                 assert_eq!(counters, [&Counter::new(count)], "{name}");
                 let record = space.record(&items[0].key).unwrap().unwrap();
                 assert_eq!(record.seq, u64::from(count - 1), "{name}");
+                assert!(collection.lost_edits().unwrap().is_empty(), "{name}");
             }
-            assert!(space.lost_edits().unwrap().is_empty());
         });
     }
 
-    /// Another writer's segment has the next format, so the device records it as read and empty.
-    pub(super) fn populate_unread_segment(&self) {
-        let vic = |line: &str| self.run("vic", &format!("holdfast member {line}"));
-        let code = word_after(&vic("init"), "Recovery code:");
-        self.write("vic-recovery-code", &code);
-        vic("found diary");
-        vic(r#"write app.note "first""#);
-        vic(&format!("mirror add {MIRROR_WITH_UNREAD_SEGMENT}"));
-
-        let mut copy = Command::new("cp");
-        copy.args(["-R", MIRROR_WITH_UNREAD_SEGMENT, "vic-copy"]);
-        expect_success(copy.current_dir(&self.root));
-        let recover = "holdfast member recover vic-copy";
-        self.run_with_input("vic-phone", recover, "vic-recovery-code");
-        let written = self.run("vic-phone", r#"holdfast member write app.note "unread""#);
-        let key = word_after(&written, "Wrote");
-
-        let files = files_below(&self.root.join("vic-phone/data"));
-        let has_record = |text: String| text.contains(&key);
-        let mut segments = files
-            .iter()
-            .filter(|file| file.extension().is_some_and(|end| end == "seg"));
-        let segment = segments
-            .find(|file| std::fs::read_to_string(file).is_ok_and(has_record))
-            .unwrap();
-        let text = std::fs::read_to_string(segment).unwrap();
-        let text = text.replacen(r#"{"v":8,"#, r#"{"v":9,"#, 1);
-        let writer = segment.parent().unwrap();
-        let folder = (self.root.join(MIRROR_WITH_UNREAD_SEGMENT))
-            .join(writer.parent().unwrap().file_name().unwrap())
-            .join(writer.file_name().unwrap());
-        std::fs::create_dir(&folder).unwrap();
-        let name = SegmentName::new(1, text.as_bytes()).to_string();
-        std::fs::write(folder.join(name), text).unwrap();
-        for folder in ["vic-phone", "vic-copy"] {
-            std::fs::remove_dir_all(self.root.join(folder)).unwrap();
-        }
-
-        vic("sync");
-        assert!(!vic("list").contains("unread"));
+    /// The record at the latest sync version's key loses to its twin, which has more versions.
+    fn populate_twins(&self) {
+        let account = self.client("uma").account().did().to_string();
+        self.in_each_space("uma", |space| {
+            let twins = space.collection(TWINS);
+            let latest = twins.own_key("theme").unwrap();
+            twins.put(&latest, &Counter::new(0)).unwrap();
+            let name = latest.split_once('.').unwrap().1;
+            let earlier = Protocol::ALL[0].owned_key(&account, TWINS, name);
+            for count in [1, 2] {
+                let body = to_body(&Counter::new(count)).unwrap();
+                let write = Write::new(TWINS, Some(earlier.clone()), Some(body));
+                space.write(write).unwrap();
+            }
+        });
+        self.write(HAS_TWINS, "");
     }
 
+    fn check_twins(&self) {
+        for (device, lost_edits) in [("uma", 1), ("uma-laptop", 0)] {
+            self.in_each_space(device, |space| {
+                let twins = space.collection::<Counter>(TWINS);
+                let [winner] = twins.query().fetch().unwrap().items.try_into().unwrap();
+                assert_eq!(winner.value, Counter::new(2));
+                assert_eq!(twins.lost_edits().unwrap().len(), lost_edits);
+            });
+        }
+    }
+
+    /// The archive's build recorded another writer's segment of the next sync version as read and
+    /// empty. Its own segments have a version that today's apps skip.
     pub(super) fn check_unread_segment(&self) {
         self.run("vic", "holdfast member sync");
         let records = self.run("vic", "holdfast member list");
-        let is_readable = minca_sync::message::SYNC_VERSION > 8;
-        assert_eq!(records.contains("unread"), is_readable, "{records}");
+        assert!(
+            records.contains("first") && records.contains("unread"),
+            "{records}"
+        );
+
+        let header = format!(r#"{{"v":{},"#, Protocol::LATEST.number);
+        for file in files_below(&self.root.join(MIRROR_WITH_UNREAD_SEGMENT)) {
+            if file.extension().is_some_and(|end| end == "seg") {
+                let segment = std::fs::read_to_string(&file).unwrap();
+                assert!(segment.starts_with(&header), "{file:?}");
+            }
+        }
     }
 }
