@@ -16,8 +16,10 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 pub use client::{ConnectError, connect};
 pub use server::serve;
 
-/// The supported protocol versions. The range must overlap the previous release's.
-const VERSIONS: RangeInclusive<u32> = 2..=2;
+/// The supported protocol versions. The range must overlap the previous release's, unless an
+/// incompatible migration stops that release. A front-end of version 2 would drop the writes of a
+/// closed socket if they are in a sync version that it does not know.
+const VERSIONS: RangeInclusive<u32> = 3..=3;
 const MIN_VERSION_KEY: &str = "link-min-version";
 const MAX_VERSION_KEY: &str = "link-max-version";
 const WORKER_KEY: &str = "link-worker-bin";

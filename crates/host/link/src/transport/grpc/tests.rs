@@ -190,10 +190,11 @@ async fn a_newer_release_is_served_if_it_shares_a_version() {
 async fn an_older_release_is_told_how_to_upgrade_unless_it_shares_a_version() {
     let (address, mut worker) = start(&host()).await;
     let dial = async || client::dial(&address, &host()).await.unwrap();
-    let error = call(dial().await, 1..=1).await.err().unwrap();
+    let previous = VERSIONS.start() - 1;
+    let error = call(dial().await, 1..=previous).await.err().unwrap();
     assert!(error.message().contains("one release at a time"), "{error}");
     assert_eq!(worker.recv().now_or_never(), None);
-    let _session = call(dial().await, 1..=2).await.unwrap();
+    let _session = call(dial().await, 1..=previous + 1).await.unwrap();
     assert_matches!(worker.recv().await, Some(ToWorker::Lookup { .. }));
 }
 
