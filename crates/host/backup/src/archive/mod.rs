@@ -29,8 +29,9 @@ pub use gaps::{AccountScanner, ExportGaps};
 pub use read::{ArchiveReader, ArchivedSpace, ImportStats};
 pub use write::{ArchiveWriter, ExportStats};
 
-/// Format version of `export.json`.
-const MANIFEST_FORMAT: u64 = 1;
+/// Format version of `export.json`. Every earlier one is read too. It rises with the format of the
+/// segments, because a release that cannot read them would import nothing and report success.
+const MANIFEST_FORMAT: u64 = 2;
 
 /// An export or import failure. Messages never identify a space.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +50,9 @@ pub enum ArchiveError {
     /// The manifest, or something that it lists, is missing.
     #[error("the archive is incomplete: {0}; copy or export it again")]
     Incomplete(&'static str),
+    /// The manifest has this format, which only a later release reads.
+    #[error("the archive has format {0}, which needs a newer release; upgrade Holdfast")]
+    NewerFormat(u64),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -276,11 +276,16 @@ fn parse_manifest(
     manifest: Value,
     index: u64,
 ) -> Result<BTreeMap<ContentId, EntryCounts>, ArchiveError> {
+    let format = manifest
+        .as_object()
+        .and_then(|manifest| manifest.get("v")?.as_u64());
+    if let Some(found) = format.filter(|format| *format > MANIFEST_FORMAT) {
+        return Err(ArchiveError::NewerFormat(found));
+    }
+
     let parse = || {
+        format.filter(|format| *format > 0)?;
         let mut manifest = manifest.into_object()?;
-        if manifest.get("v")?.as_u64()? != MANIFEST_FORMAT {
-            return None;
-        }
         let Value::Array(spaces) = manifest.remove("spaces")? else {
             return None;
         };
@@ -295,7 +300,7 @@ fn parse_manifest(
         spaces.collect()
     };
 
-    let expected = "a list of the archive's spaces in format 1";
+    let expected = "a list of the archive's spaces";
     parse().ok_or(ArchiveError::InvalidEntry { index, expected })
 }
 

@@ -406,6 +406,20 @@ async fn truncated_archive_is_rejected() {
     assert!(open_archive(&bytes).is_ok());
 }
 
+#[test]
+fn earlier_formats_are_read_and_a_later_one_asks_for_an_upgrade() {
+    let archive = |format: u32| {
+        let mut tar = Builder::new(Vec::new());
+        let manifest = format!(r#"{{"spaces":[],"v":{format}}}"#);
+        append_raw(&mut tar, "export.json", manifest.as_bytes());
+        tar.into_inner().unwrap()
+    };
+    assert!(rejection_message(&archive(0)).contains("invalid archive entry"));
+    open_archive(&archive(1)).unwrap();
+    open_archive(&archive(2)).unwrap();
+    assert!(rejection_message(&archive(3)).contains("upgrade Holdfast"));
+}
+
 /// A tar with one file and a manifest.
 fn tar_with_file(path: &str, bytes: &[u8], listed: &[(ContentId, u64)]) -> Vec<u8> {
     tar_with(listed, |tar| append_raw(tar, path, bytes))
