@@ -24,7 +24,8 @@ use crate::sql::row;
 /// An SQL expression for the milliseconds until a lease or a worker's heartbeat expires. If the
 /// row's `renewed_at` is more than a minute in the future, the database's clock must have been set
 /// back since the renewal. The expression is then 0, so the row counts as expired.
-const REMAINING_TTL: &str = "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
+pub(super) const REMAINING_TTL: &str =
+    "CASE WHEN renewed_at > clock_timestamp() + interval '1 minute' THEN 0
     ELSE (extract(epoch FROM expires_at - clock_timestamp()) * 1000)::bigint END";
 
 /// The `FROM` and `WHERE` clauses that restrict an update of `leases l` to a list of leases.

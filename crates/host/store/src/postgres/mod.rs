@@ -18,6 +18,7 @@ mod pool;
 mod query;
 mod read;
 mod reader;
+mod running;
 mod sequences;
 mod sessions;
 mod settings;

@@ -62,11 +62,12 @@ pub enum OpenError {
          --template template0`"
     )]
     Encoding(String),
-    /// A pending migration is incompatible with the running release.
+    /// A pending migration is incompatible with the running release. The value says what is running.
     #[error(
-        "this upgrade is incompatible with the running release and cannot be rolled back: stop all holdfast processes, back up the database, then migrate again"
+        "this upgrade is incompatible with the running release and cannot be rolled back: stop all \
+         holdfast processes, back up the database, then migrate again. Still running: {0}"
     )]
-    InUse,
+    InUse(String),
     /// The database was created with a different number of shards.
     #[error(
         "the database has {found} shards, but {requested} were requested; the shard count cannot be \

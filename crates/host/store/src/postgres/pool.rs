@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::connect::{Connector, Session};
 use super::durability::{BARRIER, Durability};
 use super::error::{CANCELLED_WAIT, READ_ONLY, TRANSACTION_POOLING, store_error};
+use super::migrate::check_not_superseded;
 use super::sessions::{ServerId, ServerSession, Sessions};
 use super::settings::check_settings;
 use super::{OpenError, PostgresOptions, RESERVED_CONNECTIONS};
@@ -434,6 +435,7 @@ impl Pool {
         let mut connection = self.connector.connect(settings).await?;
         let session = self.sessions.register(&mut connection).await?;
         check_settings(&mut connection).await?;
+        check_not_superseded(&mut connection).await?;
         if *self.checked_server.lock() != Some(session.server()) {
             sequences::advance(&mut connection).await?;
             *self.checked_server.lock() = Some(session.server());

@@ -1,13 +1,15 @@
 //! Schema migration and the compatibility check.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use sqlx::migrate::{MigrateError, Migrator};
-use sqlx::{Connection, PgConnection};
+use sqlx::migrate::{Migrate, MigrateError, Migrator};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 
 use super::connect::Session;
 use super::error::store_error;
+use super::running::check_stopped;
 use super::settings::check_encoding;
 use super::{OpenError, PostgresOptions};
 use crate::error::{StoreError, StoreResult, corrupt};
@@ -18,6 +20,10 @@ static MIGRATIONS: LazyLock<Migrator> = LazyLock::new(|| schema::migrator(schema
 /// The default number of shards. It exceeds the expected number of workers, so that shards can be
 /// spread evenly.
 pub const DEFAULT_SHARDS: u32 = 64;
+
+/// How long an incompatible migration waits for servers to show themselves. After an outage of the
+/// database, their reports have expired, and they need up to two seconds to connect again.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
 
 /// Sets `backend_flush_after` for the database, so that Postgres backends, including autovacuum,
 /// write back dirty pages early. Otherwise the next fsync flushes all those pages at once, which
@@ -48,7 +54,7 @@ pub struct MigrationOutcome {
 ///
 /// # Errors
 /// [`OpenError::Shards`] if the database has a different number of shards;
-/// [`OpenError::Encoding`]; [`OpenError::InUse`] if a migration would break running workers;
+/// [`OpenError::Encoding`]; [`OpenError::InUse`] if a migration would break a running process;
 /// [`StoreError::UnknownSchema`] if its schema is newer and incompatible; connection errors.
 pub fn migrate(
     options: &PostgresOptions,
@@ -71,18 +77,15 @@ fn apply<'a>(
         let mut connection = options.connector.connect(session).await?;
         check_encoding(&mut connection).await?;
 
+        // A concurrent run waits here, so that it does not count as a running process.
+        connection.lock().await.map_err(migration_error)?;
         let from = database_version(&mut connection).await?;
-        if from > 0
-            && has_breaking_migration(migrations, from)
-            && has_live_leases(&mut connection).await?
-        {
-            return Err(OpenError::InUse);
+        if from > 0 && has_breaking_migration(migrations, from) {
+            run_alone(migrations, &mut connection).await?;
+        } else {
+            run(migrations, &mut connection).await?;
         }
-
-        schema::tolerant(migrations)
-            .run(&mut connection)
-            .await
-            .map_err(migration_error)?;
+        connection.unlock().await.map_err(migration_error)?;
         let to = check_schema(&mut connection).await?;
 
         sqlx::raw_sql(EARLY_WRITEBACK)
@@ -109,6 +112,26 @@ fn apply<'a>(
     })
 }
 
+async fn run(migrations: &Migrator, connection: &mut PgConnection) -> StoreResult<()> {
+    let migrated = schema::tolerant(migrations).run(connection).await;
+    migrated.map_err(migration_error)
+}
+
+/// Runs the migrations if no other process uses the database, and lets none start meanwhile.
+async fn run_alone(migrations: &Migrator, connection: &mut PgConnection) -> Result<(), OpenError> {
+    // The first check takes no lock, so a refusal does not disturb a running cluster.
+    check_stopped(connection).await?;
+
+    // Every process reads this table when it starts, so from here on it waits for the new version.
+    let begin = "BEGIN ISOLATION LEVEL READ COMMITTED; LOCK TABLE _sqlx_migrations";
+    let mut transaction = connection.begin_with(begin).await.map_err(store_error)?;
+    tokio::time::sleep(RECONNECT_TIME).await;
+    check_stopped(&mut transaction).await?;
+
+    run(migrations, &mut transaction).await?;
+    Ok(transaction.commit().await.map_err(store_error)?)
+}
+
 /// Whether any migration after the schema version `from` breaks older releases of Holdfast. A
 /// migration counts as breaking unless it inserts a row into `schema_compatibility`.
 fn has_breaking_migration(migrations: &Migrator, from: i64) -> bool {
@@ -123,13 +146,21 @@ fn has_breaking_migration(migrations: &Migrator, from: i64) -> bool {
     })
 }
 
-async fn has_live_leases(connection: &mut PgConnection) -> StoreResult<bool> {
-    sqlx::query_scalar(
-        "SELECT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND expires_at > now())",
-    )
-    .fetch_one(connection)
-    .await
-    .map_err(store_error)
+/// Fails if an incompatible migration has run since this program checked the schema. `migrate` cannot
+/// see a process that is cut off from the database, so each new connection checks this.
+pub(super) async fn check_not_superseded(connection: &mut PgConnection) -> StoreResult<()> {
+    let known = program_version();
+    // The query is not prepared, because it runs outside a transaction, where a pooler may switch
+    // to another session.
+    let is_compatible = schema::IS_COMPATIBLE.replace("$1", &known.to_string());
+    let sql = format!("{is_compatible}, (SELECT coalesce(max(version), 0) FROM _sqlx_migrations)");
+    let row = connection.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql)));
+    let row = row.await.map_err(store_error)?;
+    if row.try_get(0).map_err(store_error)? {
+        return Ok(());
+    }
+    let found = row.try_get(1).map_err(store_error)?;
+    Err(StoreError::UnknownSchema { found, known })
 }
 
 /// Returns the version of the database's schema. Fails if the schema is older than this program's.
@@ -198,29 +229,4 @@ fn migration_error(error: MigrateError) -> StoreError {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use testkit::postgres_server::Server;
-
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "needs Postgres"]
-    async fn an_incompatible_migration_waits_for_the_workers_and_then_locks_this_release_out() {
-        let server = Server::start();
-        let options = PostgresOptions::new(&server.url(), 4, Duration::from_secs(60)).unwrap();
-        migrate(&options, Some(1)).await.unwrap();
-        let breaking = (program_version() + 1, "breaking", "DROP TABLE runs");
-        let later = schema::migrator([schema::POSTGRES, &[breaking]].concat().leak());
-        server.run_sql("INSERT INTO leases (shard, holder, term, expires_at) VALUES (0, 'a running worker', 1, 'infinity')");
-        let refused = apply(&later, &options, None).await.unwrap_err();
-        assert!(refused.to_string().contains("stop all"), "{refused}");
-        server.run_sql("SELECT FROM runs; UPDATE leases SET holder = NULL");
-        let locked_out = apply(&later, &options, None).await.unwrap_err();
-        assert!(
-            locked_out.to_string().contains("run a newer release"),
-            "{locked_out}"
-        );
-    }
-}
+mod tests;
