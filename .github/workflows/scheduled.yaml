@@ -60,7 +60,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # The group `upgrade` builds the previous release from the history.
+          # The groups `upgrade` and `nodes` build the previous release from the history.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:
