@@ -1,24 +1,26 @@
-//! A cluster under load moves to another release and back. The scripts in `tests/upgrade` build the
-//! other releases.
+//! Upgrades from the previous release, which must stop first, and a rolling upgrade to the next one.
+//! The scripts in `tests/upgrade` build the other releases.
 
 mod credits;
+mod guards;
 mod hub;
 mod member;
 mod wallet;
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use testkit::cluster::{Cluster, NodeId};
+use testkit::port::{ReservedPort, reserve_port};
 
 use self::credits::Credits;
-use super::{flush, reattachments, restart_in_turn, start};
+use self::member::Member;
+use super::{flush, restart_in_turn, start};
 use crate::cluster::audit::Audit;
-use crate::cluster::device::{Device, assert_never_disconnected, idle_during, settle};
-use crate::cluster::load::{Load, SPACES, disconnects};
-use crate::cluster::log;
-use crate::cluster::members::{add_member, assert_cut_off, remove_member};
-use crate::cluster::team::{Team, subscribe};
-use crate::support::BINARY;
+use crate::cluster::load::{Load, SPACES};
+use crate::cluster::team::Team;
+use crate::cluster::{log, until};
+use crate::support::{BINARY, Process, RunningHost, output_text};
 
 /// The version of the stand-in for the next release.
 const NEXT_VERSION: &str = "99.0.0";
@@ -38,7 +40,45 @@ fn next_release() -> PathBuf {
 fn previous_release() -> PathBuf {
     match std::env::var_os("PREVIOUS_RELEASE_BINARY") {
         Some(path) => PathBuf::from(path),
-        None => built_binary("release-70c4a677/holdfast", "build-previous-release"),
+        None => built_binary("release-a4523d22/holdfast", "build-previous-release"),
+    }
+}
+
+/// A host on SQLite that keeps its address when it is upgraded.
+struct SingleHost {
+    folder: PathBuf,
+    port: ReservedPort,
+    running: RunningHost,
+}
+
+impl SingleHost {
+    fn start_previous(folder: PathBuf) -> SingleHost {
+        SingleHost::start(&previous_release(), folder, reserve_port())
+    }
+
+    fn start(program: &Path, folder: PathBuf, port: ReservedPort) -> SingleHost {
+        let mut serve = Command::new(program);
+        serve.args(["serve", "--data"]).arg(&folder);
+        let listen = format!("--listen={}", port.address());
+        let running = Process::spawn(serve, &folder, &[&listen]).until_serving();
+        SingleHost {
+            folder,
+            port,
+            running,
+        }
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}", self.port.address())
+    }
+
+    fn upgrade(self) -> SingleHost {
+        assert!(self.running.stop());
+        SingleHost::start(Path::new(BINARY), self.folder, self.port)
+    }
+
+    fn stop(self) {
+        assert!(self.running.stop());
     }
 }
 
@@ -76,15 +116,13 @@ async fn a_rolling_upgrade_and_its_rollback_refuse_no_handshake_and_lose_no_writ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_previous_release_is_upgraded_in_either_order_and_rolled_back() {
-    Box::pin(mix_with_previous_release()).await;
+async fn the_previous_release_is_stopped_migrated_and_replaced_without_loss() {
+    Box::pin(replace_previous_release()).await;
 }
 
-async fn mix_with_previous_release() {
+async fn replace_previous_release() {
     let flags = [
-        // No lease can expire during the test, so every shard must be handed over.
-        "--lease-ttl=120s",
-        // Ledgers need a price, and the load subscribes without paying.
+        // Ledgers need a price, and the devices subscribe without paying.
         "--hosting-free=false",
         "--billing-price-per-gb=1",
         "--free-tier-enabled=true",
@@ -94,66 +132,39 @@ async fn mix_with_previous_release() {
     let audit = Audit::install(&mut cluster);
     let (fronts, workers) = start(&mut cluster).await;
     let workers = &workers[..3];
-    let mut team = Team::create(&cluster, fronts).await;
-    let mut load = Load::start(&cluster, &fronts, 900).await;
-    load.until_progress(SPACES).await;
     let credits = Credits::start(&cluster, [fronts[0], workers[0]]).await;
+    let root = tempfile::tempdir().unwrap();
+    let url = format!("http://{}", cluster[fronts[0]].address());
+    let mut member = Member::subscribe(previous_release(), root.path().join("old"), &url);
+    member.write();
+    member.run("sync");
 
-    log("upgrade: the workers first, so that new workers serve old front-ends");
+    log("the migration is refused, and the previous release serves on");
     cluster.set_binary(BINARY);
-    log(cluster.run(workers[0], "migrate").await);
-    restart_in_turn(&mut cluster, &mut load, workers).await;
-    assert!(reattachments(&cluster, &fronts, "attached").await > 0);
-    Box::pin(team.cycle()).await;
-    restart_in_turn(&mut cluster, &mut load, &fronts).await;
-    verify(&cluster, workers[0]).await;
+    let refusal = refused_migration(&cluster, workers[0]).await;
+    assert_eq!(refusal.matches("the worker ").count(), 3, "{refusal}");
+    assert_eq!(refusal.matches("the front-end ").count(), 2, "{refusal}");
+    member.write();
+    member.run("sync");
 
-    log("rollback: the workers first, so that sockets with tickets meet old workers");
-    let (account, space) = Box::pin(subscribe(&cluster[fronts[0]])).await;
-    let urls = fronts.map(|front| cluster[front].url());
-    let mut founder = Box::new(Device::new(&account, &space, &urls, 0));
-    let mut members = Vec::new();
-    for _ in 0..2 {
-        members.push(Box::pin(add_member(&mut founder, &urls)).await);
-    }
-    Box::pin(settle(&mut members)).await;
-    cluster.set_binary(previous_release());
-    for worker in workers.chunks(1) {
-        let restart = Box::pin(restart_in_turn(&mut cluster, &mut load, worker));
-        idle_during(&mut members, restart).await;
-    }
+    log("an idle front-end is enough");
+    cluster.stop_all(&[workers, &fronts[..1]].concat()).await;
+    let refusal = refused_migration(&cluster, workers[0]).await;
+    assert!(!refusal.contains("the worker "), "{refusal}");
+    assert_eq!(refusal.matches("the front-end ").count(), 1, "{refusal}");
 
-    // The old workers know the members only from this release's tickets. A worker that misread a
-    // ticket would treat the member as an anonymous holder of the key, and a removal would not
-    // affect that member.
-    Box::pin(settle(&mut members)).await;
-    assert_never_disconnected(&members);
-    let mut leaver = Box::new(members.pop().unwrap());
-    let secret = Box::pin(remove_member(&mut founder, &leaver)).await;
-    members[0]
-        .idle_until("the remaining member has the note", |member| {
-            member.has(&secret)
-        })
-        .await;
-    assert_cut_off(&mut leaver, secret).await;
-    restart_in_turn(&mut cluster, &mut load, &fronts).await;
+    log("a killed one is not, once its report has expired");
+    cluster.kill(fronts[1]);
+    until_migrated(&cluster, workers[0]).await;
+    cluster.start_all(&[workers, &fronts].concat()).await;
+    cluster.until_balanced().await;
 
-    cluster.set_binary(BINARY);
-    verify(&cluster, workers[0]).await;
-    cluster.set_binary(previous_release());
-    verify(&cluster, workers[0]).await;
-
-    log("upgrade: the front-ends first, so that old workers serve new front-ends");
-    cluster.set_binary(BINARY);
-    restart_in_turn(&mut cluster, &mut load, &fronts).await;
-    Box::pin(team.cycle()).await;
-    restart_in_turn(&mut cluster, &mut load, workers).await;
-
+    let recovered = member.recover(BINARY.into(), root.path().join("new"), &url);
+    recovered.assert_complete();
     credits.finish(&cluster, workers[0]).await;
-    let (total, _) = load.finish().await;
-    log(format_args!("{} disconnects", disconnects(&total)));
-    assert_eq!(total.connections.refused_handshakes, 0, "{total}");
-    assert_eq!(total.connections.failed_connects, 0, "{total}");
+
+    let mut team = Team::create(&cluster, fronts).await;
+    Box::pin(team.cycle()).await;
     audit.assert_durable(team.acknowledged()).await;
     Box::pin(team.assert_converges()).await;
     Box::pin(team.assert_served()).await;
@@ -161,6 +172,24 @@ async fn mix_with_previous_release() {
     verify(&cluster, workers[0]).await;
     audit.check_terms().await.unwrap();
     cluster.assert_healthy();
+}
+
+/// Asserts that `migrate` asks to stop every process, and returns its output.
+async fn refused_migration(cluster: &Cluster, node: NodeId) -> String {
+    let output = cluster.command(node, "migrate").output().await.unwrap();
+    let refusal = output_text(&output);
+    assert!(!output.status.success(), "{refusal}");
+    assert!(refusal.contains("stop all holdfast processes"), "{refusal}");
+    log(refusal.trim());
+    refusal
+}
+
+async fn until_migrated(cluster: &Cluster, node: NodeId) {
+    until("the migration runs", async || {
+        let output = cluster.command(node, "migrate").output().await.unwrap();
+        output.status.success()
+    })
+    .await;
 }
 
 /// Asserts that the database and the bucket agree.

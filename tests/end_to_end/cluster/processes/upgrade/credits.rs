@@ -1,5 +1,4 @@
-//! Adds ledger entries throughout an upgrade. Two processes get each request, whatever their
-//! releases.
+//! Adds ledger entries throughout an upgrade. Two processes get each request.
 
 use std::time::Duration;
 

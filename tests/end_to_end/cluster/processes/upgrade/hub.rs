@@ -1,12 +1,12 @@
-//! The previous hub and the current hub share a folder through a current host.
+//! This release's hub takes over the working directories of the previous one.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::previous_release;
-use crate::support::{BINARY, RunningHost};
+use super::{SingleHost, previous_release};
+use crate::support::{BINARY, expect_failure};
 
 /// A device with its own account and one working directory.
 struct Device {
@@ -95,66 +95,61 @@ fn sides<'a>(files: &'a BTreeMap<String, String>, stem: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn the_previous_hub_shares_a_folder_with_this_release_and_is_upgraded() {
+fn the_previous_hub_stops_syncing_and_its_waiting_changes_survive_its_upgrade() {
     let root = tempfile::tempdir().unwrap();
-    let host = RunningHost::start(&root.path().join("host"), &[]);
+    let host = SingleHost::start_previous(root.path().join("host"));
     let old_hub = previous_release().with_file_name("hub");
     let new_hub = Path::new(BINARY).with_file_name("hub");
-    let old = Device::new(old_hub, root.path().join("old"));
-    let new = Device::new(new_hub, root.path().join("new"));
+    let late = Device::new(old_hub.clone(), root.path().join("late"));
+    let early = Device::new(old_hub, root.path().join("early"));
 
-    old.run(&format!("init . --host http://{}", host.address));
-    old.write("merged.txt", "1\n2\n3\n4\n5\n");
-    for stem in ["first", "second", "deleted-by-old", "deleted-by-new"] {
-        old.write(&format!("{stem}.txt"), "base\n");
+    late.run(&format!("init . --host {}", host.url()));
+    late.write("merged.txt", "1\n2\n3\n4\n5\n");
+    for stem in ["conflict", "deleted-by-late", "deleted-by-early"] {
+        late.write(&format!("{stem}.txt"), "base\n");
     }
-    old.run("sync");
-    new.run(&format!("clone {} .", old.run("invite").trim()));
-    assert_eq!(new.files(), old.files());
+    late.run("sync");
+    early.run(&format!("clone {} .", late.run("invite").trim()));
+    assert_eq!(early.files(), late.files());
 
-    // The current hub sees this conflict first.
-    old.write("merged.txt", "old\n2\n3\n4\n5\n");
-    new.write("merged.txt", "1\n2\n3\n4\nnew\n");
-    for (device, name) in [(&old, "old"), (&new, "new")] {
-        device.write("first.txt", &format!("{name}\n"));
+    let host = host.upgrade();
+    let upgraded_early = Device::new(new_hub.clone(), early.home.clone());
+    late.write("merged.txt", "late\n2\n3\n4\n5\n");
+    early.write("merged.txt", "1\n2\n3\n4\nearly\n");
+    for (device, name) in [(&late, "late"), (&early, "early")] {
+        device.write("conflict.txt", &format!("{name}\n"));
         device.write(&format!("added-by-{name}.txt"), name);
         device.remove(&format!("deleted-by-{name}.txt"));
     }
-    let files = exchange(&old, &new);
-    assert_eq!(files["merged.txt"], "old\n2\n3\n4\nnew\n");
-    assert_eq!(sides(&files, "first"), ["new\n", "old\n"]);
-    assert_eq!(sides(&files, "added"), ["new", "old"]);
+    upgraded_early.run("sync");
+    let refusal = expect_failure(&mut early.command("sync"));
+    assert!(refusal.contains("written by a later release"), "{refusal}");
+
+    // The late device has changes that it cannot send, and one that it has not recorded.
+    late.run("record");
+    expect_failure(&mut late.command("sync"));
+    late.write("unrecorded.txt", "unrecorded\n");
+
+    let upgraded_late = Device::new(new_hub, late.home);
+    let files = exchange(&upgraded_late, &upgraded_early);
+    assert_eq!(files["merged.txt"], "late\n2\n3\n4\nearly\n");
+    assert_eq!(files["unrecorded.txt"], "unrecorded\n");
+    assert_eq!(sides(&files, "conflict"), ["early\n", "late\n"]);
+    assert_eq!(sides(&files, "added"), ["early", "late"]);
     assert!(sides(&files, "deleted").is_empty(), "{files:?}");
-
-    // The previous hub sees this conflict first.
-    old.write("second.txt", "old\n");
-    new.write("second.txt", "new\n");
-    let mut expected = exchange(&new, &old);
-    assert_eq!(sides(&expected, "second"), ["new\n", "old\n"]);
-
-    // The upgraded device has a change that it has not sent, and one that it has not recorded.
-    old.write("unsent.txt", "unsent\n");
-    old.run("record");
-    old.write("unrecorded.txt", "unrecorded\n");
-    let upgraded = Device::new(new.program.clone(), old.home.clone());
-    for stem in ["unsent", "unrecorded"] {
-        expected.insert(format!("{stem}.txt"), format!("{stem}\n"));
-    }
-    assert_eq!(exchange(&upgraded, &new), expected);
-
-    assert!(host.stop());
+    host.stop();
 }
 
 #[test]
 fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     let root = tempfile::tempdir().unwrap();
-    let host = RunningHost::start(&root.path().join("host"), &[]);
+    let host = SingleHost::start_previous(root.path().join("host"));
     let old_hub = previous_release().with_file_name("hub");
     let new_hub = Path::new(BINARY).with_file_name("hub");
     let owner = Device::new(old_hub.clone(), root.path().join("owner"));
     let member = Device::new(old_hub, root.path().join("member"));
 
-    owner.run(&format!("init . --host http://{}", host.address));
+    owner.run(&format!("init . --host {}", host.url()));
     owner.write(".gitignore", "*.key\n.env\n");
     owner.write(".hubignore", "*.log\ndiary\n");
     owner.write("untracked.txt", "shared\n");
@@ -176,7 +171,9 @@ fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     fs::rename(owner.tree().join("diary"), owner.tree().join("renamed")).unwrap();
     owner.sync_partly();
 
-    let owner = Device::new(new_hub, owner.home);
+    let host = host.upgrade();
+    let owner = Device::new(new_hub.clone(), owner.home);
+    let member = Device::new(new_hub, member.home);
     for name in ["new.key", "new.log", ".env", "untracked.txt", "diary"] {
         owner.write(name, "private\n");
     }
@@ -198,5 +195,5 @@ fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     owner.run("unignore --all");
     owner.run("sync");
     assert!(owner.run("ls").contains("renamed"));
-    assert!(host.stop());
+    host.stop();
 }

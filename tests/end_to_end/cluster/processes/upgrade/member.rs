@@ -1,24 +1,94 @@
-//! `holdfast member` of this release takes over a device of the previous one, and shares its account
-//! with another such device.
+//! `holdfast member` of this release takes over a device of the previous one.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::PathBuf;
 use std::process::Command;
 
-use super::previous_release;
-use crate::support::{BINARY, RunningHost, expect_success};
+use super::{SingleHost, previous_release};
+use crate::support::{BINARY, expect_success};
 
-fn member(program: &Path, home: &Path, line: &str) -> Command {
-    fs::create_dir_all(home).unwrap();
-    let mut command = Command::new(program);
-    command
-        .arg("member")
-        .args(line.split(' '))
-        .current_dir(home)
-        .env("XDG_DATA_HOME", home.join("data"))
-        .env("XDG_STATE_HOME", home.join("state"))
-        .env("HOLDFAST_PASSPHRASE", "");
-    command
+/// A device with one space, and what it should have.
+#[derive(Clone)]
+pub(super) struct Member {
+    pub(super) program: PathBuf,
+    home: PathBuf,
+    /// The file with the account's recovery code.
+    code: PathBuf,
+    /// The key of each file that [`Member::write`] has stored.
+    file_keys: Vec<String>,
+}
+
+impl Member {
+    /// Creates an account and a space, and subscribes to the host at `url`.
+    pub(super) fn subscribe(program: PathBuf, home: PathBuf, url: &str) -> Member {
+        let member = Member {
+            program,
+            code: home.join("code"),
+            home,
+            file_keys: Vec::new(),
+        };
+        let code = word_after(&member.run("init"), "Recovery code:");
+        fs::write(&member.code, code).unwrap();
+        member.run("found notes");
+        member.run(&format!("host use {url}"));
+        member
+    }
+
+    /// Returns a new device of the account, which can have its data only from the host.
+    pub(super) fn recover(&self, program: PathBuf, home: PathBuf, url: &str) -> Member {
+        let device = Member {
+            program,
+            home,
+            ..self.clone()
+        };
+        let code = File::open(&self.code).unwrap();
+        expect_success(device.command(&format!("recover {url}")).stdin(code));
+        device
+    }
+
+    pub(super) fn command(&self, line: &str) -> Command {
+        fs::create_dir_all(&self.home).unwrap();
+        let mut command = Command::new(&self.program);
+        command
+            .arg("member")
+            .args(line.split(' '))
+            .current_dir(&self.home)
+            .env("XDG_DATA_HOME", self.home.join("data"))
+            .env("XDG_STATE_HOME", self.home.join("state"))
+            .env("HOLDFAST_PASSPHRASE", "");
+        command
+    }
+
+    #[track_caller]
+    pub(super) fn run(&self, line: &str) -> String {
+        expect_success(&mut self.command(line))
+    }
+
+    /// Stores a record and a file.
+    pub(super) fn write(&mut self) {
+        let turn = self.file_keys.len();
+        self.run(&format!("write app.note \"note-{turn}\""));
+        fs::write(self.home.join("attachment"), format!("file-{turn}")).unwrap();
+        let key = word_after(&self.run("file put attachment"), "Wrote");
+        self.file_keys.push(key);
+    }
+
+    /// Asserts that the device has every record once, and every file.
+    pub(super) fn assert_complete(&self) {
+        assert!(!self.file_keys.is_empty());
+        let records = self.run("list");
+        let fetched = self.home.join("fetched");
+        for (turn, key) in self.file_keys.iter().enumerate() {
+            let copies = records.matches(&format!("note-{turn}")).count();
+            assert_eq!(copies, 1, "{records}");
+            self.run(&format!("file get {key} fetched"));
+            assert_eq!(
+                fs::read_to_string(&fetched).unwrap(),
+                format!("file-{turn}")
+            );
+            fs::remove_file(&fetched).unwrap();
+        }
+    }
 }
 
 fn word_after(output: &str, label: &str) -> String {
@@ -29,51 +99,19 @@ fn word_after(output: &str, label: &str) -> String {
 #[test]
 fn an_upgraded_device_keeps_its_unsent_records_and_files() {
     let root = tempfile::tempdir().unwrap();
-    let host = RunningHost::start(&root.path().join("host"), &[]);
-    let url = format!("http://{}", host.address);
-    let home = root.path().join("device");
-    let old = previous_release();
-    let new = PathBuf::from(BINARY);
-    let run = |program: &Path, line: &str| expect_success(&mut member(program, &home, line));
-    let code = root.path().join("code");
-    fs::write(&code, word_after(&run(&old, "init"), "Recovery code:")).unwrap();
-    run(&old, "found notes");
-    run(&old, &format!("host use {url}"));
+    let host = SingleHost::start_previous(root.path().join("host"));
+    let mut member = Member::subscribe(previous_release(), root.path().join("old"), &host.url());
+    member.write();
+    member.run("sync");
+    member.write();
 
-    let mut file_keys = Vec::new();
-    let assert_complete = |program: &Path, home: &Path, file_keys: &[String]| {
-        let records = expect_success(&mut member(program, home, "list"));
-        for (turn, key) in file_keys.iter().enumerate() {
-            assert_eq!(
-                records.matches(&format!("note-{turn}")).count(),
-                1,
-                "{records}"
-            );
-            expect_success(&mut member(
-                program,
-                home,
-                &format!("file get {key} fetched"),
-            ));
-            assert_eq!(
-                fs::read_to_string(home.join("fetched")).unwrap(),
-                format!("file-{turn}")
-            );
-            fs::remove_file(home.join("fetched")).unwrap();
-        }
-    };
-    for (turn, program) in [&old, &old, &new].into_iter().enumerate() {
-        assert_complete(program, &home, &file_keys);
-        run(program, &format!("write app.note \"note-{turn}\""));
-        fs::write(home.join("attachment"), format!("file-{turn}")).unwrap();
-        file_keys.push(word_after(&run(program, "file put attachment"), "Wrote"));
-    }
-    run(&new, "sync");
-    assert_complete(&new, &home, &file_keys);
+    let host = host.upgrade();
+    member.program = BINARY.into();
+    member.write();
+    member.run("sync");
+    member.assert_complete();
 
-    let laptop = root.path().join("laptop");
-    expect_success(
-        member(&old, &laptop, &format!("recover {url}")).stdin(fs::File::open(code).unwrap()),
-    );
-    assert_complete(&old, &laptop, &file_keys);
-    assert!(host.stop());
+    let laptop = member.recover(BINARY.into(), root.path().join("laptop"), &host.url());
+    laptop.assert_complete();
+    host.stop();
 }

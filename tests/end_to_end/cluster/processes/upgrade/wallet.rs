@@ -1,4 +1,4 @@
-//! The previous release serves and restores a host that has taken wallet payments.
+//! This release serves and restores a host that has taken wallet payments under the previous one.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,8 +12,7 @@ use super::previous_release;
 use crate::support::{BINARY, Process, expect_success};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repeat_a_wallet_payment()
-{
+async fn an_upgrade_and_a_restore_neither_lose_nor_repeat_a_wallet_payment() {
     let node = EvmNode::start(clock::unix_seconds).await;
     let root = tempfile::tempdir().unwrap();
     let data = root.path().join("host");
@@ -45,7 +44,7 @@ async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repea
         serde_json::from_str::<Value>(&ledger).unwrap()["balance"].take()
     };
 
-    let host = serve(new, &wallet);
+    let host = serve(old, &wallet);
     let client = outbound::client_builder(&[])
         .unwrap()
         .no_proxy()
@@ -61,28 +60,26 @@ async fn a_rollback_and_a_restore_by_the_previous_release_neither_lose_nor_repea
         .open_link(answer["request"]["uri"].as_str().unwrap())
         .await;
     node.settle().await;
-    eventually_eq!(balance(new), units);
+    eventually_eq!(balance(old), units);
     assert!(host.stop());
 
-    run(old, "verify");
-    let host = serve(old, &wallet);
-    // Each release's commands call the other's admin API.
-    assert_eq!(balance(new), units);
+    // This payment arrives while the host is stopped for the upgrade.
     node.send(units).await;
     node.settle().await;
-    eventually_eq!(balance(old), 2 * units);
+    let host = serve(new, &wallet);
+    eventually_eq!(balance(new), 2 * units);
     assert!(host.stop());
     node.send(units).await;
     node.settle().await;
     std::fs::remove_file(data.join(store::DATABASE_FILE)).unwrap();
-    run(old, "restore");
+    run(new, "restore");
 
     let host = serve(new, &wallet);
     eventually_eq!(
         run(new, "admin transfers --state=credited").lines().count(),
         3
     );
-    assert_eq!(balance(old), 3 * units);
+    assert_eq!(balance(new), 3 * units);
     assert!(host.stop());
     run(new, "verify");
 }
