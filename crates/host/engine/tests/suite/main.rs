@@ -31,6 +31,7 @@ mod memory;
 mod moves;
 mod partial_copies;
 mod presence;
+mod real_versions;
 mod reconciling;
 mod rejected;
 mod replication;
