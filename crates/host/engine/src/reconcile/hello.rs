@@ -51,6 +51,9 @@ pub(crate) enum Comparison {
 #[derive(Debug)]
 pub(super) struct Hellos {
     interests: Interests,
+    /// Whether the peer has sent a shallow `reconcile` since that hello. An app that turns shallow
+    /// can do so before the hello that says it.
+    pub(super) has_shallow_request: bool,
     listing: Listing,
     /// The format at the last hello in either direction.
     format: Format,
@@ -80,6 +83,7 @@ impl Hellos {
     pub(super) fn new(per_minute: u64, now: Millis) -> Hellos {
         Hellos {
             interests: Interests::default(),
+            has_shallow_request: false,
             listing: Listing::default(),
             format: Format::Whole,
             long_delay: 0,
@@ -96,8 +100,13 @@ impl Hellos {
         }
     }
 
+    /// The sets that the host's own sessions compare.
     pub(super) fn depth(&self) -> Depth {
-        self.interests.depth
+        if self.has_shallow_request {
+            Depth::Shallow
+        } else {
+            self.interests.depth
+        }
     }
 
     /// Whether the peer holds only some of the space's collections.
@@ -270,6 +279,7 @@ impl PeerSync {
             self.refusals = Refusals::default();
         }
         let hellos = &mut self.hellos;
+        hellos.has_shallow_request = false;
         hellos.interests = Interests {
             holds: hello.holds.clone(),
             depth: hello.depth,

@@ -9,6 +9,7 @@ use minca_sync::message::{
     Reconcile, RequestId, Want, write_not_held, write_reconciled, write_unreadable, write_versions,
 };
 use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
+use minca_sync::shallow::Depth;
 
 use super::first_downloads::Round;
 use super::item_cache::SetKey;
@@ -234,6 +235,7 @@ impl PeerSync {
         ingest: &Ingest,
         sizes: &mut MessageSizes,
     ) {
+        self.hellos.has_shallow_request |= reconcile.depth == Depth::Shallow;
         let id = reconcile.id;
         let filter = ingest.filter();
         let collection = reconcile.collection.unwrap_or_default().into_string();

@@ -1,7 +1,9 @@
 //! Syncing by shallow sets (05 §5.1).
 
-use engine::EngineConfig;
+use engine::{EngineConfig, PeerMessage};
 use minca_record::json::Object;
+use minca_sync::message::{Message, Reconcile, RequestId};
+use minca_sync::shallow::Depth;
 use testkit::signer::{Draft, VersionSigner, to_stub, version_id};
 use testkit::sync_client::CopyKind;
 
@@ -59,6 +61,31 @@ fn a_shallow_client_gets_first_and_current_versions_until_it_asks_for_all() {
             (120, true)
         );
     }
+}
+
+#[test]
+fn a_shallow_request_that_precedes_its_hello_is_reversed_with_shallow_sets() {
+    let (mut host, _, _) = edited_records(3);
+    agent(&mut host, 2, true);
+    let request = Reconcile {
+        id: RequestId::from(1_000),
+        collection: Some("app.note".into()),
+        // Only the protocol's version, which makes it no first download.
+        message: Some(vec![0x61]),
+        depth: Depth::Shallow,
+    };
+    host.receive_sync(2, Message::Reconcile(request));
+    while host.step() {}
+
+    let depths: Vec<Depth> = host
+        .take_sent(2)
+        .into_iter()
+        .filter_map(|message| match message {
+            PeerMessage::Sync(Message::Reconcile(reversed)) => Some(reversed.depth),
+            _ => None,
+        })
+        .collect();
+    assert_eq!(depths, [Depth::Shallow]);
 }
 
 #[test]
