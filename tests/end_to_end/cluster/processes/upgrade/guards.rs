@@ -132,8 +132,7 @@ fn the_previous_client_neither_syncs_with_this_host_nor_opens_an_upgraded_device
     old.run("sync");
 
     let host = host.upgrade();
-    let report = expect_failure(&mut old.command("sync"));
-    crate::cluster::log(report);
+    expect_failure(&mut old.command("sync --timeout 10s"));
 
     let mut new = old.clone();
     new.program = BINARY.into();

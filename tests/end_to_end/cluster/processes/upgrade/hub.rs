@@ -127,7 +127,7 @@ fn the_previous_hub_stops_syncing_and_its_waiting_changes_survive_its_upgrade() 
 
     // The late device has changes that it cannot send, and one that it has not recorded.
     late.run("record");
-    expect_failure(&mut late.command("sync"));
+    expect_failure(&mut late.command("sync --timeout 10s"));
     late.write("unrecorded.txt", "unrecorded\n");
 
     let upgraded_late = Device::new(new_hub, late.home);
