@@ -93,6 +93,10 @@ impl Engine {
         }
 
         let out = &mut self.out;
+        if !peer.has_spoken && matches!(message, PeerMessage::Sync(_)) {
+            peer.has_spoken = true;
+            out.wake(id);
+        }
         match message {
             PeerMessage::Malformed => peer.connection.on_malformed(out),
             // The size limits are shared by all peers, so only a reader may lower them.
@@ -175,7 +179,7 @@ impl Engine {
             return;
         };
         // Until then, the front-end does not know the peer's version, and a request could be lost.
-        if peer.sync.has_spoken() {
+        if peer.has_spoken {
             self.fetcher.add_source(id, now);
         }
 

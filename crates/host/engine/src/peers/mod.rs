@@ -52,6 +52,8 @@ pub(crate) struct Peer {
     pub(crate) sync: PeerSync,
     pub(crate) downloads: Downloads,
     pub(crate) tickets: TicketIssuer,
+    /// Whether the peer has sent a sync message, or has come with a ticket.
+    pub(crate) has_spoken: bool,
     /// The peer's last message with a committed access change.
     last_access_change: Option<BatchId>,
 }
@@ -146,6 +148,7 @@ impl Peers {
             inbox: Inbox::new(Arc::clone(&self.config)),
             sync,
             downloads: Downloads::new(&self.config),
+            has_spoken: tickets.is_issued(),
             tickets,
             last_access_change: None,
         };

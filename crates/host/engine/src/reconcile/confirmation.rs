@@ -185,7 +185,6 @@ impl PeerSync {
     /// Records the versions of a message as soon as it arrives. An answer to an earlier request
     /// would confirm them too.
     pub(crate) fn on_arrival(&mut self, message: &Message) {
-        self.has_spoken = true;
         if !self.infers_confirmations() {
             return;
         }

@@ -219,7 +219,6 @@ impl PeerSync {
     pub(crate) fn set_interests(&mut self, interests: Interests) {
         self.hellos.interests = interests;
         self.hellos.listing.knows_peer = true;
-        self.has_spoken = true;
         self.count_names();
     }
 

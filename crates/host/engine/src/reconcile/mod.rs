@@ -95,7 +95,6 @@ pub(crate) struct PeerSync {
     refusals: Refusals,
     /// Memory used by collection names in the peer's hellos. Cached, because there can be thousands.
     name_bytes: usize,
-    has_spoken: bool,
 }
 
 impl PeerSync {
@@ -116,7 +115,6 @@ impl PeerSync {
             deliveries: Deliveries::default(),
             refusals: Refusals::default(),
             name_bytes: 0,
-            has_spoken: false,
             config,
         }
     }
@@ -218,11 +216,6 @@ impl PeerSync {
             self.reversals = Reversals::default();
         }
         self.hello_by(now + HELLO_AFTER_SKIP);
-    }
-
-    /// Whether the peer has sent a sync message, or has come with a ticket.
-    pub(crate) fn has_spoken(&self) -> bool {
-        self.has_spoken
     }
 
     /// Whether the peer has asked for a version that it cannot get.

@@ -30,7 +30,7 @@ impl Fixture {
         let founder = key(1);
         let space = space(&[&founder], &[]);
         let mut host = Host::with_config(key(901).did(), &space, config);
-        host.join(7, founder.did());
+        host.join_as_source(7, founder.did());
         Fixture {
             host,
             signer: VersionSigner::new(founder, &space),
@@ -191,8 +191,8 @@ fn a_file_is_fetched_from_the_peer_that_named_it() {
 fn other_peers_are_probed_for_the_chunk_list_while_a_source_sends() {
     let file = file_content(30 << 20, 1);
     let mut fixture = Fixture::new(EngineConfig::default());
-    fixture.host.join(3, key(3).did());
-    fixture.host.join(4, key(4).did());
+    fixture.host.join_as_source(3, key(3).did());
+    fixture.host.join_as_source(4, key(4).did());
     fixture.push("a", &[named_file(&file)]);
     let list = fixture.take_requests(7).remove(0);
     let bytes = part_content(&file, Part::List).expect("a list");
@@ -219,7 +219,7 @@ fn other_peers_are_probed_for_the_chunk_list_while_a_source_sends() {
 fn a_source_is_found_and_a_peer_without_the_file_is_asked_once() {
     let file = file_content(300_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     fixture.push("a", &[named_file(&file)]);
     assert_eq!(fixture.serve(7, &[], intact), 1);
     assert!(fixture.serve(3, &[&file], intact) > 0);
@@ -302,7 +302,7 @@ fn a_new_peer_is_asked_for_unavailable_files() {
     let mut fixture = Fixture::new(EngineConfig::default());
     fixture.push("a", &[named_file(&file)]);
     fixture.serve(7, &[], intact);
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     fixture.host.now += 1_000;
     fixture.host.event(Event::Tick);
     fixture.run();
@@ -320,7 +320,7 @@ fn a_new_peer_is_asked_for_unavailable_files() {
 fn a_corrupt_chunk_is_discarded_and_fetched_from_another_peer() {
     let file = file_content(11 << 20, 5);
     let mut fixture = Fixture::new(EngineConfig::default());
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     fixture.push("a", &[named_file(&file)]);
     let corrupt = |part: Part, bytes: &mut Vec<u8>| {
         if part == Part::Chunk(21) {
@@ -363,7 +363,7 @@ fn silent_and_trickling_peers_time_out() {
     for trickles in [false, true] {
         let file = file_content(700_000, 7);
         let mut fixture = Fixture::new(EngineConfig::default());
-        fixture.host.join(3, key(3).did());
+        fixture.host.join_as_source(3, key(3).did());
         fixture.push("a", &[named_file(&file)]);
         let want = fixture.take_requests(7).remove(0);
         let list = part_content(&file, Part::List).expect("a list");
@@ -536,7 +536,7 @@ fn a_restart_asks_only_for_parts_that_are_not_in_the_bucket() {
         .host
         .restart(key(901).did(), EngineConfig::default());
     fixture.host.event(Event::RescanFiles);
-    fixture.host.join(7, founder.did());
+    fixture.host.join_as_source(7, founder.did());
     fixture.run();
 
     let mut chunks = 0;
@@ -573,4 +573,20 @@ fn a_fetch_is_dropped_when_no_version_names_the_file() {
     assert!(fixture.host.files.stored.is_empty());
     assert!(fixture.host.files.is_idle());
     assert!(fixture.serve(7, &[&file], intact) == 0);
+}
+
+/// The front-end does not yet know in which sync version to send the request.
+#[test]
+fn a_peer_is_asked_for_files_only_once_it_has_spoken() {
+    let file = file_content(300_000, 3);
+    let mut fixture = Fixture::new(EngineConfig::default());
+    fixture.push("a", &[named_file(&file)]);
+    fixture.serve(7, &[], intact);
+    fixture.host.join(3, key(3).did());
+    fixture.advance(1_000);
+    assert_eq!(fixture.serve(3, &[&file], intact), 0);
+
+    (fixture.host).receive_sync(3, crate::support::responder::hello(&[], true));
+    fixture.advance(1_000);
+    assert!(fixture.serve(3, &[&file], intact) > 0);
 }

@@ -1,33 +1,40 @@
 //! The host stores the records of every sync version, and seldom repeats those that an app refuses.
 
-use engine::EngineConfig;
 use minca_record::json::Object;
 use minca_record::protocol::Protocol;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use testkit::signer::{Draft, VersionSigner, key};
+use testkit::signer::{Draft, VersionSigner, key, space};
 use testkit::sync_client::{CopyKind, HEARTBEAT};
 
 use crate::support::client::Client;
 use crate::support::host::Host;
-use crate::support::host_and_signer;
 
 const RECORDS: usize = 20;
 const MINUTE: u64 = 60_000;
 
 struct Fixture {
     host: Host,
-    signer: VersionSigner,
+    /// One for each version.
+    signers: [VersionSigner; Protocol::ALL.len()],
     written: Vec<(Protocol, Object)>,
 }
 
 impl Fixture {
     /// A host with the records of every version in one collection, and an app that has synced.
     fn new(protocol: Protocol, initiates: bool, kind: CopyKind) -> (Fixture, Client) {
-        let (host, signer) = host_and_signer(EngineConfig::default());
+        let founders = Protocol::ALL.map(|protocol| key(protocol.number));
+        let space = space(&founders.each_ref(), &[]);
+        let mut host = Host::new(key(900).did(), &space);
+        host.join(1, founders[0].did());
+        let signers = Protocol::ALL.map(|protocol| {
+            let mut signer = VersionSigner::new(key(protocol.number), &space);
+            signer.protocol = protocol;
+            signer
+        });
         let mut fixture = Fixture {
             host,
-            signer,
+            signers,
             written: Vec::new(),
         };
         for protocol in Protocol::ALL.repeat(RECORDS) {
@@ -42,9 +49,10 @@ impl Fixture {
     }
 
     fn write(&mut self, protocol: Protocol) {
-        self.signer.protocol = protocol;
+        let mut signers = self.signers.iter_mut();
+        let signer = signers.find(|signer| signer.protocol == protocol).unwrap();
         let name = format!("note{}", self.written.len());
-        let version = self.signer.write(&Draft {
+        let version = signer.write(&Draft {
             second: self.written.len() as u64,
             ..Draft::first(&name, "one")
         });
@@ -104,7 +112,7 @@ fn an_access_change_ends_the_delay() {
     app.run(&mut fixture.host, MINUTE);
     assert_eq!(app.counters().versions_received, before);
 
-    let change = fixture.signer.assign(&key(5).did(), "guest", true, &[]);
+    let change = fixture.signers[0].assign(&key(5).did(), "guest", true, &[]);
     fixture.upload(&change);
     app.run(&mut fixture.host, HEARTBEAT);
     assert!(app.counters().versions_received > before + RECORDS);

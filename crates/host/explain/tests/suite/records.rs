@@ -6,7 +6,7 @@ use minca_record::content_id::ContentId;
 use minca_record::definition::KeyPart;
 use minca_record::hash::hex40;
 use minca_record::json::{Object, Value};
-use minca_record::one_per::{OnePerKey, derived_key};
+use minca_record::one_per::{OnePerKey, derived_keys};
 use minca_record::record_key::owned_key;
 use minca_record::topics::{TagKey, Topic, tags};
 
@@ -280,7 +280,7 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
     let parts = [KeyPart::Author, KeyPart::Field("kind".into())];
     let body = note().body.unwrap();
     let root = scenario.account(ALICE);
-    let key = derived_key(
+    let keys = derived_keys(
         &OnePerKey::for_public_space(scenario.space.id()),
         "app.note",
         &parts,
@@ -289,6 +289,8 @@ fn one_per_requires_a_retained_first_version_at_the_derived_key() {
         &[],
     );
     let mut undefined = Scenario::public();
+    // Only the oldest rule reserves such keys.
+    let key = keys.map(|[oldest, ..]| oldest);
     let write = Write { key, ..retained };
     let id = undefined.write(ALICE, &[], write.clone());
     assert_verdict(

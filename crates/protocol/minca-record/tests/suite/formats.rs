@@ -103,7 +103,7 @@ fn segment_bytes_and_names_match_the_vectors() {
         let versions = segment_versions(text.as_bytes());
         let parsed: Value = serde_json::from_str(text).unwrap();
         assert_eq!(versions.len(), list(&parsed, "versions").len());
-        let mut writer = SegmentWriter::new();
+        let mut writer = SegmentWriter::in_format_of(text.as_bytes());
         for version in &versions {
             writer.push(&version.canonical());
         }

@@ -1,5 +1,6 @@
 //! Tests the `handshakes`, `helloCases` and `clientCases` vectors of network.json.
 
+use minca_record::protocol::Protocol;
 use minca_record::{did::Did, hash::sha256, hex, signing::SigningKey};
 use minca_sync::{
     close::Close,
@@ -123,7 +124,8 @@ fn handshakes_match_vectors_byte_for_byte() {
         let hello = |out: &mut Vec<u8>| message::write_hello(out, &Holds::All, [], false);
         assert_eq!(Frame::Binary(&write_who(&client, None)), binary(3).frame());
         assert_eq!(Frame::Binary(&write_who(&node, None)), binary(4).frame());
-        assert_eq!(Frame::Binary(&write_sync(&node, hello)), binary(5).frame());
+        let hello = message::in_version(&write_sync(&node, hello), Protocol::ALL[0]).unwrap();
+        assert_eq!(Frame::Binary(&hello), binary(5).frame());
     }
 }
 

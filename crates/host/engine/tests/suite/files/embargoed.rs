@@ -30,7 +30,7 @@ impl Scenario {
         let other = key(4);
         let space = space(&[&one, &founder], &[&guest, &other]);
         let mut host = Host::new(key(901).did(), &space);
-        host.join(7, guest.did());
+        host.join_as_source(7, guest.did());
         let mut signer = VersionSigner::new(guest.clone(), &space);
         let written = write_with_files(&mut signer, &Draft::first("a", "one"), files);
         let mut one = VersionSigner::new(one, &space);
@@ -80,7 +80,7 @@ fn embargoed_files_are_fetched_once_their_version_stands() {
             }
             host.restart(key(901).did(), EngineConfig::default());
             host.event(Event::RescanFiles);
-            host.join(7, key(2).did());
+            host.join_as_source(7, key(2).did());
             scenario.advance(0);
         } else {
             scenario.receive(&[&stepdown]);

@@ -149,7 +149,7 @@ fn stalled_fetch(video: &[u8]) -> (Fixture, Vec<WantFile>) {
         ..EngineConfig::default()
     });
     fixture.push("f", &[named_file(video)]);
-    fixture.host.join(8, key(8).did());
+    fixture.host.join_as_source(8, key(8).did());
     let (one, unanswered) = fixture.serve_with_uploads_stalled(7, video, |index| index % 20 == 19);
     let (other, _) = fixture.serve_with_uploads_stalled(8, video, |_| false);
     assert_eq!(one + other, CHUNKS_PER_PART - 1);
@@ -167,7 +167,7 @@ fn overdue_chunks_are_hedged_to_an_idle_peer() {
     assert_eq!(wants.len(), 1);
     assert_eq!(wants[0].selection, PartSelection::Chunks(19..=19));
     // The chunk is hedged only once.
-    fixture.host.join(9, key(9).did());
+    fixture.host.join_as_source(9, key(9).did());
     fixture.advance(5_000);
     assert!(
         fixture

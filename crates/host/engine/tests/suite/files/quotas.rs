@@ -74,7 +74,7 @@ fn a_full_space_finishes_started_files_and_starts_no_new_ones() {
     fixture.host.restart_with_policy(policy, node, config);
     fixture.host.files.remaining_quota = Some(0);
     fixture.host.event(Event::RescanFiles);
-    fixture.host.join(7, key(1).did());
+    fixture.host.join_as_source(7, key(1).did());
     fixture.push("b", &[named_file(&picture)]);
     fixture.serve(7, &[&video, &picture], intact);
     assert!(fixture.has_file(&video) && !fixture.has_file(&picture));
@@ -140,7 +140,7 @@ fn a_partly_stored_file_reserves_quota_for_its_full_size() {
     assert_eq!(fixture.metric_count("over_quota"), 1);
     assert!(!fixture.has_file(&other));
 
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     fixture.advance(1_000);
     fixture.serve(3, &[&started], intact);
     assert!(fixture.has_file(&started), "its quota is already reserved");
@@ -173,7 +173,7 @@ fn a_space_stays_within_its_share_of_the_memory_budget() {
     let files: Vec<Vec<u8>> = (0..12).map(|seed| file_content(6 << 20, seed)).collect();
     let mut fixture = Fixture::new(EngineConfig::default());
     for (peer, file) in (10..).zip(&files) {
-        fixture.host.join(peer, key(peer).did());
+        fixture.host.join_as_source(peer, key(peer).did());
         let draft = Draft::first("a", "one");
         let name = format!("r{peer}");
         let version = write_with_files(

@@ -29,7 +29,7 @@ fn videos(seeds: std::ops::Range<usize>) -> Vec<FileRef> {
 fn a_busy_peers_large_files_do_not_block_other_peers() {
     let picture = file_content(300_000, 2);
     let mut fixture = Fixture::new(EngineConfig::default());
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     for (at, batch) in videos(0..80).chunks(16).enumerate() {
         fixture.push(&format!("f{at}"), batch);
     }
@@ -46,7 +46,7 @@ fn fetches_from_departed_peers_do_not_block_new_files() {
     fixture.push("f", &videos(0..2));
     assert_eq!(fixture.take_requests(7).len(), 1);
     for peer in 10..40 {
-        fixture.host.join(peer, key(peer).did());
+        fixture.host.join_as_source(peer, key(peer).did());
         let video = named_file(&file_content(700_000, peer as u8));
         fixture.push_from(peer, &format!("f{peer}"), &[video]);
         assert_eq!(fixture.take_requests(peer).len(), 1);
@@ -56,7 +56,7 @@ fn fetches_from_departed_peers_do_not_block_new_files() {
         fixture.host.event(Event::PeerLeft { peer });
         fixture.run();
     }
-    fixture.host.join(3, key(3).did());
+    fixture.host.join_as_source(3, key(3).did());
     fixture.push_from(3, "p", &[named_file(&picture)]);
     assert!(fixture.serve(3, &[&picture], intact) > 0);
     assert!(fixture.has_file(&picture));
@@ -68,7 +68,7 @@ fn all_files_of_all_peers_are_eventually_fetched() {
     let mut files = Vec::new();
     for peer in [7, 3, 4] {
         if peer != 7 {
-            fixture.host.join(peer, key(peer).did());
+            fixture.host.join_as_source(peer, key(peer).did());
         }
         let pictures: Vec<Vec<u8>> = (0..100)
             .map(|at| file_content(300 + at, peer as u8))
@@ -109,7 +109,7 @@ fn a_part_stalled_by_successive_peers_is_evicted_under_contention() {
     want = fixture.take_requests(7).remove(0);
     for next in 10..100 {
         assert!(!fixture.host.files.is_idle());
-        fixture.host.join(next, key(next).did());
+        fixture.host.join_as_source(next, key(next).did());
         fixture.advance(28_000);
         fixture.send_done(source, &want, want.selection.parts().collect());
         (source, want) = (next, fixture.take_requests(next).remove(0));

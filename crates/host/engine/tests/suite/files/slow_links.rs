@@ -275,7 +275,7 @@ fn a_small_file_does_not_wait_for_the_memory_of_large_ones() {
 fn a_small_file_does_not_wait_for_the_small_files_of_slow_devices() {
     let mut upload = Upload::new(Order::OldestFirst, 2_000);
     for peer in 10..15 {
-        upload.fixture.host.join(peer, key(peer).did());
+        upload.fixture.host.join_as_source(peer, key(peer).did());
         for batch in 0..3 {
             let sizes = (1..=16).map(|index| batch * 16 + index);
             let files = sizes.map(|size| named_file(&file_content(size, peer as u8)));
@@ -399,7 +399,7 @@ fn batches_of_versions_do_not_keep_a_request_alive_for_ever() {
 #[test]
 fn a_silent_reader_does_not_delay_another_devices_small_files() {
     let mut upload = Upload::new(Order::OldestFirst, 100_000);
-    upload.fixture.host.join(3, key(3).did());
+    upload.fixture.host.join_as_source(3, key(3).did());
     // The host remembers the senders of fewer files than these.
     upload.is_stalled = |effect| matches!(effect, Effect::File(FileEffect::ListPending { .. }));
     let files = upload.add(330, 10);
@@ -433,7 +433,10 @@ fn a_device_that_answers_after_its_timeout_is_asked_again_at_once() {
 
 /// A reader that has asked for the chunk list of each of `files`.
 fn add_reader(upload: &mut Upload, files: &[FileRef]) {
-    upload.fixture.host.join(READER, key(READER).did());
+    upload
+        .fixture
+        .host
+        .join_as_source(READER, key(READER).did());
     for (id, file) in (1_u32..).zip(files) {
         let want = WantFile {
             id: id.into(),

@@ -101,6 +101,7 @@ fn there_is_no_offer_while_a_file_is_pending() {
 #[test]
 fn there_is_no_offer_during_a_restore() {
     let mut fixture = Fixture::new();
+    fixture.host.receive_sync(PEER, hello(&[], false));
     fixture.host.event(Event::RestoreStarted);
     assert!(!fixture.is_offered_within(5 * QUIET_PERIOD));
     fixture.host.event(Event::RestoreComplete);

@@ -17,7 +17,7 @@ use minca_record::did::Did;
 use minca_record::json::{Object, Value};
 use minca_sync::envelope::{Envelope, Kind};
 use minca_sync::frame::Frame;
-use minca_sync::message::{Extent, Holds, Message, PushUpdate};
+use minca_sync::message::{Extent, Holds, Message, PushUpdate, Stored};
 use minca_sync::shallow::Depth;
 use minca_sync::who::verify_who_note;
 use rand::rngs::StdRng;
@@ -481,6 +481,12 @@ impl Host {
 
     pub fn join(&mut self, peer: u64, did: Did) {
         self.join_from(peer, peer, did);
+    }
+
+    /// Connects a peer that sends a sync message without effect, and can then be asked for files.
+    pub fn join_as_source(&mut self, peer: u64, did: Did) {
+        self.join(peer, did);
+        self.receive_sync(peer, Message::Stored(Stored { ids: Vec::new() }));
     }
 
     /// Connects a peer from an address that other peers may share.

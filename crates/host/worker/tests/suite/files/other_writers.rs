@@ -124,7 +124,11 @@ async fn a_peer_supplies_a_file_whose_only_copy_is_corrupt() {
     eventually!(is_stored(&fixture.host, &intact).await);
     eventually!(fixture.host.metrics.damaged_file_copies.get() > 0);
     let device = key(1).did();
-    fixture.host.front.join(2, fixture.space.id(), device).await;
+    fixture
+        .host
+        .front
+        .join_as_source(2, fixture.space.id(), device)
+        .await;
     let front = &mut fixture.host.front;
     let is_sent = async |source: &super::FileSource| source.chunks == 2;
     fixture.source.serve_until(front, 2, is_sent).await;
@@ -171,7 +175,11 @@ async fn nothing_is_copied_while_the_subscriber_is_over_quota() {
     fixture.host_space(&mut account, &space).await;
     let mut signer = VersionSigner::new(key(1), &space);
     let version = version_with_file(&mut signer, &ChunkList::from_file(&file).unwrap());
-    fixture.host.front.join(2, space.id(), key(1).did()).await;
+    fixture
+        .host
+        .front
+        .join_as_source(2, space.id(), key(1).did())
+        .await;
     fixture.host.front.push(2, &version).await;
     fixture.host.front.next_stored(2).await;
     fixture.host.front.disconnect(2).await;

@@ -322,6 +322,14 @@ impl Front {
         assert_eq!(reply, ToFront::Admitted { connection });
     }
 
+    /// Like [`Front::join`], and sends a sync message without effect, so that the peer can be asked
+    /// for files.
+    pub async fn join_as_source(&mut self, connection: u64, space: ContentId, peer: Did) {
+        self.join(connection, space, peer).await;
+        let stored = |out: &mut Vec<u8>| minca_sync::message::write_stored(out, []);
+        self.send_sync(connection, stored).await;
+    }
+
     /// Like [`Front::join`], but retries on a new connection whenever the worker asks for that. A
     /// worker does so if it takes long to restore the space's access history.
     pub async fn join_with_redial(&mut self, space: ContentId, peer: Did) {
