@@ -293,6 +293,11 @@ impl Judge {
         seen.iter().copied().filter(is_unknown)
     }
 
+    /// The changes that a committed access change has seen. Empty for any other id.
+    pub(crate) fn seen_by(&self, id: &ContentId) -> &[ContentId] {
+        self.committed.get(id).map_or(&[], |event| &event.seen)
+    }
+
     /// Advances the replay by about `steps` steps. Returns whether it has caught up.
     pub fn advance(&mut self, steps: u64) -> bool {
         self.history.advance(steps)

@@ -196,8 +196,13 @@ impl Engine {
                 may_give_up && (is_restoring || self.fetcher.is_arriving(file))
             });
         }
-        peer.sync
-            .poll(io, &mut self.sets, &self.ingest, &mut self.reads);
+        peer.sync.poll(
+            io,
+            &mut self.sets,
+            &self.ingest,
+            &mut self.reads,
+            &self.judge,
+        );
     }
 
     fn next_message(&mut self, id: PeerId, now: Millis) -> Option<InboxEntry> {

@@ -4,10 +4,12 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_sync::message::{Hello, ReconcileReply, Reconciled, is_system, write_reconcile};
 use minca_sync::negentropy::{FrameLimit, Initiator};
 use minca_sync::shallow::Depth;
 
+use super::history_offers::is_history;
 use super::priority::Priority;
 use super::session::{Session, Step};
 use super::{ItemSets, PeerSync};
@@ -44,6 +46,16 @@ impl Sessions {
 
     pub(super) fn has_active(&self) -> bool {
         !self.active.is_empty()
+    }
+
+    /// Whether a session for an access collection is active.
+    pub(super) fn is_comparing_history(&self) -> bool {
+        (self.active.iter()).any(|session| is_history(session.collection()))
+    }
+
+    /// Whether a session for an access collection is active or queued.
+    pub(super) fn includes_history(&self) -> bool {
+        ACCESS_COLLECTIONS.iter().any(|name| self.includes(name))
     }
 
     /// Whether many sessions are likely to end within one round trip.
@@ -283,12 +295,16 @@ impl PeerSync {
                 self.wants.push(id, &collection, priority);
             }
         }
-        // Holdfast's client accepts the keys of every version.
-        if !self.interests().checks_files {
+        // Holdfast's client takes in a history in any order, and accepts the keys of every version.
+        if self.interests().checks_files {
+            self.offers.add(have.into_iter().rev(), &collection);
+        } else if is_history(&collection) {
+            self.offers.add_history(have, &collection);
+        } else {
             let access_changes = sets.collections().access_changes();
             (self.refusals).delay_repeats(&collection, &mut have, access_changes, io.now());
+            self.offers.add(have.into_iter().rev(), &collection);
         }
-        self.offers.add(have.into_iter().rev(), &collection);
         // After a reversed session, a hello with differing sums would make the peer start another
         // session, in an endless loop.
         if io.host_initiates() {

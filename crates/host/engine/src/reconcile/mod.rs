@@ -23,6 +23,7 @@
 //!   (`confirmation`).
 //! - A hello is complete, or says that it is not, or is not sent (`listing`).
 //! - A partial copy's own requests cause no loop (`gaps`) and few duplicates (`deliveries`).
+//! - An app gets its access changes first, and in an order that it can take in (`history_offers`).
 //! - Versions that a peer refuses are offered again ever less often (`refusals`).
 //! - During a restore, sessions that could cause an upload stay queued for up to a minute. The
 //!   peer's own requests for those collections stay open, so they confirm nothing.
@@ -34,6 +35,7 @@ mod deliveries;
 mod first_downloads;
 mod gaps;
 mod hello;
+mod history_offers;
 mod id_set;
 mod initiator;
 mod item_cache;
@@ -68,6 +70,7 @@ use reversal::{Discards, Reversals};
 pub(crate) use wants::MessageSizes;
 use wants::WantQueue;
 
+use crate::access::Judge;
 use crate::config::EngineConfig;
 use crate::connection::{PeerIo, RESPONSE_TIMEOUT};
 use crate::event::Millis;
@@ -126,6 +129,7 @@ impl PeerSync {
         sets: &mut ItemSets,
         ingest: &Ingest,
         reads: &mut StoreReads,
+        judge: &Judge,
     ) {
         self.send_hello_pages(io, sets, ingest);
         for (request, collection) in self.first_downloads.take_released() {
@@ -142,8 +146,11 @@ impl PeerSync {
         }
         let only_full = self.sessions.expects_results();
         self.wants.send(only_full, io, &self.config);
-        if !only_full || self.offers.ids().len() >= self.config.ids_per_request {
-            self.offers.poll(io, reads, &self.config);
+        let has_message = !only_full || self.offers.ids().len() >= self.config.ids_per_request;
+        // The generations of an app's history span its collections.
+        let is_gathering = !self.interests().checks_files && self.sessions.is_comparing_history();
+        if has_message && !is_gathering {
+            self.offers.poll(io, reads, judge, &self.config);
         }
         (self.slowed_wants).poll(io.is_backlogged(&self.config), io, reads);
         let is_level = !is_ingesting && self.is_quiet();

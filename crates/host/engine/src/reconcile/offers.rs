@@ -1,7 +1,8 @@
 //! Sends a peer the versions that a session found it lacks (05 §6.3).
 //!
 //! Collections go in order of [`Priority`], and their versions newest first. The versions of one
-//! record share a message, so the receiver never has to wait for a first version.
+//! record share a message, so the receiver never has to wait for a first version. An app
+//! gets its access changes before them all (`history_offers`).
 //!
 //! Versions are read in that order and sent as they are, until a read contains an edit whose
 //! earlier versions may be in a later message. Only then does the host look up the records of the
@@ -11,9 +12,11 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use minca_record::content_id::ContentId;
 
+use super::history_offers::HistoryOffers;
 use super::id_set::IdSet;
 use super::priority::Priority;
 use super::{PeerSync, versions_message};
+use crate::access::Judge;
 use crate::config::EngineConfig;
 use crate::connection::PeerIo;
 use crate::event::Millis;
@@ -29,13 +32,20 @@ const IDS_PER_GROUPING: usize = 4_000;
 pub(super) struct Offers {
     /// All ids that have not been sent yet.
     ids: IdSet,
+    history: HistoryOffers,
     queues: BTreeMap<Priority, Queue>,
-    /// The queue that the read in flight was taken from.
-    reading: Option<Priority>,
+    /// Where the ids of the read in flight were taken from.
+    reading: Option<Source>,
     /// Backlog bytes up to the end of the last offer.
     backlog: usize,
     /// Reads are paused until then by the CPU limit.
     throttled_until: Option<Millis>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    History,
+    Queue(Priority),
 }
 
 /// The unsent ids of one priority.
@@ -67,6 +77,16 @@ impl Offers {
         }
     }
 
+    /// Like [`Offers::add`], for the access changes that an app lacks.
+    pub(super) fn add_history(&mut self, ids: Vec<ContentId>, collection: &str) {
+        let new = (ids.into_iter()).filter(|id| self.ids.insert(*id, collection));
+        self.history.add(new);
+    }
+
+    pub(super) fn has_history(&self) -> bool {
+        !self.history.is_empty()
+    }
+
     pub(super) fn on_credit(&mut self, bytes: usize) {
         self.backlog = self.backlog.saturating_sub(bytes);
     }
@@ -87,6 +107,7 @@ impl Offers {
         &mut self,
         io: &mut PeerIo<'_>,
         reads: &mut StoreReads,
+        judge: &Judge,
         config: &EngineConfig,
     ) {
         if self.ids.is_empty() || self.throttled_until.is_some() {
@@ -103,6 +124,11 @@ impl Offers {
         if self.reading.is_some() || io.backlog() > max_backlog || io.is_backlogged(config) {
             return;
         }
+        if self.has_history() {
+            let ids = self.history.next_read(config.ids_per_request, judge);
+            self.reading = Some(Source::History);
+            return reads.start(Lookup::Offer(io.id(), ids), io.principal(), io.out());
+        }
         self.queues.retain(|_, queue| !queue.is_empty());
         let Some((priority, queue)) = self.queues.iter_mut().next() else {
             return;
@@ -114,13 +140,16 @@ impl Offers {
         } else {
             Lookup::Offer(io.id(), queue.next_message(config.ids_per_request))
         };
-        self.reading = Some(*priority);
+        self.reading = Some(Source::Queue(*priority));
         reads.start(lookup, io.principal(), io.out());
     }
 
     /// Ends the read in flight, and returns the queue that it was taken from.
     fn finish_read(&mut self) -> &mut Queue {
-        let priority = self.reading.take().unwrap_or(Priority::HIGHEST);
+        let priority = match self.reading.take() {
+            Some(Source::Queue(priority)) => priority,
+            Some(Source::History) | None => Priority::HIGHEST,
+        };
         self.queues.entry(priority).or_default()
     }
 }
@@ -211,24 +240,33 @@ impl PeerSync {
         versions: &[StoredVersion],
         io: &mut PeerIo<'_>,
     ) {
-        let queue = self.offers.finish_read();
         let bytes = versions.iter().map(StoredVersion::stored_bytes).sum();
         io.charge(self.config.costs.serving(versions.len(), bytes));
         io.wake();
-        if !queue.needs_grouping && !queue.can_send_ungrouped(&ids, versions) {
-            queue.needs_grouping = true;
-            return queue.put_back_ungrouped(ids);
-        }
-        if let Some(last) = versions.last() {
-            let sent = ids
-                .iter()
-                .position(|id| *id == last.id)
-                .map_or(0, |at| at + 1);
-            if sent < ids.len() {
-                queue.put_back(ids.split_off(sent));
+        // A read ends early at its limit in bytes.
+        let read = versions.last().map_or(ids.len(), |last| {
+            let position = ids.iter().position(|id| *id == last.id);
+            position.map_or(0, |position| position + 1)
+        });
+
+        let offers = &mut self.offers;
+        if (offers.reading.take_if(|source| *source == Source::History)).is_some() {
+            ids.truncate(read);
+            offers.history.send(read, versions, io);
+        } else {
+            let queue = offers.finish_read();
+            if !queue.needs_grouping && !queue.can_send_ungrouped(&ids, versions) {
+                queue.needs_grouping = true;
+                return queue.put_back_ungrouped(ids);
+            }
+            if read < ids.len() {
+                queue.put_back(ids.split_off(read));
             }
             let selected = self.select_versions(versions, io.now());
             versions_message::send_unsolicited(&selected, io);
+        }
+
+        if !versions.is_empty() {
             self.offers.backlog = io.backlog();
         }
         for id in &ids {

@@ -12,6 +12,7 @@ use minca_sync::negentropy::{FrameLimit, Responder, ResponderStep};
 use minca_sync::shallow::Depth;
 
 use super::first_downloads::Round;
+use super::history_offers::is_history;
 use super::item_cache::SetKey;
 use super::{ItemSets, MessageSizes, PeerSync, versions_message};
 use crate::connection::PeerIo;
@@ -259,6 +260,7 @@ impl PeerSync {
 
         let needs_control = sizes.sent_oversized(&io.did()) || filter.may_discard(&collection);
         let reverses = match round {
+            _ if self.awaits_history(&collection) => true,
             // The answer to the last `want` could cross a write that the host then discards.
             Round::FirstDownload if self.infers_confirmations() => filter.may_discard(&collection),
             Round::FirstDownload => self.discards.affects(&collection),
@@ -294,6 +296,15 @@ impl PeerSync {
         }));
         io.wake();
         self.resume_response(&collection, io, sets, ingest);
+    }
+
+    /// Whether the peer is an app whose own requests for `collection` could get it access changes in
+    /// the wrong order, or records before them.
+    fn awaits_history(&self, collection: &str) -> bool {
+        !self.interests().checks_files
+            && (is_history(collection)
+                || self.sessions.includes_history()
+                || self.offers.has_history())
     }
 
     /// If the response to a `reconcile` waits for a read, adds the collections of the peer's `next`

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use minca_record::content_id::ContentId;
 use minca_record::json::Value;
 use minca_record::protocol::Protocol;
+use minca_record::requirement::ACCESS_COLLECTIONS;
 use minca_record::version::Version;
 use minca_sync::message::{Holds, MAX_STORED_IDS, Message, RequestId, Stored, is_system};
 use minca_sync::shallow::Depth;
@@ -64,9 +65,11 @@ impl SyncClient {
         });
         let mut queue = VecDeque::from(versions);
         let mut stored = Vec::new();
+        // The history takes in a message's access changes only after the whole message.
+        let mut new_changes = BTreeSet::new();
         let mut ancestors: BTreeMap<Box<str>, BTreeSet<ContentId>> = BTreeMap::new();
         while let Some(version) = queue.pop_front() {
-            if !self.accepts_key(&version) {
+            if !self.accepts_key(&version) || self.refused.contains(&version.id()) {
                 self.refused.insert(version.id());
                 continue;
             }
@@ -76,8 +79,9 @@ impl SyncClient {
             // The space's id stands for the constitution, which every device has.
             let seen = version.seen().iter().copied();
             let seen = seen.filter(|id| Some(*id) != version.space());
-            let mut dependencies = chain.clone().chain(seen);
-            if let Some(missing) = dependencies.find(|id| !self.store.contains(id)) {
+            let is_absent = |id: &ContentId| !self.store.contains(id);
+            let mut unknown = seen.filter(|id| is_absent(id) || new_changes.contains(id));
+            if let Some(missing) = chain.clone().find(is_absent).or_else(|| unknown.next()) {
                 ancestors
                     .entry(version.collection().into())
                     .or_default()
@@ -86,12 +90,21 @@ impl SyncClient {
                 continue;
             }
             self.check_line(&version);
+            self.waiting.remove(&version.id());
+            let is_change = ACCESS_COLLECTIONS.contains(&version.collection());
+            if is_change && !self.store.contains(&version.id()) {
+                new_changes.insert(version.id());
+            }
             if !(version.is_stub() && self.store.contains(&version.id())) {
                 self.store.insert(&version);
             }
             stored.push(version.id());
-            queue.extend(self.waiting.release(&version.id()));
+            // Waiting versions are tried again only in a message that stores something.
+            for id in self.untried_changes.drain(..).chain([version.id()]) {
+                queue.extend(self.waiting.release(&id));
+            }
         }
+        self.untried_changes.extend(new_changes);
         self.acknowledge(&stored);
         for (collection, ids) in ancestors {
             self.want_ancestors(&collection, ids);

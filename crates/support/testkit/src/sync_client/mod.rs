@@ -122,6 +122,8 @@ pub struct SyncClient {
     depth: Depth,
     store: Store,
     waiting: Waiting,
+    /// The access changes whose dependents have not been tried since the history took them in.
+    untried_changes: Vec<ContentId>,
     /// The versions that the device has refused, and does not request again.
     refused: HashSet<ContentId>,
     /// By collection: the missing versions that a stored version names as its `log.prev`.
@@ -149,6 +151,7 @@ impl SyncClient {
             depth: Depth::Full,
             store: Store::default(),
             waiting: Waiting::default(),
+            untried_changes: Vec::new(),
             refused: HashSet::new(),
             gaps: BTreeMap::new(),
             pending: BTreeSet::new(),
@@ -241,6 +244,11 @@ impl SyncClient {
         self.store
             .insert(&Version::from_json(version.clone().into()).unwrap());
         self.is_synced = false;
+    }
+
+    /// Makes the device refuse a version.
+    pub fn refuse(&mut self, version: &Object) {
+        self.refused.insert(version_id(version));
     }
 
     /// Adds a pending write without pushing it.

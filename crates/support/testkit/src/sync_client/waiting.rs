@@ -29,12 +29,15 @@ impl Waiting {
         }
     }
 
+    /// Forgets a version of which another copy was stored.
+    pub(super) fn remove(&mut self, id: &ContentId) {
+        self.ids.remove(id);
+    }
+
     /// Removes and returns the versions that wait for `dependency`.
     pub(super) fn release(&mut self, dependency: &ContentId) -> Vec<Version> {
-        let versions = self.by_dependency.remove(dependency).unwrap_or_default();
-        for version in &versions {
-            self.ids.remove(&version.id());
-        }
+        let mut versions = self.by_dependency.remove(dependency).unwrap_or_default();
+        versions.retain(|version| self.ids.remove(&version.id()));
         versions
     }
 }
