@@ -69,6 +69,7 @@ declare module "@minca/core" {
       hold(space: string): Promise<unknown>;
       invite(space: string, options?: { role?: string; write?: boolean; short?: boolean }): Promise<string>;
       join(invite: string): Promise<{ id: string }>;
+      assign(space: string, account: string, role: string): Promise<void>;
       removeMember(space: string, account: string): Promise<void>;
       changeKey(space: string): Promise<void>;
       reached(space: string, peer: string, waitMs: number): Promise<boolean>;
@@ -94,7 +95,7 @@ declare module "@minca/core" {
   export function generateSeed(): Uint8Array;
   export function seedToRecoveryCode(seed: Uint8Array): string;
   export function recoveryCodeToSeed(code: string): Uint8Array;
-  export function rootFromSeed(seed: Uint8Array): Promise<{ signer: Opaque<"signer"> }>;
+  export function rootFromSeed(seed: Uint8Array): Promise<{ signer: Opaque<"signer"> & { did: string } }>;
   export function deriveAccountKey(seed: Uint8Array): Promise<Uint8Array>;
   export function deriveContactKeyBytes(seed: Uint8Array): Promise<Uint8Array>;
   export function lineKey(account: string, collection: string): Promise<string>;
