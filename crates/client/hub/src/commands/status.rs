@@ -340,7 +340,10 @@ pub(super) async fn status(
         unsynced: summary.unsynced,
         waiting: summary.waiting.len(),
         unmaterialized: unmaterialized
-            .map(|(path, why)| PathProblem::new(path, why))
+            .map(|(path, why)| match (why == Reason::Locked).then(|| worktree.marker_of(path)) {
+                Some(Some(marker)) => PathProblem::new(path, format!("a program has marked it with {marker:?}; close the document, or wait for a minute after a crash")),
+                _ => PathProblem::new(path, why),
+            })
             .collect::<Vec<_>>(),
         excluded: index.excluded().map(str::to_owned).collect(),
         skipped: skipped

@@ -15,6 +15,7 @@
 //! earlier-spaces      the spaces whose history an unfinished prune has yet to delete
 //! set-aside/          files that a prune, a clone or an exclusion removed from the working directory
 //! replaced/           files that a checkout has replaced, in case a program still writes to them
+//! markers             when each document with an office program's marker was last open
 //! queue, lock, watch  lock files
 //! watch-problems      what a running `watch` cannot do
 //! .gitignore          hides this directory from git

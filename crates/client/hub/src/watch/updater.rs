@@ -206,6 +206,8 @@ pub(super) struct Updater {
     has_skipped_edit: bool,
     /// When the locked files are checked next.
     lock_check_at: Instant,
+    /// How many of them were in use at the last check.
+    in_use: usize,
     merged_head: MergedHead,
 }
 
@@ -216,6 +218,7 @@ impl Updater {
             outdated_paths_backoff: Backoff::for_local_task(),
             has_skipped_edit: false,
             lock_check_at: Instant::now(),
+            in_use: 0,
             merged_head: MergedHead::default(),
         }
     }
@@ -240,7 +243,8 @@ impl Updater {
         if paths.is_empty() {
             return;
         }
-        if repository.worktree().is_any_released(&paths) {
+        let in_use = repository.worktree().count_in_use(&paths);
+        if in_use < replace(&mut self.in_use, in_use) || in_use == 0 {
             self.outdated_paths_backoff.reset();
         }
         self.lock_check_at = now + LOCK_CHECK_INTERVAL.max(now.elapsed() * PAUSE_PER_LOCK_CHECK);
@@ -294,6 +298,7 @@ impl Updater {
 
         if is_behind || updated > 0 {
             self.outdated_paths_backoff.reset();
+            self.in_use = usize::MAX;
             if recorder.state() != RecordState::Failing {
                 reporter.forget_error();
             }

@@ -27,6 +27,7 @@
 //   directory   Access without following symlinks
 //   occupant    What is on disk at a path
 //   writers     The files that programs have open
+//   usage       Whether a file is in use
 //   changes     What a checkout changes, and who caused it
 //   privacy     What stays on this device. Entry point: `Privacy`
 //   scan        Finds and records local changes. Entry point: `Worktree::scan`
@@ -49,6 +50,7 @@ mod scan;
 mod stat;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod writers;
 
 pub use self::changes::Authorship;

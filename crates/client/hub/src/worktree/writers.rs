@@ -1,5 +1,4 @@
-//! Finds the files that a program has open for writing. A checkout leaves such a file alone, and a
-//! recording waits for one that the program has emptied.
+//! Finds the files that a program has open. A recording waits for one that it has emptied.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -9,38 +8,41 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use super::Worktree;
-use super::directory::Cursor;
-
 /// The longest time for which an emptied file waits for its new content. A log or a lock file may
 /// stay empty and open for good.
 const MAX_CONTENT_WAIT: Duration = Duration::from_secs(300);
 
-/// The inodes and devices of the files that are open, or mapped, for writing. They are known only
-/// on Linux, and only for the processes that this user may inspect.
-pub(super) struct OpenWriters(BTreeSet<(u64, u64)>);
+/// The inodes and devices of open files. They are known only on Linux, and only for the processes
+/// that this user may inspect.
+pub(super) struct OpenFiles(BTreeSet<(u64, u64)>);
 
-impl OpenWriters {
+impl OpenFiles {
+    /// The files that are open, or mapped, for writing.
+    pub(super) fn writers() -> OpenFiles {
+        OpenFiles::list(0o200, None)
+    }
+
+    /// The files that another process reads.
+    pub(super) fn readers() -> OpenFiles {
+        OpenFiles::list(0o400, Some(std::process::id()))
+    }
+
     #[cfg(target_os = "linux")]
-    pub(super) fn read() -> OpenWriters {
+    fn list(access: u32, skipped_process: Option<u32>) -> OpenFiles {
         let mut files = BTreeSet::new();
         for process in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-            if process
-                .file_name()
-                .as_encoded_bytes()
-                .iter()
-                .all(u8::is_ascii_digit)
-            {
-                files.extend(linux::descriptors(&process.path()));
+            let id = process.file_name().to_string_lossy().parse().ok();
+            if id.is_some() && id != skipped_process {
+                files.extend(linux::descriptors(&process.path(), access));
                 files.extend(linux::mappings(&process.path()));
             }
         }
-        OpenWriters(files)
+        OpenFiles(files)
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn read() -> OpenWriters {
-        OpenWriters(BTreeSet::new())
+    fn list(_access: u32, _skipped_process: Option<u32>) -> OpenFiles {
+        OpenFiles(BTreeSet::new())
     }
 
     pub(super) fn contains(&self, file: &Metadata) -> bool {
@@ -58,12 +60,12 @@ impl OpenWriters {
 }
 
 /// Whether `file` was emptied a short time ago and is still open, as in `slow-command > file`.
-pub(super) fn awaits_content(file: &Metadata, writers: &OnceCell<OpenWriters>) -> bool {
+pub(super) fn awaits_content(file: &Metadata, writers: &OnceCell<OpenFiles>) -> bool {
     let age = file.modified().ok().and_then(|time| time.elapsed().ok());
     file.len() == 0
         && age.is_some_and(|age| age < MAX_CONTENT_WAIT)
         && !is_own_output(file)
-        && writers.get_or_init(OpenWriters::read).contains(file)
+        && writers.get_or_init(OpenFiles::writers).contains(file)
 }
 
 /// `hub sync > log` would otherwise wait for itself on every run.
@@ -75,22 +77,6 @@ fn is_own_output(file: &Metadata) -> bool {
     outputs.any(|output| (output.dev(), output.ino()) == (file.dev(), file.ino()))
 }
 
-impl Worktree {
-    /// Returns whether any of the files at `paths` is neither locked nor open for writing.
-    pub fn is_any_released(&self, paths: &[&str]) -> bool {
-        let Ok(mut cursor) = Cursor::new(self.root()) else {
-            return true;
-        };
-        let writers = OpenWriters::read();
-        paths.iter().any(|path| {
-            !cursor.is_locked(path)
-                && !cursor
-                    .metadata(path)
-                    .is_ok_and(|file| writers.contains(&file))
-        })
-    }
-}
-
 #[cfg(target_os = "linux")]
 mod linux {
     use std::fs;
@@ -99,15 +85,18 @@ mod linux {
 
     use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statx};
 
-    pub(super) fn descriptors(process: &Path) -> impl Iterator<Item = (u64, u64)> + use<> {
+    pub(super) fn descriptors(
+        process: &Path,
+        access: u32,
+    ) -> impl Iterator<Item = (u64, u64)> + use<> {
         let links = fs::read_dir(process.join("fd"))
             .into_iter()
             .flatten()
             .flatten();
         // The mode of the link shows how the file was opened.
-        let writable =
-            links.filter(|link| link.metadata().is_ok_and(|link| link.mode() & 0o200 != 0));
-        writable.filter_map(|link| {
+        let open =
+            links.filter(move |link| link.metadata().is_ok_and(|link| link.mode() & access != 0));
+        open.filter_map(|link| {
             // The flag avoids a wait for the server of an unrelated network file system.
             let file = statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
             Some((

@@ -6,7 +6,6 @@
 //! progress. It changes the tree by atomic renames and syncs those to disk. Finally it saves the
 //! index and removes the marker file.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
@@ -34,7 +33,7 @@ use crate::worktree::names::{COPY_NAME, ancestors, join, split, unrecorded_name}
 use crate::worktree::occupant::Occupant;
 use crate::worktree::privacy::Privacy;
 use crate::worktree::stat::Stat;
-use crate::worktree::writers::OpenWriters;
+use crate::worktree::usage::Usage;
 use crate::worktree::{Error, Index, Reason, Worktree};
 
 const STAGING: &str = "tmp/checkout";
@@ -69,7 +68,7 @@ pub(super) fn apply(
             cursor: Cursor::guarded(worktree).map_err(Error::io("."))?,
             staging: &staging.directory,
             staging_path: &staging.path,
-            writers: OnceCell::new(),
+            usage: Usage::new(worktree),
             checkout: &mut checkout,
             rules,
             modes: &mut modes,
@@ -175,8 +174,7 @@ struct Applier<'a, 'w> {
     cursor: Cursor,
     staging: &'a File,
     staging_path: &'a Path,
-    /// Read when the first file is about to be replaced or removed.
-    writers: OnceCell<OpenWriters>,
+    usage: Usage<'a>,
     checkout: &'a mut Checkout,
     rules: &'a mut Privacy<'w>,
     modes: &'a mut Modes,
@@ -401,6 +399,14 @@ impl Applier<'_, '_> {
         let replaced = replaces.map_or(Ok(None), |old| self.verify(old))?;
         if replaced.is_none() {
             self.cursor.check_new(&path)?;
+            // A program may remove its document before it writes the new one. The marker of a new
+            // file can also have come with it from another device.
+            let marker = self.usage.worktree.marker_of(&path);
+            if marker.is_some_and(|marker| self.checkout.index.node_at(&marker).is_none())
+                && self.usage.is_marked(&mut self.cursor, &path)
+            {
+                return Err(Reason::Locked);
+            }
         }
 
         let (directory, final_name) = self.cursor.parent(&path)?;
@@ -455,21 +461,14 @@ impl Applier<'_, '_> {
     fn verify(&mut self, old: &Entry) -> Result<Option<Stat>, Reason> {
         match Occupant::of(&mut self.cursor, &old.path, Some(old))? {
             Occupant::File { stat, .. } if stat.is_link() && !old.is_link() => Ok(None),
-            Occupant::File { .. } if self.is_in_use(&old.path) => Err(Reason::Locked),
+            Occupant::File { .. } if self.usage.is_in_use(&mut self.cursor, &old.path) => {
+                Err(Reason::Locked)
+            }
             Occupant::File { stat, blob } if old.describes(&stat, blob) => Ok(Some(stat)),
             // The user has changed or moved the file since the plan was made.
             Occupant::File { .. } | Occupant::Missing => Err(Reason::Unrecorded),
             _ => Ok(None),
         }
-    }
-
-    fn is_in_use(&mut self, path: &str) -> bool {
-        let writers = self.writers.get_or_init(OpenWriters::read);
-        self.cursor.is_locked(path)
-            || self
-                .cursor
-                .metadata(path)
-                .is_ok_and(|file| writers.contains(&file))
     }
 
     /// Removes the file at `path`, provided that its metadata still matches `stat`. The file is
@@ -491,6 +490,9 @@ impl Applier<'_, '_> {
     }
 
     fn set_aside(&mut self, path: &str) -> Result<(), Reason> {
+        if self.usage.is_in_use(&mut self.cursor, path) {
+            return Err(Reason::Locked);
+        }
         let (parent, name) = split(path);
         for attempt in 1u64.. {
             let aside = join(parent, &unrecorded_name(name, attempt));

@@ -23,6 +23,7 @@ use crate::worktree::names::{Folding, MAX_NAME, ancestors, fold_case, join, spli
 use crate::worktree::occupant::Occupant;
 use crate::worktree::privacy::{LinkGuard, Privacy};
 use crate::worktree::stat::{Identity, Stat};
+use crate::worktree::usage::Usage;
 use crate::worktree::{Error, IGNORE_FILE, Index, Reason, STATE_DIRECTORY, Worktree, probes};
 
 /// The state of the tree after the first phase of a checkout, which renames files and directories.
@@ -117,6 +118,7 @@ impl RenamedTree {
             wanted,
             wanted_nodes: wanted.entries.iter().map(|entry| entry.node).collect(),
             cursor,
+            usage: Usage::new(worktree),
             rules,
             guard,
             modes,
@@ -189,6 +191,7 @@ struct Mover<'a, 'w, 'c> {
     wanted: &'a Index,
     wanted_nodes: HashSet<NodeId>,
     cursor: Cursor,
+    usage: Usage<'a>,
     rules: &'a mut Privacy<'w>,
     guard: &'a mut LinkGuard<'c>,
     modes: &'a mut Modes,
@@ -400,11 +403,19 @@ impl Mover<'_, '_, '_> {
     /// Renames a tracked path on disk and in the index. A path that is missing on disk is renamed
     /// only in the index.
     fn rename(&mut self, from: &str, to: &str) -> Result<Result<(), Errno>, Error> {
-        let is_directory = self.entries[from].is_directory();
         let found = self.cursor.metadata(from);
         let is_present = self.is_present(from);
-        // A database that is renamed while it is open loses the connection to its journal.
-        if is_present && !is_directory && self.cursor.is_locked(from) {
+        // A program saves under the name that it has opened. Only a descriptor follows the rename
+        // of a directory, which is harmless unless another file takes the old path.
+        let is_in_use = |entry: &Entry| match &*entry.path {
+            _ if entry.is_directory() => false,
+            path if path == from || self.wanted.node_at(path).is_some() => {
+                self.usage.is_in_use(&mut self.cursor, path)
+            }
+            path => self.usage.is_marked(&mut self.cursor, path),
+        };
+        let is_in_use = subtree(&self.entries, from).any(is_in_use);
+        if is_in_use || self.usage.is_marked(&mut self.cursor, to) {
             return Ok(Err(Errno::WOULDBLOCK));
         }
 

@@ -22,7 +22,7 @@ use crate::worktree::files::rename_new;
 use crate::worktree::names::unrecorded_name;
 use crate::worktree::privacy::Privacy;
 use crate::worktree::stat::{self, Stat};
-use crate::worktree::writers::OpenWriters;
+use crate::worktree::writers::OpenFiles;
 use crate::worktree::{Error, Index, Worktree, ancestors, join, open_regular, split};
 
 const DIRECTORY: &str = "replaced";
@@ -152,7 +152,7 @@ impl Worktree {
 
     /// Deletes the replaced files that are unchanged, and that no program is seen to have open.
     pub fn discard_replaced_files(&self) {
-        let writers = LazyCell::new(OpenWriters::read);
+        let writers = LazyCell::new(OpenFiles::writers);
         for file in self.kept_files() {
             if !writers.may_contain(&file.metadata) && !file.has_changed(true) {
                 fs::remove_file(&file.location).ok();
@@ -163,7 +163,7 @@ impl Worktree {
     /// Moves the replaced files that a program has written to back into the tree, and deletes those
     /// that need no longer be kept. Returns the new paths.
     pub fn recover_late_writes(&self, index: &Index) -> Result<Vec<String>, Error> {
-        let writers = LazyCell::new(OpenWriters::read);
+        let writers = LazyCell::new(OpenFiles::writers);
         let is_full = index.lacks_disk_space() || self.is_disk_tight();
         let mut room = if is_full { 0 } else { MAX_BYTES };
         let mut recovered = Vec::new();

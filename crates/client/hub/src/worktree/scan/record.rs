@@ -17,7 +17,7 @@ use crate::worktree::files::is_mount_point;
 use crate::worktree::index::{Entry, Form};
 use crate::worktree::names::split;
 use crate::worktree::stat::Stat;
-use crate::worktree::writers::{OpenWriters, awaits_content};
+use crate::worktree::writers::{OpenFiles, awaits_content};
 use crate::worktree::{BoxError, Error, Index, Reason, Target};
 
 /// The result of [`Scan::record`].
@@ -378,7 +378,7 @@ fn read(
     cursor: &mut Cursor,
     item: &Item,
     old: Option<&Entry>,
-    writers: Option<&OnceCell<OpenWriters>>,
+    writers: Option<&OnceCell<OpenFiles>>,
     store: &mut impl FnMut(&mut dyn Read, u64) -> Result<BlobId, BoxError>,
 ) -> Result<Result<(BlobId, Stat), SkipReason>, Error> {
     let path = item.path.as_str();

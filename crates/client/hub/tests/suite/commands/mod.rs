@@ -24,7 +24,11 @@ mod ownership;
 mod permissions;
 mod privacy;
 #[cfg(target_os = "linux")]
+mod programs;
+#[cfg(target_os = "linux")]
 mod progress;
+#[cfg(target_os = "linux")]
+mod random_editors;
 mod random_privacy;
 mod removals;
 mod siblings;

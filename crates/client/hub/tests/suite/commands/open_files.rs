@@ -161,3 +161,57 @@ fn restore_and_rm_apply_to_an_emptied_file_once_it_is_closed() {
     assert_eq!(a.files(), ["restored=restored"]);
     assert_eq!(b.files(), a.files());
 }
+
+/// Makes the document, its marker and their directory look untouched for two minutes.
+const AGE: &str = "touch -d '2 minutes ago' . report.doc .~lock* ~\\$* -c";
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_marker_counts_while_its_document_may_be_open() {
+    for marker in [".~lock.report.doc#", "~$report.doc", "~$port.doc"] {
+        let (a, b) = Directory::pair(&["report.doc"]);
+        b.write(marker, "editor");
+        b.shell(&format!("hub sync && {AGE}"));
+        let reader = File::open(b.root.join("report.doc")).unwrap();
+        a.shell("echo new > report.doc && hub sync");
+        b.error(&["sync"]);
+        assert_contains(&b.run(&["status"]), &format!("marked it with {marker:?}"));
+
+        drop(reader);
+        b.error(&["sync"]);
+        assert_eq!(b.read("report.doc").unwrap(), "report.doc");
+        b.shell(&format!("rm '{marker}' && hub sync"));
+        assert_eq!(b.read("report.doc").unwrap(), "new\n");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn an_old_marker_counts_only_if_a_save_may_be_running() {
+    for is_saving in [false, true] {
+        let (a, b) = Directory::pair(&["report.doc"]);
+        b.shell(&format!("touch .~lock.report.doc# && {AGE}"));
+        if is_saving {
+            b.write("lu1.tmp", "saving");
+        }
+        for text in ["first", "second"] {
+            a.shell(&format!("echo {text} > report.doc && hub sync"));
+            assert_eq!(b.output(&["sync"]).status.success(), !is_saving);
+            assert_eq!(b.read("report.doc") == a.read("report.doc"), !is_saving);
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_marked_document_keeps_its_path() {
+    for change in ["mv d/plan d/other", "mv d e", "rm d/plan"] {
+        let (a, b) = Directory::pair(&["d/plan"]);
+        b.write("d/.~lock.plan#", "editor");
+        a.shell(&format!("{change} && hub sync"));
+        b.error(&["sync"]);
+        assert_eq!(b.read("d/plan").unwrap(), "d/plan");
+        b.shell("rm d/.~lock.plan# && hub sync");
+        assert_eq!(b.files(), a.files());
+    }
+}
