@@ -18,7 +18,7 @@ updates:
         patterns: ["*"]
 
   - package-ecosystem: npm
-    directories: [/helm/monitoring, /tests/azure, /tests/browser, /tests/evm]
+    directories: [/helm/monitoring, /tests/azure, /tests/browser, /tests/evm, /tests/hub]
     schedule:
       interval: monthly
     groups:

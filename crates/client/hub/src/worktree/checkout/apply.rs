@@ -410,15 +410,18 @@ impl Applier<'_, '_> {
         }
 
         let (directory, final_name) = self.cursor.parent(&path)?;
+        // In this order, a watcher sees the name leave and then arrive. Some discard the reverse.
+        let exchange =
+            || renameat_with(directory, final_name, staging, &name, RenameFlags::EXCHANGE);
         let renamed = match replaced {
-            Some(_) => renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE),
+            Some(_) => exchange(),
             None => rename_new(staging.as_fd(), &name, directory, final_name),
         };
         match renamed {
             Ok(())
                 if replaced.is_some_and(|stat| !is_staged_as(self.staging_path, &name, stat)) =>
             {
-                renameat_with(staging, &name, directory, final_name, RenameFlags::EXCHANGE)?;
+                exchange()?;
                 return Err(Reason::Unrecorded);
             }
             // Some file systems cannot exchange files.
