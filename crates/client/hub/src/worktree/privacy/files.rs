@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use std::{fs, io};
 
 use ignore::gitignore::gitconfig_excludes_path;
 
 use super::RuleName;
+use super::git::{NO_REPOSITORY, excludes_file};
 use super::lines::{ignores_all_in, lines_below, patterns_in, retain_rules};
 use super::patterns::{Patterns, ignores_directory};
 use crate::worktree::files::read_regular;
@@ -30,6 +30,7 @@ pub const MAX_GIT_RULES: u64 = 1024 * 1024;
 
 /// The lines of each ignore file that has any. The files of one directory sort by precedence.
 pub(super) type Texts = BTreeMap<String, String>;
+pub(super) type Reading = (String, Result<String, Flaw>);
 
 /// Why an ignore file cannot be read as it was meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +50,9 @@ pub enum Flaw {
     /// It has carriage returns and no line feed.
     #[error("its lines end with CR (save it with LF or CRLF)")]
     CarriageReturns,
+    /// git has failed. The file's last rules stay in force, and nothing waits.
+    #[error("git does not say where it is")]
+    Unlocated,
 }
 
 /// Returns whether the file at `path` supplies hub's own rules: `.hubignore` or a file whose name
@@ -74,14 +78,15 @@ pub fn is_local_ignore_file(file: &str) -> bool {
 impl RuleName {
     /// Returns the path of the line's file, as the user would look for it.
     pub fn source(&self) -> String {
-        match &*GLOBAL_FILE {
-            Some(file) if self.file.ends_with(GLOBAL_FILE_NAME) => file.display().to_string(),
-            _ => self.file.clone(),
+        if !self.file.ends_with(GLOBAL_FILE_NAME) {
+            return self.file.clone();
         }
+        let has_line = |text: String| text.lines().any(|line| line == self.line);
+        let file = excludes_file(NO_REPOSITORY.as_ref());
+        let file = file.filter(|file| read_git_file(Some(file.clone())).is_ok_and(has_line));
+        (file.unwrap_or("core.excludesFile".into()).display()).to_string()
     }
 }
-
-static GLOBAL_FILE: LazyLock<Option<PathBuf>> = LazyLock::new(gitconfig_excludes_path);
 
 /// Returns the directory to which the lines of `file` are relative, once they are read.
 pub(super) fn directory_of(file: &str) -> &str {
@@ -95,15 +100,35 @@ pub(super) fn directory_of(file: &str) -> &str {
     }
 }
 
-/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. The file may
-/// be a symlink, as it often is among dotfiles.
-pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
-    let file = match name {
-        GLOBAL_FILE_NAME if directory.join(".git").exists() => GLOBAL_FILE.clone(),
-        GLOBAL_FILE_NAME => None,
-        EXCLUDE_FILE_NAME => exclude_file(directory),
-        _ => Some(directory.join(name)),
-    };
+/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. `is_known`
+/// says that an earlier text of it can stay in force.
+pub(super) fn read_git(directory: &Path, name: &str, is_known: bool) -> Result<String, Flaw> {
+    let git = directory.join(".git");
+    match name {
+        GLOBAL_FILE_NAME if git.exists() => {}
+        GLOBAL_FILE_NAME => return Ok(String::new()),
+        EXCLUDE_FILE_NAME => return read_git_file(exclude_file(directory)),
+        _ => return read_git_file(Some(directory.join(name))),
+    }
+    let global = excludes_file(NO_REPOSITORY.as_ref());
+    let own = global.as_ref().and_then(|_| excludes_file(&git));
+    if own.is_none() && is_known {
+        return Err(Flaw::Unlocated);
+    }
+
+    // A repository's own value only adds rules.
+    let read = |file: Option<PathBuf>| read_git_file(file.map(|file| directory.join(file)));
+    let own = read(own.filter(|own| Some(own) != global.as_ref()))?;
+    let mut text = read(global.or_else(gitconfig_excludes_path))?;
+    if text.is_empty() {
+        return Ok(own);
+    }
+    text.extend(patterns_in(&own).flat_map(|line| ["\n", line]));
+    Ok(text)
+}
+
+/// The file may be a symlink, as it often is among dotfiles.
+fn read_git_file(file: Option<PathBuf>) -> Result<String, Flaw> {
     // `/dev/null` is a common way to turn the global excludes off.
     let file = file.filter(|file| file.metadata().is_ok_and(|found| found.len() > 0));
     let file = file.and_then(|file| file.canonicalize().ok());
@@ -168,7 +193,7 @@ pub(super) fn text_of(bytes: &[u8]) -> String {
 /// Reads `.hubignore`, followed by the files named `.hubignore~SUFFIX` without their negations.
 /// Such a file appears when two synced files are both named `.hubignore`, and one of them gets a
 /// suffix. Returns the name of `.hubignore`, or of the file that has a flaw.
-pub(super) fn read_own(root: &Path) -> (String, Result<String, Flaw>) {
+pub(super) fn read_own(root: &Path) -> Reading {
     let children = fs::read_dir(root).into_iter().flatten().flatten();
     let names = children.filter_map(|child| child.file_name().into_string().ok());
     let names = names.filter(|name| has_rules(name));
@@ -196,7 +221,7 @@ pub(super) fn without_leading_dots(text: &str) -> String {
 /// Reads git's ignore files above `root`, up to the top of its repository, and makes their lines
 /// relative to `root`. If they ignore `root` itself, the user has chosen to sync it all the same,
 /// so the lines that would ignore all of it are dropped.
-pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result<String, Flaw>)> {
+pub(super) fn read_parents(root: &Path, known: &Texts, folds_case: bool) -> Vec<Reading> {
     let top = root.ancestors().position(|at| at.join(".git").exists());
     let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
 
@@ -206,7 +231,8 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result
     for (height, parent) in parents.skip(1) {
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
         for name in GIT_FILE_NAMES.into_iter().rev() {
-            let text = read_git(parent, name).and_then(|text| {
+            let file = "../".repeat(height) + name;
+            let text = read_git(parent, name, known.contains_key(&file)).and_then(|text| {
                 let patterns = Patterns::compile(&text, folds_case).ok_or(Flaw::TooComplex)?;
                 for (level, directory) in ancestors(&below).enumerate() {
                     let matched = patterns.matched(directory, true);
@@ -216,7 +242,7 @@ pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<(String, Result
                 }
                 Ok(text)
             });
-            files.push(("../".repeat(height) + name, below.clone(), text));
+            files.push((file, below.clone(), text));
         }
     }
 

@@ -11,6 +11,7 @@
 mod arrivals;
 mod editors;
 mod files;
+mod git;
 mod holds;
 mod kept;
 mod lines;

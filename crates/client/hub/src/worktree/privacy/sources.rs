@@ -33,7 +33,7 @@ impl Privacy<'_> {
             return;
         }
 
-        let mut read = files::read_parents(root, self.folds_case);
+        let mut read = files::read_parents(root, known, self.folds_case);
         let is_listed = |file: &String| read.iter().any(|(parent, _)| parent == file);
         (self.texts).retain(|file, _| !file.starts_with("../") || is_listed(file));
         read.push(files::read_own(root));
@@ -57,16 +57,19 @@ impl Privacy<'_> {
         let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
         let root = self.worktree.root();
         let read = parallel::map(&Vec::from_iter(new), |at| {
-            GIT_FILE_NAMES.map(|name| (join(at, name), files::read_git(&root.join(at), name)))
+            let is_known = |name| self.texts.contains_key(&join(at, name));
+            let read = |name| files::read_git(&root.join(at), name, is_known(name));
+            GIT_FILE_NAMES.map(|name| (join(at, name), read(name)))
         });
         self.note(read.into_flattened())
     }
 
     /// Notes the files that have been `read`, and returns whether a text has changed.
-    fn note(&mut self, read: Vec<(String, Result<String, Flaw>)>) -> bool {
+    fn note(&mut self, read: Vec<files::Reading>) -> bool {
         let mut has_changed = false;
         for (file, text) in read {
             match text {
+                Err(Flaw::Unlocated) => {}
                 Ok(text) if text.is_empty() => has_changed |= self.texts.remove(&file).is_some(),
                 Ok(text) if self.texts.get(&file) == Some(&text) => {}
                 Ok(text) if self.matcher.lines(&text).patterns().is_some() => {

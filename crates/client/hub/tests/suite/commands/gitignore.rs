@@ -238,3 +238,83 @@ fn a_rule_that_matches_a_tracked_file_is_named_once() {
     assert_contains(&warning, "`hub rm --cached app/.env`");
     assert!(!directory.shell("hub sync 2>&1").contains("tracked paths"));
 }
+
+/// A folder with a repository, and two files of excludes beside it.
+fn with_repository() -> Directory {
+    testkit::services::require("git");
+    let directory = Directory::with_files(&[]);
+    directory.shell(
+        r"set -e; git init -q app; echo .env > ~/'my excludes'; printf '!.env\nlocal\n' > ~/other
+        touch app/{.env,local,main.c}",
+    );
+    directory
+}
+
+#[test]
+#[ignore = "needs git"]
+fn git_decides_where_the_global_excludes_are() {
+    let set = "git config --global core.excludesFile '~/my excludes'";
+    let include = format!("{set}; mv ~/.gitconfig ~/more; git config --global");
+    let all = "app/ app/local app/main.c\n";
+    for (setting, files) in [
+        (format!("{set}; sed -i '$s/$/ # mine/' ~/.gitconfig"), all),
+        (format!("{include} include.path more"), all),
+        (format!("{include} includeIf.gitdir:app/.path more"), all),
+        (
+            set.replace(
+                "--global",
+                "--global --add core.excludesFile ~/other; git config --global --add",
+            ),
+            all,
+        ),
+        (
+            "git -C app config core.excludesFile '../../my excludes'".to_owned(),
+            all,
+        ),
+        (
+            "mkdir -p ~/.config/git; mv ~/my* ~/.config/git/ignore".to_owned(),
+            all,
+        ),
+        (
+            format!("{include} include.path more; git -C app config core.excludesFile ~/other"),
+            "app/ app/main.c\n",
+        ),
+    ] {
+        let directory = with_repository();
+        directory.shell(&format!("set -e; {setting}; hub sync"));
+        assert_eq!(directory.shell("hub ls | xargs"), files, "{setting}");
+    }
+}
+
+#[test]
+#[ignore = "needs git"]
+fn the_last_global_excludes_stay_if_git_fails_and_apply_without_git() {
+    for git in ["exit 128", "exec /bin/sleep 600", ""] {
+        let directory = with_repository();
+        directory
+            .shell("echo .env > ~/plain; git config --global core.excludesFile ~/plain; hub sync");
+        directory.write("../bin/git", format!("#!/bin/sh\n{git}\n"));
+        directory.shell(match git {
+            "" => "rm ~/bin/git",
+            _ => "chmod +x ~/bin/git; rm ~/.gitconfig",
+        });
+        directory.shell(
+            "mkdir app/new; touch app/new/{.env,file}; hub=$(type -p hub); PATH=~/bin $hub sync",
+        );
+        assert_eq!(
+            directory.shell("hub ls | xargs"),
+            "app/ app/local app/main.c app/new/ app/new/file\n"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs git"]
+fn git_is_not_asked_about_synced_files_that_look_like_a_repository() {
+    let directory = with_repository();
+    directory.shell(
+        "set -e; git init -q --bare bare; git -C bare config core.excludesFile ~/other
+        touch bare/local; hub sync",
+    );
+    assert_contains(&directory.run(&["ls"]), "bare/local");
+}
