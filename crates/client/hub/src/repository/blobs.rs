@@ -12,7 +12,7 @@ use hub_core::{
 use super::disk::DiskSpace;
 use crate::file_time::FileTime;
 use crate::space::{BlobReader, Ledger, PackForecast, SpaceError, Store};
-use crate::worktree::{Authorship, BlobSource, Reason, is_ignore_file};
+use crate::worktree::{AccessChange, Authorship, BlobSource, Reason, is_ignore_file};
 
 /// Why a checkout runs. Only a sync gives a file at a new path the modification time that it had on
 /// the device that recorded it. Any other file gets the current time, so that build tools notice it.
@@ -114,15 +114,20 @@ impl BlobSource for Blobs<'_> {
         originals
     }
 
-    fn newly_private(&self) -> HashSet<NodeId> {
-        let ops = self
-            .store
-            .history()
-            .difference(self.tree.version(), self.base);
-        let ops = ops.unwrap_or_default().into_iter();
-        ops.filter(|op| matches!(op.payload, Payload::SetPrivate { private: true, .. }))
-            .map(Op::node)
-            .collect()
+    fn access_changes(&self, since_start: bool) -> HashMap<NodeId, Vec<AccessChange>> {
+        let start = Frontier::default();
+        let base = if since_start { &start } else { self.base };
+        let ops = self.store.history().difference(self.tree.version(), base);
+        let mut changes: HashMap<_, Vec<_>> = HashMap::new();
+        for op in ops.unwrap_or_default() {
+            if let Payload::SetPrivate { node, private } = op.payload {
+                let author = self.store.batch(op.id.replica).map(|batch| batch.author());
+                let other = (!self.is_own(op)).then(|| author.unwrap_or_default().to_owned());
+                let list = changes.entry(self.tree.merged_nodes(node)[0]).or_default();
+                list.push((other, private));
+            }
+        }
+        changes
     }
 }
 

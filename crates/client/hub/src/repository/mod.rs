@@ -4,6 +4,7 @@
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
 //! ignore-rules        the kept rules, the held paths, and the paths that `unignore` has included
+//! restrictions        the private modes that a checkout has set, and may therefore lift
 //! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs
 //! snapshot, summary   caches, which are rebuilt when damaged

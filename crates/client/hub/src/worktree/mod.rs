@@ -54,7 +54,7 @@ mod usage;
 mod writers;
 
 pub use self::changes::Authorship;
-pub use self::checkout::{BlobSource, Checkout, LocalChanges, Omissions};
+pub use self::checkout::{AccessChange, BlobSource, Checkout, LocalChanges, Omissions};
 pub use self::error::{BoxError, Error};
 pub(crate) use self::files::{open_if_equal, open_regular, read_link};
 pub use self::index::{Index, Target};

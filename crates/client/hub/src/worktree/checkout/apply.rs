@@ -106,11 +106,7 @@ pub(super) fn apply(
     }
 
     keep_old_entries(&mut checkout, &old, &outdated);
-    let newly_private = blobs.newly_private();
-    if !newly_private.is_empty() {
-        let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
-        modes.restrict(&mut cursor, &mut checkout.index, &newly_private);
-    }
+    modes.follow(worktree, &mut checkout, blobs, saved)?;
     Ok(checkout)
 }
 
@@ -303,6 +299,7 @@ impl Applier<'_, '_> {
             time.set_on(&file).ok();
         }
         if let Some(original) = self.originals.get(&entry.node) {
+            self.modes.created.remove(&entry.node);
             inherit_permissions(
                 &file,
                 &self.cursor.open(original)?,

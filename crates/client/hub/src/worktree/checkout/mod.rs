@@ -11,7 +11,7 @@ mod replaced;
 mod set_aside;
 mod times;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::File;
 
 use hub_core::{BlobId, NodeId, Projection};
@@ -62,11 +62,14 @@ pub trait BlobSource: Authorship {
         HashMap::new()
     }
 
-    /// Returns the nodes that their authors have restricted to the owner since the base.
-    fn newly_private(&self) -> HashSet<NodeId> {
-        HashSet::new()
+    /// Returns each node's changes of access since the base, or since the start, oldest first.
+    fn access_changes(&self, _since_start: bool) -> HashMap<NodeId, Vec<AccessChange>> {
+        HashMap::new()
     }
 }
+
+/// An author, or `None` for this account, and whether it has restricted a node to its owner.
+pub type AccessChange = (Option<String>, bool);
 
 /// The result of a checkout. Its warnings are [`Index::unmaterialized`],
 /// [`Index::kept_directories`] and `set_aside`.

@@ -1,5 +1,5 @@
-//! The permissions of the files and directories that a checkout writes. A checkout never widens the
-//! access to an existing path.
+//! The permissions of the files and directories that a checkout writes. Only this account restricts
+//! an existing path, and a checkout lifts only a restriction that it has set itself.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{File, Metadata, Permissions};
@@ -7,13 +7,15 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 
 use hub_core::NodeId;
-use rustix::fs::{XattrFlags, fgetxattr, flistxattr, fremovexattr, fsetxattr};
+use rustix::fs::{Mode, XattrFlags, fchmod, fgetxattr, flistxattr, fremovexattr, fsetxattr};
+use rustix::process::umask;
 
+use super::{BlobSource, Checkout};
 use crate::worktree::changes::{Authorship, Changes};
 use crate::worktree::directory::Cursor;
 use crate::worktree::index::Entry;
 use crate::worktree::stat::Stat;
-use crate::worktree::{Index, ancestors, split};
+use crate::worktree::{Error, Index, Worktree, ancestors, split};
 
 const ACCESS_ACL: &str = "system.posix_acl_access";
 const DEFAULT_ACL: &str = "system.posix_acl_default";
@@ -78,6 +80,8 @@ pub(super) struct Modes {
     pub(super) remembered: HashMap<NodeId, u32>,
     /// The nodes to which only their owner has access, each with whether this account created it.
     private: HashMap<NodeId, bool>,
+    /// The nodes whose new paths are restricted only because the folder says so.
+    pub(super) created: HashSet<NodeId>,
     directories: HashMap<String, Inheritance>,
 }
 
@@ -89,6 +93,7 @@ impl Modes {
         Modes {
             remembered: changes.old.modes.iter().copied().collect(),
             private: private.collect(),
+            created: HashSet::new(),
             directories: HashMap::new(),
         }
     }
@@ -109,38 +114,76 @@ impl Modes {
     /// Returns the permissions for the new path of `entry`, or `None` for the usual ones.
     pub(super) fn for_new(&mut self, cursor: &mut Cursor, entry: &Entry) -> Option<u32> {
         let remembered = self.remembered.get(&entry.node).copied();
-        if self.is_restricted(cursor, entry) {
-            return Some(remembered.unwrap_or(0o700) & 0o700);
-        }
-        remembered
-    }
-
-    /// Whether only the owner may have access to `entry`. Another account cannot lock the other
-    /// users out of a directory that is set up for sharing.
-    fn is_restricted(&mut self, cursor: &mut Cursor, entry: &Entry) -> bool {
+        // Another account cannot lock the other users out of a directory that is set up for sharing.
         let is_own = self.private.get(&entry.node).copied();
-        is_own.is_some_and(|is_own| is_own || self.inheritance(cursor, &entry.path).is_empty())
+        if !is_own.is_some_and(|is_own| is_own || self.inheritance(cursor, &entry.path).is_empty())
+        {
+            return remembered;
+        }
+        if remembered.is_none() && cursor.file_type(&entry.path) == Ok(None) {
+            self.created.insert(entry.node);
+        }
+        Some(remembered.unwrap_or(0o700) & 0o700)
     }
 
-    /// Restricts the existing paths of the `nodes` that have become private.
-    pub(super) fn restrict(
-        &mut self,
-        cursor: &mut Cursor,
-        index: &mut Index,
-        nodes: &HashSet<NodeId>,
-    ) {
-        for entry in &mut index.entries {
-            if nodes.contains(&entry.node)
-                && entry.stat.is_private() == Some(false)
-                && self.is_restricted(cursor, entry)
-                && let Ok(file) = cursor.open(&entry.path)
-                && let Ok(metadata) = file.metadata()
-                && Stat::of(&metadata).identity == entry.stat.identity
-                && (file.set_permissions(Permissions::from_mode(metadata.mode() & 0o7700))).is_ok()
-            {
-                entry.stat.mode = file.metadata().ok().and_then(|file| Stat::of(&file).mode);
+    /// Notes who has restricted the new paths, and applies the changes of access to the others.
+    pub(super) fn follow(
+        mut self,
+        worktree: &Worktree,
+        checkout: &mut Checkout,
+        history: &impl BlobSource,
+        saved: &Index,
+    ) -> Result<(), Error> {
+        let mut changes = history.access_changes(false);
+        let mut restrictions = worktree.restrictions(&checkout.index);
+        let all = (!self.created.is_empty()).then(|| history.access_changes(true));
+        let mut cursor = Cursor::guarded(worktree).map_err(Error::io("."))?;
+        let mut changed = Vec::new();
+        for entry in &mut checkout.index.entries {
+            let was_private = entry.stat.is_private() == Some(true);
+            let mode = entry.stat.mode.unwrap_or(0) & 0o600;
+            let mut restriction = restrictions.remove(&entry.node);
+            if let Some(all) = all.as_ref().filter(|_| self.created.contains(&entry.node)) {
+                let last = all.get(&entry.node).and_then(|changes| changes.last());
+                restriction = last.map(|(account, _)| (account.clone(), mode));
+            } else if restriction.is_some() || !was_private {
+                for (account, private) in changes.remove(&entry.node).unwrap_or_default() {
+                    if account.is_none() || restriction.iter().any(|(by, _)| *by == account) {
+                        restriction = private.then_some((account, mode));
+                    }
+                }
+                if restriction.is_some() != was_private {
+                    let result = self.toggle_access(&mut cursor, entry);
+                    let is_unwritten = saved.blob_at(&entry.path) == entry.blob;
+                    checkout.written += usize::from(result.is_ok() && is_unwritten);
+                    changed.push(entry.path.as_str());
+                }
             }
+            restrictions.extend(restriction.map(|restriction| (entry.node, restriction)));
         }
+        cursor.flush(&changed).map_err(Error::io("."))?;
+        worktree.save_restrictions(&restrictions)
+    }
+
+    /// Restricts the path of `entry` to its owner, or gives a restricted one the mode of a new path.
+    fn toggle_access(&mut self, cursor: &mut Cursor, entry: &mut Entry) -> io::Result<()> {
+        let file = cursor.open(&entry.path)?;
+        let found = file.metadata()?;
+        let is_same = Stat::of(&found).identity == entry.stat.identity;
+        if is_same && entry.stat.is_private() == Some(false) {
+            file.set_permissions(Permissions::from_mode(found.mode() & 0o7700))?;
+        } else if is_same && Stat::of(&found).mode == entry.stat.mode {
+            // Only setting the umask reads it.
+            let mask = umask(Mode::RWXG | Mode::RWXO);
+            umask(mask);
+            let full = with_executable(0o666, found.mode() & 0o100 != 0) | found.mode() & 0o7000;
+            fchmod(&file, Mode::from_raw_mode(full as _) - mask)?;
+            self.inheritance(cursor, &entry.path).apply(&file, full)?;
+        } else {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        entry.stat.mode = Stat::of(&file.metadata()?).mode;
+        Ok(())
     }
 }
 

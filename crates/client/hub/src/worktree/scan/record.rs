@@ -120,6 +120,7 @@ impl Scan<'_> {
             .warned
             .extend(self.ineffective_rules().into_keys());
         rules.save()?;
+        (self.worktree).save_restrictions(&self.worktree.restrictions(&index))?;
         Ok(RecordOutcome {
             next_scope: self.next_scope(&index, &skipped),
             index,
@@ -176,8 +177,10 @@ impl Scan<'_> {
             let mut write = || {
                 let node = self.place(draft, position, old, parent)?;
                 write_file(draft, node, old, blob, executable)?;
-                if old.is_none() || self.is_access_changed(position) {
-                    self.write_access(draft, node, item)?;
+                // The folder may already say so, on the word of an account that others do not follow.
+                let is_private = item.stat.is_private() == Some(true) && self.stores_modes();
+                if (old.is_none() && is_private) || self.is_access_changed(position) {
+                    draft.set_private(node, is_private)?;
                 }
                 Ok(node)
             };
@@ -199,20 +202,6 @@ impl Scan<'_> {
             });
         }
         Ok(drafted)
-    }
-
-    /// Records whether only the owner has access to `item`, if the folder says otherwise.
-    fn write_access(
-        &self,
-        draft: &mut Draft<'_>,
-        node: NodeId,
-        item: &Item,
-    ) -> Result<(), DraftError> {
-        let is_private = item.stat.is_private() == Some(true) && self.stores_modes();
-        if is_private != draft.base().node(node).is_some_and(|node| node.private) {
-            draft.set_private(node, is_private)?;
-        }
-        Ok(())
     }
 
     /// Returns the index at `version`, in which the scanned items have the `entries`.

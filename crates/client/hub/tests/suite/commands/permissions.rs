@@ -1,10 +1,10 @@
-//! A path that only its owner could read stays so, and a checkout widens no access.
+//! A path that only its owner could read stays so, and no other account changes an existing mode.
 
-use super::fixture::Directory;
+use super::fixture::{Directory, assert_contains, text};
 
 #[test]
 #[ignore = "slow: ./test core"]
-fn a_private_path_arrives_private_and_is_never_widened() {
+fn a_private_path_arrives_private_and_follows_its_own_account() {
     let (a, b) = Directory::pair(&[]);
     let modes = |directory: &Directory| {
         ["ssh", "ssh/key", "ssh/run", "later", "public"].map(|path| directory.mode(path))
@@ -18,7 +18,7 @@ fn a_private_path_arrives_private_and_is_never_widened() {
 
     a.shell("chmod 600 later && chmod 644 ssh/key && echo 2 > ssh/key && hub sync");
     b.shell("umask 022 && hub sync");
-    assert_eq!(modes(&b), [0o700, 0o600, 0o700, 0o600, 0o644]);
+    assert_eq!(modes(&b), [0o700, 0o644, 0o700, 0o600, 0o644]);
     assert_eq!(a.sync(), b.sync());
 
     a.shell("rm -r ssh && hub sync && hub restore ssh && hub prune --yes");
@@ -26,6 +26,54 @@ fn a_private_path_arrives_private_and_is_never_widened() {
     let space = a.status()["space"].as_str().unwrap().to_owned();
     c.shell(&format!("umask 022 && hub clone {space} ."));
     assert_eq!(modes(&c), [0o700, 0o644, 0o700, 0o600, 0o644]);
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn another_account_lifts_only_its_own_untouched_restriction() {
+    let (ann, bob) = Directory::members(&[]);
+    let sync = || ann.shell("umask 027 && hub sync");
+    let modes = || ann.shell("stat -c %a page mine album album/a album/b album/c | xargs");
+    ann.shell("umask 022; touch page mine; chmod 600 mine; hub sync");
+    bob.shell(
+        "set -e; hub sync; umask 077; echo new > saved; mv saved page
+        mkdir album; touch album/{a,b,c}; hub sync",
+    );
+    sync();
+    assert_eq!(modes(), "644 600 700 600 600 600\n");
+
+    ann.shell("chmod 400 album/b; chmod 640 album/c; hub sync; chmod 600 album/c; hub sync");
+    bob.shell("hub sync && chmod -R go+rX * && hub sync");
+    assert_contains(&sync(), "updated 2 files");
+    assert_eq!(modes(), "644 600 750 640 400 600\n");
+
+    bob.shell("chmod -R go= * && hub sync");
+    assert_contains(&sync(), "updated 0 files");
+    assert_eq!(modes(), "644 600 750 640 400 600\n");
+    assert_eq!(ann.status()["changes"], serde_json::json!([]));
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn my_devices_follow_my_modes_whatever_another_account_does() {
+    let (laptop, bob) = Directory::members(&["page"]);
+    let desktop = laptop.sibling("desktop");
+    let space = text(&laptop.status()["space"]);
+    desktop.shell(&format!(
+        "umask 022 && hub clone {space} . --mirror ../drive"
+    ));
+    for (device, mode, expected) in [
+        (&bob, 600, 0o644),
+        (&laptop, 600, 0o600),
+        (&bob, 644, 0o600),
+        (&bob, 600, 0o600),
+        (&bob, 644, 0o600),
+        (&laptop, 664, 0o644),
+    ] {
+        device.shell(&format!("hub sync && chmod {mode} page && hub sync"));
+        desktop.shell("umask 022 && hub sync");
+        assert_eq!(desktop.mode("page"), expected);
+    }
 }
 
 #[cfg(target_os = "linux")]
