@@ -55,6 +55,8 @@ pub(super) struct Status {
     ignore_rules: Vec<String>,
     /// The paths that wait for `hub unignore`, although no ignore file says so.
     still_ignored: Vec<String>,
+    /// The private paths of deleted directories.
+    left_over: Vec<String>,
     left_out: LeftOut,
     /// The paths that `hub unignore` has included on this device.
     included: Vec<String>,
@@ -261,6 +263,7 @@ impl Display for Status {
             "Still ignored on this device (see the warnings)",
             &self.still_ignored,
         )?;
+        sections.paths("Left over, without a backup", &self.left_over)?;
 
         let ignored: Vec<_> = self
             .ignored
@@ -350,6 +353,7 @@ pub(super) async fn status(
             .map(|skipped| PathProblem::new(&skipped.path, skipped.reason))
             .collect::<Vec<_>>(),
         still_ignored: scan.waiting().map(|(path, _)| path.to_owned()).collect(),
+        left_over: scan.left_over().map(str::to_owned).collect(),
         left_out: LeftOut::new(&scan),
         included: scan
             .included()

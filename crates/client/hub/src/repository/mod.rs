@@ -4,6 +4,7 @@
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
 //! ignore-rules        the kept rules, the held paths, and the paths that `unignore` has included
+//! emptied             the directories whose files have gone with their `.gitignore`
 //! restrictions        the private modes that a checkout has set, and may therefore lift
 //! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs

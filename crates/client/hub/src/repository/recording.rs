@@ -97,9 +97,8 @@ impl Recording {
         let failed = failed.map(|SkippedPath { path, reason }| match reason {
             SkipReason::HeldBack => format!(
                 "{path:?} is not recorded: this device was ignoring its path when it arrived. In the top \
-                 directory, `hub rm --cached {}` stops syncing it, and `hub unignore {}` syncs your edits",
-                path_word(path),
-                path_word(format!("/{path}"))
+                 directory, `hub rm --cached {}` stops syncing it, and `hub unignore PATH` shares your edits",
+                path_word(path)
             ),
             SkipReason::UnusableRules(_) => format!("{path:?}: {reason}"),
             _ => format!("{path:?} is not recorded: {reason}"),
@@ -125,21 +124,19 @@ impl Recording {
             let waiting = self.waiting.iter();
             let selected =
                 waiting.filter(|(_, cause)| matches!(cause, Relaxation::Path(_)) == is_held);
-            let (paths, causes): (Vec<_>, Vec<_>) =
-                selected.map(|(path, cause)| (path, cause)).unzip();
-            let command = causes.first()?.command();
-            let paths = list_files(&paths);
+            let paths: Vec<&String> = selected.map(|(path, _)| path).collect();
+            let paths = (!paths.is_empty()).then(|| list_files(&paths))?;
             Some(if is_held {
                 format!(
                     "not synced, because this device has ignored these paths, and still holds them (see `hub \
-                     status`): {paths}. To keep a path private, add it to .hubignore or move it out of the \
-                     folder. To sync it, run a command such as `{command}`, which also takes a quoted wildcard"
+                     status`): {paths}. To keep a path private, delete it, add it to .hubignore or move it \
+                     out of the folder. To share it, run `hub unignore PATH`, which also takes a quoted wildcard"
                 )
             } else {
                 format!(
                     "not synced, because ignore rules that another account has changed stay in force on this \
-                     device (see `hub status`): {paths}. Put the rules back in .hubignore, or end them with a \
-                     command such as `{command}`"
+                     device (see `hub status`): {paths}. Put the rules back in .hubignore, or delete the files. \
+                     To share them, end a rule with the `hub unignore` command that `hub status` prints"
                 )
             })
         };

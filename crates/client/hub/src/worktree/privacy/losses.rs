@@ -107,6 +107,7 @@ impl Privacy<'_> {
             self.read_files(&after, index);
             after.clone_from(&self.texts);
         }
+        self.find_deleted_directories(changes.old, index);
 
         // The checkout that left an old version is not the one that changed its ignore files.
         let is_known = !changes.old.is_pinned();
@@ -193,10 +194,11 @@ impl Privacy<'_> {
     }
 
     /// Returns the kept rules that the ignore files of their directory do not show. The rules of a
-    /// directory are omitted while it is missing.
+    /// directory are omitted while it is missing or deleted.
     pub(in crate::worktree) fn lost_rules(&self) -> BTreeSet<Relaxation> {
         let mut lost = BTreeSet::new();
-        for (directory, texts) in self.state.kept.0.iter().filter(|(at, _)| self.exists(at)) {
+        let is_present = |at: &str| self.exists(at) && !self.is_left_over(at);
+        for (directory, texts) in self.state.kept.0.iter().filter(|(at, _)| is_present(at)) {
             let flat = flatten(self.texts.iter(), directory, |_| true, self.folds_case);
             let shown: BTreeSet<String> = flat.lines().map(anchored).collect();
             let removed = texts.iter().filter(|text| text.overrides.is_empty());

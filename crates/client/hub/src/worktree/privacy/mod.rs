@@ -26,7 +26,7 @@ mod sources;
 mod state;
 mod unignore;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs;
 
 use serde::{Deserialize, Serialize};
@@ -51,8 +51,11 @@ pub use self::unignore::Relaxation;
 use super::names::{ancestors, is_at_or_below, join, split};
 use super::stat::{Identity, Stat};
 use super::{Error, Index, Worktree, probes};
+use crate::fs::{read_cache, update_cache};
 
 const STATE: &str = "ignore-rules";
+const EMPTIED: &str = "emptied";
+const EMPTIED_FORMAT: &str = "hub/emptied/1";
 
 /// The kind of rule that ignores a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +112,8 @@ pub(crate) struct Privacy<'a> {
     flaws: BTreeMap<String, Flaw>,
     /// The directories in which git's ignore files have been looked for.
     visited: HashSet<String>,
+    /// The directories that have lost all their tracked files, and their `.gitignore`.
+    emptied: BTreeSet<String>,
 
     // The rest is derived.
     matcher: Matcher,
@@ -137,6 +142,7 @@ impl<'a> Privacy<'a> {
             texts: Texts::new(),
             flaws: BTreeMap::new(),
             visited: HashSet::new(),
+            emptied: read_cache(&worktree.state_path(EMPTIED), EMPTIED_FORMAT),
             matcher: Matcher::default(),
             previous: None,
             followed: state.followed.iter().cloned().collect(),
@@ -144,6 +150,7 @@ impl<'a> Privacy<'a> {
         };
         rules.matcher.folds_case = folds_case;
         rules.read_files(&seen, index);
+        rules.find_deleted_directories(index, index);
 
         // The ignore file of a directory that the user has replaced says nothing about the new one.
         for (file, text) in seen {
@@ -177,6 +184,8 @@ impl<'a> Privacy<'a> {
     /// Writes the state file if its contents have changed.
     pub(super) fn save(&mut self) -> Result<(), Error> {
         self.state.holds = self.holds.iter().cloned().collect();
+        let emptied = self.worktree.state_path(EMPTIED);
+        update_cache(&emptied, EMPTIED_FORMAT, &self.emptied)?;
         self.state.update(&self.worktree.state_path(STATE))
     }
 

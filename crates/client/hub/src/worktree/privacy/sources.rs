@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::Privacy;
 use super::files::{self, Flaw, GIT_FILE_NAME, GIT_FILE_NAMES, Texts, directory_of};
 use super::lines::rules_in;
-use crate::worktree::names::join;
+use crate::worktree::names::{ancestors, join};
 use crate::worktree::{Index, parallel};
 
 /// Returns the files whose text has changed, and has lost a line or has a negation. Without such a
@@ -43,6 +43,27 @@ impl Privacy<'_> {
         let tracked = tracked.filter(|path| path.ends_with(GIT_FILE_NAME));
         let files = known.keys().map(String::as_str).chain(tracked);
         self.read_git_files(files.map(directory_of).chain([""]));
+    }
+
+    /// Finds the deleted directories that are still on disk, given the `old` and the `new` index. One
+    /// counts if its `.gitignore` has gone, along with all its other tracked files.
+    pub(super) fn find_deleted_directories(&mut self, old: &Index, new: &Index) {
+        let mut emptied = std::mem::take(&mut self.emptied);
+        let files = self.state.seen.keys();
+        let gone = files.filter(|file| !self.texts.contains_key(*file));
+        let gone = gone.filter_map(|file| file.strip_suffix("/.gitignore"));
+        let gone = gone.filter(|at| old.range_below(at).len() > 1);
+        emptied.extend(gone.map(str::to_owned));
+        emptied.retain(|at| {
+            let mut below = new.entries[new.range_below(at)].iter();
+            self.exists(at) && below.all(|entry| entry.is_directory() || !self.exists(&entry.path))
+        });
+        self.emptied = emptied;
+    }
+
+    /// Whether `path` is in a deleted directory. A sync is complete without what is private there.
+    pub(in crate::worktree) fn is_left_over(&self, path: &str) -> bool {
+        ancestors(path).any(|at| self.emptied.contains(at))
     }
 
     /// Adds the rules of git's ignore files in `directories`.

@@ -30,13 +30,14 @@ impl Relaxation {
         }
     }
 
-    /// Returns the command that ends it.
-    pub(crate) fn command(&self) -> String {
+    /// Returns the command that ends it. The user must choose a file to share, which may be a secret.
+    fn command(&self) -> String {
         let name = self.name();
         let word = shell_word(name);
         // Without the option, the name of a file means only that file.
         let may_be_file = is_literal(name) && !is_anchored(name) && !name.starts_with('!');
         match (name.starts_with('-'), may_be_file) {
+            _ if matches!(self, Self::Path(_)) => "hub unignore PATH".to_owned(),
             (true, _) => format!("hub unignore --rule -- {word}"),
             (false, true) => format!("hub unignore {word} --rule"),
             (false, false) => format!("hub unignore {word}"),
@@ -64,11 +65,11 @@ impl fmt::Display for Relaxation {
             )?,
             Self::Path(path) => write!(
                 formatter,
-                "{path:?} is held, so this device does not upload its content. Add it to .hubignore to \
-                 keep that (`hub rm --cached` does so for a tracked path), or run"
+                "{path:?} is held, so this device does not upload its content. Delete it, add it to \
+                 .hubignore (`hub rm --cached` does so for a tracked path), or run"
             )?,
         }
-        write!(formatter, " `{}` to sync the files", self.command())
+        write!(formatter, " `{}` to share the files", self.command())
     }
 }
 

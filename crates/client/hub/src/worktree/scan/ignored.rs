@@ -19,11 +19,21 @@ impl<'a> Scan<'a> {
     /// Each comes with its cause.
     pub fn waiting(&self) -> impl Iterator<Item = (&str, Relaxation)> {
         let ignored = self.ignored().iter();
-        let waiting = ignored.filter(|ignored| ignored.rule.is_invisible());
+        let waiting = ignored.filter(|ignored| self.is_waiting(ignored));
         waiting.map(|ignored| {
             let cause = self.rules.explain(&ignored.path, ignored.is_directory);
             (ignored.path.as_str(), cause)
         })
+    }
+
+    pub(super) fn is_waiting(&self, ignored: &IgnoredPath) -> bool {
+        ignored.rule.is_invisible() && !self.rules.is_left_over(&ignored.path)
+    }
+
+    /// The paths that would be waiting if they were not left over from a deleted directory.
+    pub fn left_over(&self) -> impl Iterator<Item = &str> {
+        let invisible = self.ignored().iter().filter(|at| at.rule.is_invisible());
+        invisible.filter_map(|at| (!self.is_waiting(at)).then_some(&*at.path))
     }
 
     /// The causes of the [waiting](Self::waiting) paths, the held files that have been edited, and

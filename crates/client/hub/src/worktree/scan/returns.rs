@@ -17,7 +17,7 @@ impl Scan<'_> {
     /// file by writing it anew, so an equal content counts too.
     pub(super) fn spare_moves_to_waiting_paths(&mut self) {
         let mut waiting = self.ignored().to_vec();
-        waiting.retain(|ignored| ignored.rule.is_invisible());
+        waiting.retain(|ignored| self.is_waiting(ignored));
         let missing = self.missing_entries().take_while(|_| !waiting.is_empty());
         let missing: HashMap<&str, _> = missing.map(|entry| (&*entry.path, entry)).collect();
         if missing.is_empty() {

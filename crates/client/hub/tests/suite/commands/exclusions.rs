@@ -370,7 +370,8 @@ fn an_edit_of_a_file_that_arrived_ignored_names_commands_that_end_the_failure() 
         let small = full.sibling("small");
         small.run(&["clone", &text(&full.status()["space"])]);
         small.write("media/videos/new", "edited");
-        small.shell(quoted_command(&small.error(&["sync"]), remedy));
+        let error = small.error(&["sync"]);
+        small.shell(&quoted_command(&error, remedy).replace("PATH", "media/videos/new"));
         small.sync();
     }
 }

@@ -136,7 +136,7 @@ fn a_negation_in_hubignore_overrides_a_rule_that_has_applied_once_it_is_accepted
     directory
         .shell("echo dist/ > app/.gitignore && mkdir app/dist && touch app/dist/site && hub sync");
     directory.write(".hubignore", "!dist/\n");
-    assert_contains(&directory.error(&["sync"]), "`hub unignore /app/dist`");
+    assert_contains(&directory.error(&["sync"]), ": app/dist. To keep");
     directory.run(&["unignore", "!dist/"]);
     directory.sync();
     assert_contains(&directory.run(&["ls"]), "app/dist/site");

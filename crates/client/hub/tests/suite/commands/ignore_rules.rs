@@ -203,7 +203,7 @@ fn a_directory_that_loses_its_exclusion_stays_ignored_and_every_sync_says_the_sa
     alice.shell("rm -r photos && hub sync");
     for _ in 0..2 {
         let error = bob.error(&["sync"]);
-        assert_contains(&error, "`hub unignore /photos`");
+        assert_contains(&error, ": photos. To keep");
         assert!(
             !error.contains("hub include") && !error.contains("rules back"),
             "{error}"

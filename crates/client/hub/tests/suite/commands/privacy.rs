@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::fixture::{Directory, assert_contains, quoted_command};
+use super::fixture::{Directory, assert_contains};
 
 #[test]
 #[ignore = "slow: ./test core"]
@@ -14,7 +14,7 @@ fn files_return_after_a_visit_to_a_commit_that_ignored_them() {
     laptop.shell("mkdir docs && echo secret > docs/built && hub sync");
 
     laptop.shell("rm .gitignore && cp -r ../docs .");
-    assert_contains(&laptop.error(&["sync"]), "`hub unignore /docs/built`");
+    assert_contains(&laptop.error(&["sync"]), ": docs/built. To keep");
     desktop.shell("hub sync && echo edited > docs/guide && echo new > docs/new && hub sync");
     laptop.shell("rm docs/built && hub sync");
     assert_eq!(laptop.files(), desktop.files());
@@ -63,7 +63,7 @@ fn a_released_file_syncs_from_the_other_device_too() {
     laptop.shell("echo Cargo.lock > .gitignore && echo 1 > Cargo.lock && hub sync");
     desktop.sync();
     laptop.write(".gitignore", "target/\n");
-    laptop.shell(quoted_command(&laptop.error(&["sync"]), "hub unignore"));
+    laptop.shell("! hub sync && hub unignore Cargo.lock");
     laptop.sync();
     desktop.shell("hub sync && echo 2 > Cargo.lock && hub sync");
     laptop.sync();
@@ -75,7 +75,7 @@ fn a_stashed_file_is_held_if_it_returns_without_its_rule() {
     let directory = Directory::with_files(&["readme"]);
     directory.shell("echo '*.key' > .gitignore && echo secret > a.key && hub sync");
     directory.shell("rm .gitignore a.key && hub sync && echo secret > a.key && touch b.key");
-    assert_contains(&directory.error(&["sync"]), "`hub unignore /a.key`");
+    assert_contains(&directory.error(&["sync"]), ": a.key. To keep");
     assert_eq!(directory.run(&["ls"]), "b.key\nreadme\n");
 }
 
@@ -114,12 +114,12 @@ fn a_move_to_a_held_path_deletes_nothing_on_the_other_device() {
         let (laptop, desktop) = Directory::pair(&["src/main.c", "src/deep/util.c", "other"]);
         laptop.shell("echo lib/ > .gitignore && hub sync");
         laptop.shell(&format!("rm .gitignore other && {rename} && ! hub sync"));
-        let error = laptop.error(&["sync"]);
+        assert_contains(&laptop.error(&["sync"]), ": lib. To keep");
         let list = "hub sync >&2 && find * -type f | sort | xargs";
         assert_eq!(desktop.shell(list), "src/deep/util.c src/main.c\n");
         assert_eq!(laptop.shell("ls"), "lib\n");
 
-        laptop.shell(quoted_command(&error, "hub unignore"));
+        laptop.run(&["unignore", "lib"]);
         laptop.sync();
         assert_eq!(desktop.shell(list), "lib/deep/util.c lib/main.c\n");
     }
@@ -133,6 +133,54 @@ fn a_rule_does_not_cover_the_next_file_at_a_rotated_name() {
     if directory.metadata(".env").created().is_ok() {
         directory.shell("mv .env .env.example && hub sync && rm .env.example && hub sync");
         directory.write(".env.example", "KEY=\n");
-        assert_contains(&directory.error(&["sync"]), "`hub unignore /.env.example`");
+        assert_contains(&directory.error(&["sync"]), ": .env.example. To keep");
     }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn the_leftovers_of_a_deleted_project_stay_local_and_the_sync_is_complete() {
+    // git removes only its own files when it switches to a branch without the project.
+    for deletion in ["rm -r shop", "rm -r shop/{.gitignore,LICENSE,src}"] {
+        for create in [Directory::pair, Directory::members] {
+            let (ann, bob) = create(&["readme", "shop/LICENSE", "shop/src/main.js"]);
+            ann.shell(
+                r"printf '.env\nnode_modules/\n' > shop/.gitignore; hub sync --mirror ../drive",
+            );
+            for device in [&ann, &bob] {
+                device.shell(
+                    "set -e; hub sync --mirror ../drive; cd shop; mkdir node_modules; cp LICENSE node_modules
+                    echo secret > .env; hub sync",
+                );
+            }
+            ann.shell(deletion);
+            for device in [&ann, &bob, &ann, &bob] {
+                assert!(!device.shell("hub sync 2>&1").contains("unignore"));
+                assert_eq!(device.shell("hub ls | grep -v /$"), "readme\n");
+            }
+            assert_eq!(bob.json(&["sync"])["synced"], true);
+            assert_eq!(
+                bob.status()["leftOver"],
+                json!(["shop/.env", "shop/node_modules"])
+            );
+            assert_eq!(bob.status()["warnings"], json!([]));
+
+            // In a directory that is in use again, nothing explains why they have no backup.
+            bob.write("shop/notes", "new");
+            bob.output(&["sync"]);
+            let error = bob.error(&["sync"]);
+            assert_contains(&error, "delete");
+            assert!(!error.contains("unignore /") && !error.contains("unignore '"));
+            assert!(!bob.run(&["ls"]).contains(".env"));
+        }
+    }
+}
+
+#[test]
+fn a_gitignore_that_goes_alone_leaves_nothing_over() {
+    let directory = Directory::with_files(&["readme"]);
+    directory.shell("mkdir data && echo big > data/.gitignore && touch data/big && hub sync");
+    directory.shell("rm data/.gitignore");
+    assert_contains(&directory.error(&["sync"]), "`hub unignore PATH`");
+    assert!(!directory.run(&["status"]).contains("unignore /"));
 }

@@ -2,7 +2,7 @@
 //!
 //! - No line that was written to a private path is in the folder, unless its user has let it go.
 //! - No link has come to lead to such a line.
-//! - After `Synced`, a visible rule ignores each file that the folder lacks.
+//! - After `Synced`, a visible rule ignores each file that the folder lacks, or it is left over.
 //! - A shared file that its user has moved to a waiting path is still in the folder.
 //!
 //! In the end, no line is lost that no user has overwritten or deleted, and a file that only its
@@ -604,7 +604,18 @@ impl World {
                 // A rotated file may have come from another directory.
                 let name = path.trim_end_matches(".1");
                 let is_rotated = name != path && RULES.iter().any(|rule| rule.1 == name_of(name));
-                assert!(is_rotated || is_ignored(root, name), "no rule for {path}");
+                let is_left_over = || {
+                    let listed = device.directory.status()["leftOver"].clone();
+                    listed
+                        .as_array()
+                        .unwrap()
+                        .iter()
+                        .any(|at| Path::new(path).starts_with(text(at)))
+                };
+                assert!(
+                    is_rotated || is_ignored(root, name) || is_left_over(),
+                    "no rule for {path}"
+                );
             }
         } else {
             let waiting = device.directory.status()["stillIgnored"].clone();

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::fixture::{Directory, assert_contains, quoted_command};
+use super::fixture::{Directory, assert_contains};
 
 #[test]
 #[ignore = "slow: ./test core"]
@@ -89,7 +89,8 @@ fn a_renamed_secret_stays_local() {
         directory.shell(rename);
         let error = directory.error(&["sync"]);
         assert!(!directory.run(&["ls"]).contains(path), "{rename}");
-        directory.shell(quoted_command(&error, "hub unignore /"));
+        assert_contains(&error, &format!(": {path}. To keep"));
+        directory.run(&["unignore", path]);
         directory.sync();
         assert_contains(&directory.run(&["ls"]), path);
     }
@@ -105,7 +106,7 @@ fn a_secret_is_followed_from_init_and_from_its_untracking() {
         let directory = Directory::new();
         directory.shell(&format!("touch env readme && {start} && mv env old"));
         if directory.metadata("old").created().is_ok() {
-            assert_contains(&directory.error(&["sync"]), "hub unignore /old");
+            assert_contains(&directory.error(&["sync"]), ": old. To keep");
         }
     }
 }
