@@ -40,6 +40,7 @@ use self::files::{Texts, directory_of};
 use self::holds::{Holds, Kind};
 use self::kept::Kept;
 pub use self::lines::rule_for;
+use self::lines::{ignores_all_in, relative_to};
 pub(super) use self::links::{
     LinkGuard, MAX_FOLLOWED, destination, parse_target, stays_in_untracked,
 };
@@ -219,8 +220,11 @@ impl<'a> Privacy<'a> {
 
     /// Whether the rules would match a new file in `directory`, whatever its name.
     pub(super) fn matches_any_name_in(&self, directory: &str) -> bool {
-        const ARBITRARY_NAME: &str = "q7z";
-        self.matches(&join(directory, ARBITRARY_NAME), false)
+        let covers = |Verdict { name, .. }| {
+            let below = relative_to(directory, directory_of(&name.file));
+            below.is_some_and(|below| ignores_all_in(&name.line, below, self.folds_case))
+        };
+        self.matches(directory, true) || self.verdicts(&join(directory, "**"), false).any(covers)
     }
 
     /// Whether deleting the tracked `path` deletes it only on this device. git's rules do not have

@@ -2,7 +2,7 @@
 //!
 //! A renamed path is recognized by its inode and birth time. It is held, unless only a wildcard had
 //! matched it, because programs write new files under names such as `*.part`. If its new name
-//! extends the old one, as in a log's rotation, the old name's rule still applies.
+//! extends the old one, a directory is held, and a file keeps its rule, as in a log's rotation.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -83,7 +83,8 @@ impl Privacy<'_> {
         let origin = self.origin(found);
         let origin = origin.filter(|_| is_directory || !found.is_tracked);
         if let Some(origin) = origin.filter(|origin| is_rotation(origin, found.path)) {
-            let verdict = self.verdict_before_rotation(origin, found.path, is_directory);
+            let verdict = self.verdict_before_rotation(origin, found.path);
+            let verdict = verdict.filter(|_| !is_directory);
             return Some(verdict.map_or(Rule::Held, |verdict| verdict.rule));
         }
 
@@ -96,20 +97,15 @@ impl Privacy<'_> {
     }
 
     /// Returns the line that ignores `origin`, or its name in the directory of `path`.
-    fn verdict_before_rotation(
-        &self,
-        origin: &str,
-        path: &str,
-        is_directory: bool,
-    ) -> Option<Verdict> {
-        let beside = || self.verdict(&join(split(path).0, split(origin).1), is_directory);
-        self.verdict(origin, is_directory).or_else(beside)
+    fn verdict_before_rotation(&self, origin: &str, path: &str) -> Option<Verdict> {
+        let beside = || self.verdict(&join(split(path).0, split(origin).1), false);
+        self.verdict(origin, false).or_else(beside)
     }
 
     /// Returns the ignored path of which the held `path` is a rotated name.
     pub(super) fn rotated_from(&self, path: &str) -> Option<&str> {
         let origin = self.followed.get(&self.identity(path)?)?;
-        is_rotation(origin, path).then_some(origin)
+        (is_rotation(origin, path) && !self.is_directory(path)).then_some(origin)
     }
 
     /// Returns the other path at which `found` was ignored.
@@ -131,12 +127,13 @@ impl Privacy<'_> {
         let is_directory = found.is_directory;
         let origin = self.origin(found);
         let verdict = self.verdict(path, is_directory);
-        let rotated_from = origin.filter(|origin| verdict.is_none() && is_rotation(origin, path));
+        let rotated_from =
+            origin.filter(|origin| verdict.is_none() && !is_directory && is_rotation(origin, path));
 
         // Moving a file out of an ignored directory shares it.
         let is_followed = rule == Rule::Held
             || verdict.is_some_and(|verdict| match verdict.rule {
-                Rule::Default => self.matcher.names(path, is_directory),
+                Rule::Default => is_directory || self.matcher.names(path, is_directory),
                 _ => !is_catch_all(&verdict.name.line),
             });
         let outlasts = |origin: &&str| {
@@ -272,7 +269,7 @@ impl Privacy<'_> {
     fn line_for(&self, path: &str, is_directory: bool) -> Option<RuleName> {
         let verdicts = self.verdicts(path, is_directory);
         let visible = verdicts.filter(|verdict| verdict.rule != Rule::Kept);
-        let rotated = || self.verdict_before_rotation(self.rotated_from(path)?, path, is_directory);
+        let rotated = || self.verdict_before_rotation(self.rotated_from(path)?, path);
         let verdict = visible.last().or_else(rotated)?;
         matches!(verdict.rule, Rule::User | Rule::Git).then_some(verdict.name)
     }

@@ -184,3 +184,30 @@ fn a_gitignore_that_goes_alone_leaves_nothing_over() {
     assert_contains(&directory.error(&["sync"]), "`hub unignore PATH`");
     assert!(!directory.run(&["status"]).contains("unignore /"));
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_directory_with_a_longer_name_is_held_whatever_its_rule() {
+    for (rule, name) in [("/draft", "draft"), ("*ft/", "draft"), ("", "a.part")] {
+        let directory = Directory::with_files(&["readme"]);
+        directory.shell(&format!(
+            "echo '{rule}' > .gitignore && mkdir {name} && touch {name}/text && hub sync"
+        ));
+        if directory.metadata(name).created().is_err() {
+            return;
+        }
+        directory.shell(&format!(
+            "mv {name} {name}-final && ! hub sync && ! hub sync && mv {name}-final book && ! hub sync"
+        ));
+        assert_eq!(directory.status()["stillIgnored"], json!(["book"]));
+        directory.shell("hub unignore book && hub sync");
+        assert_contains(&directory.run(&["ls"]), "book/text");
+    }
+}
+
+#[test]
+fn a_rule_for_some_names_is_not_taken_for_one_that_matches_all() {
+    let directory = Directory::with_files(&[]);
+    directory.shell("echo '*z' > .gitignore && touch a.gz && hub sync");
+    assert_contains(&directory.error(&["unignore", "."]), "not an ignored path");
+}
