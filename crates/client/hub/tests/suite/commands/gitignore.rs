@@ -318,3 +318,35 @@ fn git_is_not_asked_about_synced_files_that_look_like_a_repository() {
     );
     assert_contains(&directory.run(&["ls"]), "bare/local");
 }
+
+#[test]
+#[ignore = "needs git"]
+fn the_manuals_recipe_for_a_git_project_on_two_devices_changes_no_file() {
+    testkit::services::require("git");
+    let manual = include_str!("../../../../../../docs/hub.md");
+    let (_, section) = manual
+        .split_once("### A git project on two devices")
+        .unwrap();
+    let mut blocks = section
+        .split("```")
+        .filter_map(|part| part.strip_prefix("sh\n"));
+    let (laptop, desktop) = Directory::pair(&["app/main.c", "app/notes"]);
+    laptop.shell(
+        "set -e; git config --global user.name test; git config --global user.email test@example.com
+        git init -q --bare ~/origin; cd app; git init -b main; git remote add origin ~/origin",
+    );
+
+    for round in 0..2 {
+        laptop.shell(&format!(
+            "set -e; cd app; echo {round} | tee main.c new{round}; git add .; git commit -m change
+            git push -u origin main; echo uncommitted >> notes; hub sync"
+        ));
+        let version = desktop.sync();
+        let recipe = blocks.next().unwrap();
+        desktop.shell(&format!("set -e; cd app; URL=~/origin\n{recipe}"));
+        let state = "cd app && git rev-parse HEAD && git status --short --branch";
+        assert_eq!(desktop.shell(state), laptop.shell(state));
+        assert_contains(&desktop.shell(state), " M notes");
+        assert_eq!(desktop.sync(), version);
+    }
+}
