@@ -405,10 +405,11 @@ impl SyncMachine {
         (self.peers.get(from)).is_some_and(|peer| peer.downloads.is_slowed(file))
     }
 
-    /// Asks a peer whether it has a complete file, unless a probe is already in flight. Hosts and
-    /// this client serve the chunk list only for complete files.
+    /// Asks a peer whether it has a complete file, unless a probe is already in flight.
     pub(crate) fn probe_file(&mut self, peer: Did, reference: FileRef) -> Vec<Effect> {
-        self.with_peer(peer, |peer, cx| peer.probes.start(reference, cx));
+        self.with_peer(peer, |peer, cx| {
+            peer.probes.start(reference, peer.records.is_upstream(), cx)
+        });
         self.outbox.take()
     }
 

@@ -22,6 +22,8 @@ pub(super) struct Hellos {
     /// Whether the peer's latest hello stated its extent. That can change when a host moves the
     /// connection to a node of another release.
     peer_reads_long: bool,
+    /// Whether the peer has sent a hello.
+    has_greeted: bool,
     /// Whether the last hello to the peer was an excerpt.
     sent_excerpt: bool,
     /// Whether [`Hellos::request`] has sent a hello that is still unanswered.
@@ -32,6 +34,7 @@ pub(super) struct Hellos {
 impl Hellos {
     /// Adds a message of the peer to its earlier pages.
     pub(super) fn receive(&mut self, hello: Hello, store: &LocalStore) -> Joined {
+        self.has_greeted = true;
         self.peer_reads_long = hello.extent.is_stated();
         let is_known = |name: &str| store.sum(name).count() > 0;
         let joined = self.pages.add(hello, MAX_UNKNOWN_NAME_BYTES, is_known);
@@ -39,6 +42,11 @@ impl Hellos {
             self.has_requested = false;
         }
         joined
+    }
+
+    /// Whether the peer's hellos lack Holdfast's additions.
+    pub(super) fn is_upstream(&self) -> bool {
+        self.has_greeted && !self.peer_reads_long
     }
 
     /// Whether the peer has only an excerpt, and waits for the complete list.

@@ -138,6 +138,11 @@ impl RecordSync {
         self.marked.len()
     }
 
+    /// Whether the peer is known to be a node of upstream.
+    pub(super) fn is_upstream(&self) -> bool {
+        self.hellos.is_upstream()
+    }
+
     pub(super) fn has_requests(&self) -> bool {
         !self.sessions.is_empty() || !self.wants.is_empty() || !self.in_progress.is_empty()
     }

@@ -635,6 +635,36 @@ fn probe_succeeds_only_for_a_complete_file() {
     assert!(probe(&mut pair));
 }
 
+/// Upstream's node has a file's list before its chunks, and fetches several ranges in turn.
+#[test]
+fn a_node_of_upstream_has_a_file_only_with_the_end_of_each_range() {
+    for lacking in [Some(63), Some(127), Some(129), None] {
+        let (mut pair, _, small) = pair_with_raw_file(&content(1));
+        let size = 130 * CHUNK_SIZE;
+        let file = FileRef { size, ..small };
+        let host = pair[1].device().did();
+        receive(&mut pair[0], host, |out| {
+            minca_sync::message::write_hello(out, &Holds::All, [], true)
+        });
+
+        let mut effects = pair[0].sync_mut().probe_file(host, file);
+        while let Some(Effect::Send { payload, .. }) = effects.pop() {
+            let payload = minca_record::json::from_slice(&payload, 10).unwrap();
+            let Ok(Message::WantFile(want)) = Message::from_json(payload) else {
+                panic!("expected a request");
+            };
+            let mut missing: Vec<_> = want.selection.parts().collect();
+            missing.retain(|part| Some(*part) == lacking.map(Part::Chunk));
+            effects = receive(&mut pair[0], host, |out| {
+                write_file_done(out, want.id, &want.file, &missing)
+            });
+        }
+        let sync = pair[0].sync();
+        assert_eq!(sync.peer_has_file(&host, &file.id), lacking.is_none());
+        assert_eq!(sync.peer_lacks_file(&host, &file.id), lacking.is_some());
+    }
+}
+
 #[test]
 fn only_a_prompt_answer_proves_that_a_peer_lacks_a_file() {
     // The last probe expires before its answer arrives.
