@@ -11,3 +11,7 @@ DELETE FROM segments WHERE octet_length(versions) = 0;
 -- documents stay as they are, because the program must read that form from a bucket anyway.
 UPDATE decisions SET kind = 9, name = ''
 WHERE kind = 7 AND name = 'bketynohzmejq44dvgbpltzp4wkjpvirepys7qb6ui4jvjc6jh6xq';
+
+-- `migrate` cannot see a process that is cut off from the database, and an earlier program checks
+-- the schema only when it starts. But it reads this column on each new connection, which now fails.
+ALTER TABLE watermark RENAME COLUMN epoch TO recoveries;

@@ -161,7 +161,7 @@ async fn a_host_never_serves_an_incomplete_migration() {
     let run = async |sql: &str| {
         tamper(
             &config.data,
-            &format!("{sql}; UPDATE watermark SET epoch = epoch"),
+            &format!("{sql}; UPDATE watermark SET recoveries = recoveries"),
         )
         .await;
     };

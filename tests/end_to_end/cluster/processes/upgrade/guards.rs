@@ -58,6 +58,28 @@ async fn a_frozen_process_blocks_the_migration_after_its_report_has_expired() {
     eventually!(migrate.output().await.unwrap().status.success());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_previous_worker_that_was_cut_off_during_the_migration_gets_no_shard() {
+    let mut cluster = Cluster::new(previous_release(), &[]);
+    let worker = cluster.add(Role::Worker).await;
+    cluster.pause(worker);
+    let name = cluster[worker].process_name();
+    cluster.run_sql(&format!(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{name}'"
+    ));
+    cluster.set_binary(BINARY);
+    until_migrated(&cluster, worker).await;
+
+    cluster.resume(worker);
+    // Several of the worker's attempts to register again.
+    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    cluster.run_sql(
+        "DO $$ BEGIN
+            ASSERT NOT EXISTS (SELECT FROM leases WHERE holder IS NOT NULL AND expires_at > now());
+        END $$",
+    );
+}
+
 #[test]
 fn a_previous_host_on_sqlite_blocks_the_migration_and_cannot_start_after_it() {
     let root = tempfile::tempdir().unwrap();

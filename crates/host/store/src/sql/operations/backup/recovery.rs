@@ -22,7 +22,8 @@ use crate::sql::row::{FromRow, Row, impl_from_row};
 use crate::sql::transaction::Transaction;
 
 /// Selects the input of [`RollbackDetector::check`].
-pub(crate) const COUNTERS: &str = "SELECT w.checkpoint, w.epoch, CAST(l.shard AS bigint), l.writes
+pub(crate) const COUNTERS: &str =
+    "SELECT w.checkpoint, w.recoveries, CAST(l.shard AS bigint), l.writes
     FROM watermark w LEFT JOIN shard_writes l ON l.shard >= 0 WHERE w.one";
 
 const ADVANCE: &str =
@@ -32,11 +33,11 @@ const ADVANCE: &str =
 /// and raises the checkpoint to at least `$2`. The statement is an upsert so that it fails without
 /// the primary key, which `pg_restore` creates only after loading the data. While a dump is only
 /// half loaded, the key is missing, so the statement fails and no recovery begins.
-const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, epoch, recovering)
+const BEGIN_RECOVERY: &str = "INSERT INTO watermark AS w (one, checkpoint, recoveries, recovering)
     VALUES (true, $2, $1 + 1, true)
-    ON CONFLICT (one) DO UPDATE SET epoch = excluded.epoch, recovering = true,
+    ON CONFLICT (one) DO UPDATE SET recoveries = excluded.recoveries, recovering = true,
         checkpoint = CASE WHEN w.checkpoint > $2 THEN w.checkpoint ELSE $2 END
-    WHERE w.epoch = $1";
+    WHERE w.recoveries = $1";
 
 /// Revokes all leases. Each shard's next owner gets a new term, and with it new store writers, so
 /// it cannot reuse the name of a segment that was written before the rollback. The condition
@@ -106,8 +107,8 @@ impl Store {
     pub fn watermark(&self) -> StoreFuture<'_, Watermark> {
         let op = Operation::new("watermark", "recovery");
         self.run(op, async move {
-            let sql =
-                "SELECT checkpoint, epoch, recovering AS is_recovering FROM watermark WHERE one";
+            let sql = "SELECT checkpoint, recoveries AS epoch, recovering AS is_recovering
+                FROM watermark WHERE one";
             self.read_one(sql, &[]).await
         })
     }
@@ -249,7 +250,7 @@ impl Store {
         let op = Operation::new("finish_recovery", "recovery");
         self.run(op, async move {
             let mut tx = self.begin(TransactionKind::Plain).await?;
-            let sql = "UPDATE watermark SET recovering = false WHERE epoch = $1";
+            let sql = "UPDATE watermark SET recovering = false WHERE recoveries = $1";
             tx.execute(sql, &[&epoch]).await?;
             tx.commit().await
         })
