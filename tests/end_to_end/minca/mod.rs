@@ -34,6 +34,7 @@ mod sqlite {
             lines,
             killed_host,
             idle,
+            group_download,
             capture,
             member_joins,
             member_misses_a_key,
