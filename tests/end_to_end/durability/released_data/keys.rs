@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Site, word_after};
-use crate::support::files_below;
 
 pub(super) const RECOVERY_CODE: &str = "uma-recovery-code";
 /// Only the fixture `0.5.0.5` has this mirror.
@@ -202,7 +201,7 @@ impl Site {
     }
 
     /// The archive's build recorded another writer's segment of the next sync version as read and
-    /// empty. Its own segments have a version that today's apps skip.
+    /// empty.
     pub(super) fn check_unread_segment(&self) {
         self.run("vic", "holdfast member sync");
         let records = self.run("vic", "holdfast member list");
@@ -210,13 +209,5 @@ impl Site {
             records.contains("first") && records.contains("unread"),
             "{records}"
         );
-
-        let header = format!(r#"{{"v":{},"#, Protocol::LATEST.number);
-        for file in files_below(&self.root.join(MIRROR_WITH_UNREAD_SEGMENT)) {
-            if file.extension().is_some_and(|end| end == "seg") {
-                let segment = std::fs::read_to_string(&file).unwrap();
-                assert!(segment.starts_with(&header), "{file:?}");
-            }
-        }
     }
 }

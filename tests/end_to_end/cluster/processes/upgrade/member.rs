@@ -4,8 +4,10 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
+use minca_record::segment::SEGMENT_FORMAT;
+
 use super::{SingleHost, previous_release};
-use crate::support::{BINARY, expect_success};
+use crate::support::{BINARY, expect_success, files_below};
 
 /// A device with one space, and what it should have.
 #[derive(Clone)]
@@ -110,6 +112,18 @@ fn an_upgraded_device_keeps_its_unsent_records_and_files() {
     member.write();
     member.run("sync");
     member.assert_complete();
+
+    // Today's apps skip the segments of the previous release, so the device has rewritten its own.
+    let header = format!(r#"{{"v":{SEGMENT_FORMAT},"#);
+    let mut segments = files_below(&member.home.join("data"));
+    segments.retain(|file| file.extension().is_some_and(|end| end == "seg"));
+    assert!(!segments.is_empty());
+    for file in segments {
+        assert!(
+            fs::read_to_string(&file).unwrap().starts_with(&header),
+            "{file:?}"
+        );
+    }
 
     let laptop = member.recover(BINARY.into(), root.path().join("laptop"), &host.url());
     laptop.assert_complete();

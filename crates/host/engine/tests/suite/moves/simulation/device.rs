@@ -235,8 +235,8 @@ impl Device {
 
     fn send(&mut self, message: &Message, context: &mut Context<'_>) {
         let mut content = match message {
-            Message::Reconcile(round) => Content::Request(round.id),
-            Message::Want(want) => Content::Request(want.id),
+            Message::Reconcile(round) => Content::Request(round.id, round.collection.clone()),
+            Message::Want(want) => Content::Request(want.id, None),
             Message::Versions(answer) if answer.id.is_some() => Content::Other,
             Message::PushUpdate(_) | Message::Versions(_) => {
                 Content::Writes(carried_versions(message))
@@ -245,7 +245,7 @@ impl Device {
         };
         let socket = self.socket.as_mut().unwrap();
         match &content {
-            Content::Request(id) => socket.requests.push(SentRequest {
+            Content::Request(id, _) => socket.requests.push(SentRequest {
                 id: *id,
                 earlier_writes: socket.writes.len(),
             }),

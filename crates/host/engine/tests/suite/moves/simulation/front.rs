@@ -34,7 +34,8 @@ pub struct Handshake {
 #[derive(Clone, Debug)]
 pub enum Content {
     Who,
-    Request(RequestId),
+    /// With the collection, for a `reconcile`.
+    Request(RequestId, Option<Box<str>>),
     Writes(Vec<ContentId>),
     Other,
 }
@@ -324,6 +325,12 @@ impl Socket {
         if was_parked && !self.relay().is_parked() {
             context.checks.reach(Milestone::WokenByDevice);
         }
+        // A device that reconciles a collection again has given up on its earlier request.
+        if let Content::Request(_, collection @ Some(_)) = &content {
+            self.tracked.retain(
+                |tracked| !matches!(&tracked.content, Content::Request(_, earlier) if earlier == collection),
+            );
+        }
         if !matches!(content, Content::Other) {
             self.tracked.push(Tracked {
                 bytes,
@@ -362,7 +369,7 @@ impl Socket {
         };
         if let Some(answered) = answered_request(&message) {
             self.tracked.retain(
-                |tracked| !matches!(tracked.content, Content::Request(id) if id == answered),
+                |tracked| !matches!(tracked.content, Content::Request(id, _) if id == answered),
             );
         }
         self.tell_device(DeviceInput::Message(self.id(), message), context);
@@ -400,7 +407,7 @@ impl Socket {
                 (Content::Who, Some(_)) if !context.checks.is_identified(self.id()) => {
                     return Err(Violation::LostWho { device });
                 }
-                (Content::Request(_), Some(at)) if !context.checks.may_be_left_open(at) => {
+                (Content::Request(..), Some(at)) if !context.checks.may_be_left_open(at) => {
                     return Err(Violation::LostReply { device });
                 }
                 _ => {}
