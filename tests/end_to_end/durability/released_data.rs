@@ -183,6 +183,7 @@ impl Site {
         self.populate_git_rules();
         self.populate_kept_rule();
         self.populate_links();
+        self.populate_left_over();
 
         self.run(
             "host",
@@ -417,6 +418,9 @@ impl Site {
         }
         if self.root.join("kept").exists() {
             self.check_kept_rule();
+        }
+        if self.root.join("shop").exists() {
+            self.check_left_over();
         }
         if self.root.join("linked").exists() {
             self.check_links();

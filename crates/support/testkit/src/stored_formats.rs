@@ -12,8 +12,9 @@ use minca_record::segment::SEGMENT_FORMAT;
 use crate::files_below;
 
 /// The tags of caches, which a later release discards, and of formats that nothing stores.
-const NOT_KEPT: [&str; 7] = [
+const NOT_KEPT: [&str; 8] = [
     "host/",
+    "hub/markers/",
     "hub/mirror-status/",
     "hub/missing-packs/",
     "hub/sizes-outdated/",

@@ -66,8 +66,7 @@ impl Site {
         self.run("nora", &format!("hub init kept --host {}", self.url()));
         self.write("kept/.hubignore", "secret\n");
         self.write("kept/key", "key\n");
-        std::fs::set_permissions(self.root.join("kept/key"), Permissions::from_mode(0o600))
-            .unwrap();
+        self.set_mode("kept/key", 0o600);
         self.share("nora", "kept", "otto", "kept-copy");
         self.write("kept-copy/.hubignore", "other\n");
         self.run("otto", "hub -C kept-copy sync");
@@ -86,6 +85,39 @@ impl Site {
         assert!(!self.root.join("kept-clone/secret").exists());
         let key = self.root.join("kept-clone/key").metadata().unwrap();
         assert_eq!(key.permissions().mode() & 0o777, 0o600);
+    }
+
+    /// A file that is left over from a deleted project, and a mode that a checkout has restricted.
+    pub(super) fn populate_left_over(&self) {
+        self.run("nora", &format!("hub init shop --host {}", self.url()));
+        std::fs::create_dir(self.root.join("shop/site")).unwrap();
+        self.write("shop/site/.gitignore", ".env\n");
+        self.write("shop/site/page.txt", "page\n");
+        self.write("shop/draft.txt", "draft\n");
+        self.set_mode("shop/draft.txt", 0o600);
+        self.share("nora", "shop", "otto", "shop-copy");
+        self.write("shop-copy/site/.env", "secret\n");
+        self.run("otto", "hub -C shop-copy sync");
+        std::fs::remove_dir_all(self.root.join("shop/site")).unwrap();
+        self.run("nora", "hub -C shop sync");
+        self.run("otto", "hub -C shop-copy sync");
+    }
+
+    pub(super) fn check_left_over(&self) {
+        self.run("nora", "hub -C shop sync");
+        self.set_mode("shop/draft.txt", 0o644);
+        self.run("nora", "hub -C shop sync");
+        self.run("otto", "hub -C shop-copy sync");
+        let draft = self.root.join("shop-copy/draft.txt").metadata().unwrap();
+        assert_ne!(draft.permissions().mode() & 0o777, 0o600);
+
+        let status = self.run("otto", "hub -C shop-copy status");
+        assert!(status.contains("Left over"), "{status}");
+        assert_eq!(self.run("otto", "hub -C shop-copy ls"), "draft.txt\n");
+    }
+
+    fn set_mode(&self, name: &str, mode: u32) {
+        std::fs::set_permissions(self.root.join(name), Permissions::from_mode(mode)).unwrap();
     }
 
     /// A batch with symlinks, an index with the user's links, and one with a written link.

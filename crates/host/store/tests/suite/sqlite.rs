@@ -268,6 +268,7 @@ async fn migration_5_forgets_the_segments_that_were_recorded_as_empty() {
     let rewind = sqlx::raw_sql(
         "INSERT INTO segments (space, writer, counter, name, bytes, versions)
         SELECT space, zeroblob(16), column1, '', 1, zeroblob(column2) FROM spaces, (VALUES (1, 0), (2, 32));
+        ALTER TABLE watermark RENAME COLUMN recoveries TO epoch;
         DELETE FROM _sqlx_migrations WHERE version = 5",
     );
     rewind.execute(&mut connection).await.unwrap();

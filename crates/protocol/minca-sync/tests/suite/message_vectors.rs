@@ -67,7 +67,8 @@ impl Receiver {
             }
             Ok(Message::Reconcile(reconcile)) => {
                 let response: Value = serde_json::from_slice(&self.respond(reconcile)).unwrap();
-                let expected: Value = serde_json::from_str(&expand(&case["answer"])).unwrap();
+                let mut expected: Value = serde_json::from_str(&expand(&case["answer"])).unwrap();
+                expected["v"] = minca_sync::message::SYNC_VERSION.into();
                 assert!(json_eq(&response, &expected), "{name}: {response}");
                 "answer"
             }

@@ -147,7 +147,7 @@ fn an_open_database_is_not_renamed_and_its_journal_is_not_synced() {
     database.lock_shared().unwrap();
     b.write("notes.db-wal", "rows");
     a.shell("mv notes.db renamed.db && hub sync");
-    assert_contains(&b.error(&["sync"]), "another program has locked it");
+    assert_contains(&b.error(&["sync"]), "another program has locked");
     assert_eq!(b.files(), ["notes.db-wal=rows", "notes.db=notes.db"]);
     assert_contains(&b.run(&["status"]), "its database is open");
     a.sync();
@@ -170,7 +170,7 @@ fn a_locked_file_is_neither_replaced_nor_deleted() {
     a.shell("echo 2 | tee database other && rm database-wal journal && hub sync");
 
     let error = b.error(&["sync"]);
-    assert_contains(&error, "another program has locked it");
+    assert_contains(&error, "another program has locked");
     assert_eq!(
         column(&b.status()["unmaterialized"], "path"),
         ["database", "database-wal", "journal"]

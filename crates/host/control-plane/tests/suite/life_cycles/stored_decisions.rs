@@ -108,7 +108,8 @@ async fn upgraded_host() -> (World, User, Vec<(Path, Vec<u8>)>) {
     }
     put_objects(&world, &backups).await;
 
-    world.execute(MIGRATION).await;
+    let rewind = "ALTER TABLE watermark RENAME COLUMN recoveries TO epoch";
+    world.execute(&format!("{rewind};\n{MIGRATION}")).await;
     for (id, decision) in decisions {
         assert_eq!(stored(&world, id).await, decision);
     }

@@ -376,7 +376,11 @@ mod tests {
             "subscription": {
                 "id": "id", "state": "active", "paid_until": 0, "created_at": 0,
                 "has_custom_quota": false, "renews": false,
-                "notices": [{"cause": "lapsed", "ends_at": 0, "delete_at": 0, "text": "Hosting ends."}],
+                "payment_state": "active", "monthly_payments": [],
+                "notices": [{
+                    "cause": "lapsed", "ends_at": 0, "delete_at": 0, "text": "Hosting ends.",
+                    "kept_by_others": false, "spaces": [],
+                }],
             },
             "diagnosis": {"spaces": [], "findings": [
                 {"severity": "blocking", "text": "The host has an outage."},
