@@ -12,11 +12,12 @@ use minca_record::segment::SEGMENT_FORMAT;
 use crate::files_below;
 
 /// The tags of caches, which a later release discards, and of formats that nothing stores.
-const NOT_KEPT: [&str; 8] = [
+const NOT_KEPT: [&str; 9] = [
     "host/",
     "hub/markers/",
     "hub/mirror-status/",
     "hub/missing-packs/",
+    "hub/postponed/",
     "hub/sizes-outdated/",
     "hub/snapshot/",
     "hub/summary/",

@@ -4,7 +4,8 @@
 //! config              the data folder, the account and the space
 //! index, base         the version that the files show
 //! ignore-rules        the kept rules, the held paths, and the paths that `unignore` has included
-//! emptied             the directories whose files have gone with their `.gitignore`
+//! emptied             what was ignored in the directories that have gone with their `.gitignore`
+//! postponed           the renames that the last checkout could not do
 //! restrictions        the private modes that a checkout has set, and may therefore lift
 //! excluded            the directories that this device leaves out
 //! labels              private checkpoints and refs

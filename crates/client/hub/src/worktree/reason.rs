@@ -126,7 +126,7 @@ impl fmt::Display for Reason {
                 return write!(formatter, "cannot be changed ({cause}); make it and its directory writable");
             }
             Self::MountChanged => MOUNT_CHANGED,
-            Self::Locked => "another program has locked or marked it, or has it open for writing; close that program. If it is an SQLite database that a killed program left open, open and close it",
+            Self::Locked => "another program has locked or marked it (`hub status` names a marker), or has it open for writing; close that program. If it is an SQLite database that a killed program left open, open and close it",
             Self::Excluded => "excluded on this device",
             Self::IgnoredAndDeleted => "deleted only on this device, because it is ignored",
             Self::UnsafeLink => "hub writes a symlink only if its target is relative and leads to a path that is synced here, other than a directory above the link; `hub cat` prints the target, and `hub restore PATH` writes the links that you recorded",

@@ -6,8 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use ignore::gitignore::gitconfig_excludes_path;
-
 use super::RuleName;
 use super::git::{NO_REPOSITORY, excludes_file};
 use super::lines::{ignores_all_in, lines_below, patterns_in, retain_rules};
@@ -50,9 +48,12 @@ pub enum Flaw {
     /// It has carriage returns and no line feed.
     #[error("its lines end with CR (save it with LF or CRLF)")]
     CarriageReturns,
-    /// git has failed. The file's last rules stay in force, and nothing waits.
-    #[error("git does not say where it is")]
+    /// git has failed, and has not answered before.
+    #[error("git fails to name its global excludes (try `git config core.excludesFile` there)")]
     Unlocated,
+    /// Its new version waits for a rename.
+    #[error("its new version waits for the rename of its directory (see `hub status`)")]
+    Postponed,
 }
 
 /// Returns whether the file at `path` supplies hub's own rules: `.hubignore` or a file whose name
@@ -100,9 +101,9 @@ pub(super) fn directory_of(file: &str) -> &str {
     }
 }
 
-/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. `is_known`
-/// says that an earlier text of it can stay in force.
-pub(super) fn read_git(directory: &Path, name: &str, is_known: bool) -> Result<String, Flaw> {
+/// Reads the file that git knows as `name`, one of [`GIT_FILE_NAMES`], in `directory`. A
+/// repository's global excludes are never empty, so that an answer without rules is remembered too.
+pub(super) fn read_git(directory: &Path, name: &str) -> Result<String, Flaw> {
     let git = directory.join(".git");
     match name {
         GLOBAL_FILE_NAME if git.exists() => {}
@@ -110,18 +111,20 @@ pub(super) fn read_git(directory: &Path, name: &str, is_known: bool) -> Result<S
         EXCLUDE_FILE_NAME => return read_git_file(exclude_file(directory)),
         _ => return read_git_file(Some(directory.join(name))),
     }
-    let global = excludes_file(NO_REPOSITORY.as_ref());
-    let own = global.as_ref().and_then(|_| excludes_file(&git));
-    if own.is_none() && is_known {
-        return Err(Flaw::Unlocated);
-    }
+    let global = excludes_file(NO_REPOSITORY.as_ref()).ok_or(Flaw::Unlocated)?;
+    // git refuses a `.git` file that leads to no repository.
+    let head = exclude_file(directory).and_then(|file| Some(file.parent()?.with_file_name("HEAD")));
+    let is_repository = git.is_dir() || head.is_some_and(|head| head.exists());
+    let own = is_repository
+        .then(|| excludes_file(&git).ok_or(Flaw::Unlocated))
+        .transpose()?;
 
     // A repository's own value only adds rules.
     let read = |file: Option<PathBuf>| read_git_file(file.map(|file| directory.join(file)));
-    let own = read(own.filter(|own| Some(own) != global.as_ref()))?;
-    let mut text = read(global.or_else(gitconfig_excludes_path))?;
+    let own = read(own.filter(|own| *own != global))?;
+    let mut text = read(Some(global))?;
     if text.is_empty() {
-        return Ok(own);
+        return Ok(own + "\n");
     }
     text.extend(patterns_in(&own).flat_map(|line| ["\n", line]));
     Ok(text)
@@ -221,7 +224,7 @@ pub(super) fn without_leading_dots(text: &str) -> String {
 /// Reads git's ignore files above `root`, up to the top of its repository, and makes their lines
 /// relative to `root`. If they ignore `root` itself, the user has chosen to sync it all the same,
 /// so the lines that would ignore all of it are dropped.
-pub(super) fn read_parents(root: &Path, known: &Texts, folds_case: bool) -> Vec<Reading> {
+pub(super) fn read_parents(root: &Path, folds_case: bool) -> Vec<Reading> {
     let top = root.ancestors().position(|at| at.join(".git").exists());
     let parents = root.ancestors().enumerate().take(top.unwrap_or(0) + 1);
 
@@ -232,7 +235,7 @@ pub(super) fn read_parents(root: &Path, known: &Texts, folds_case: bool) -> Vec<
         let below = root.strip_prefix(parent).unwrap_or(root).to_string_lossy();
         for name in GIT_FILE_NAMES.into_iter().rev() {
             let file = "../".repeat(height) + name;
-            let text = read_git(parent, name, known.contains_key(&file)).and_then(|text| {
+            let text = read_git(parent, name).and_then(|text| {
                 let patterns = Patterns::compile(&text, folds_case).ok_or(Flaw::TooComplex)?;
                 for (level, directory) in ancestors(&below).enumerate() {
                     let matched = patterns.matched(directory, true);
@@ -253,11 +256,15 @@ pub(super) fn read_parents(root: &Path, known: &Texts, folds_case: bool) -> Vec<
                 || ancestors(&below).any(|at| ignores_directory(pattern, at, folds_case))
         };
         let stays = |pattern: &str| !(is_root_ignored && covers_root(pattern));
-        let text = text.map(|text| retain_rules(&text, stays));
-        (
-            file,
-            text.map(|text| lines_below(&text, "", &below, folds_case)),
-        )
+        let relative = |text: String| {
+            let lines = lines_below(&retain_rules(&text, stays), "", &below, folds_case);
+            if lines.is_empty() && !text.is_empty() {
+                "\n".to_owned()
+            } else {
+                lines
+            }
+        };
+        (file, text.map(relative))
     });
     files.collect()
 }

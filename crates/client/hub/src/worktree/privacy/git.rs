@@ -26,13 +26,28 @@ pub(super) fn excludes_file(git_directory: &Path) -> Option<PathBuf> {
     file.clone()
 }
 
+/// Makes git answer again for the repositories at `tops`. A failure stays cached, since it can be slow.
+pub(super) fn forget(tops: impl Iterator<Item = PathBuf>) {
+    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    for git in tops
+        .map(|top| top.join(".git"))
+        .chain([NO_REPOSITORY.into()])
+    {
+        if answers.get(&git).is_some_and(|(_, file)| file.is_some()) {
+            answers.remove(&git);
+        }
+    }
+}
+
 fn ask(git_directory: &Path) -> Option<PathBuf> {
     // git must not search for a repository, because a member can sync files that look like one.
     let mut git = Command::new("git");
     git.arg("--git-dir").arg(git_directory).current_dir("/");
     git.args(["config", "--path", "--get", "core.excludesFile"]);
     let child = match git.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return gitconfig_excludes_path(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return gitconfig_excludes_path().or(Some(PathBuf::new()));
+        }
         child => child.ok()?,
     };
 

@@ -10,6 +10,7 @@ use super::lines::{
     anchored, from_above, lines_below, patterns_in, relative_to, retain_rules, rules_in,
 };
 use super::patterns::default_rules;
+use super::postponed::Postponed;
 use super::sources::loosened_files;
 use super::{Privacy, Relaxation, kept};
 use crate::worktree::changes::Changes;
@@ -99,6 +100,7 @@ impl Privacy<'_> {
         });
         let renamed = renames.clone().map(|(from, to, _)| (from, to)).collect();
 
+        self.postponed = Postponed::new(index, changes.wanted);
         let mut after = with_carried_files(&self.state.seen, &renamed);
         self.is_frozen = index.is_pinned();
         if self.is_frozen {
@@ -107,7 +109,7 @@ impl Privacy<'_> {
             self.read_files(&after, index);
             after.clone_from(&self.texts);
         }
-        self.find_deleted_directories(changes.old, index);
+        self.find_leftovers(changes.old, index);
 
         // The checkout that left an old version is not the one that changed its ignore files.
         let is_known = !changes.old.is_pinned();
@@ -197,7 +199,7 @@ impl Privacy<'_> {
     /// directory are omitted while it is missing or deleted.
     pub(in crate::worktree) fn lost_rules(&self) -> BTreeSet<Relaxation> {
         let mut lost = BTreeSet::new();
-        let is_present = |at: &str| self.exists(at) && !self.is_left_over(at);
+        let is_present = |at: &str| self.exists(at) && !self.is_deleted(at);
         for (directory, texts) in self.state.kept.0.iter().filter(|(at, _)| is_present(at)) {
             let flat = flatten(self.texts.iter(), directory, |_| true, self.folds_case);
             let shown: BTreeSet<String> = flat.lines().map(anchored).collect();

@@ -1,7 +1,7 @@
 //! Decides what stays on this device (hub §1.6).
 //!
 //! 1. A new path obeys the ignore files as they are now: `.hubignore`, the defaults, and git's
-//!    files, in that order of precedence.
+//!    files, in that order of precedence. Below a [postponed] rename, it does so at both its paths.
 //! 2. A rule that another account removes, overrides or escapes is [kept] until `hub
 //!    unignore`.
 //! 3. A path that has been ignored, untracked or brought to an ignored place is [held](holds) until
@@ -19,6 +19,7 @@ mod links;
 mod losses;
 mod matcher;
 mod patterns;
+mod postponed;
 mod renames;
 mod shortcut;
 mod sightings;
@@ -45,6 +46,7 @@ pub(super) use self::links::{
     LinkGuard, MAX_FOLLOWED, destination, parse_target, stays_in_untracked,
 };
 use self::matcher::{Matcher, Verdict};
+use self::postponed::Postponed;
 pub(super) use self::sightings::{Found, Sighting};
 use self::sources::loosened_files;
 use self::state::State;
@@ -57,6 +59,8 @@ use crate::fs::{read_cache, update_cache};
 const STATE: &str = "ignore-rules";
 const EMPTIED: &str = "emptied";
 const EMPTIED_FORMAT: &str = "hub/emptied/1";
+const POSTPONED: &str = "postponed";
+const POSTPONED_FORMAT: &str = "hub/postponed/1";
 
 /// The kind of rule that ignores a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,8 +117,9 @@ pub(crate) struct Privacy<'a> {
     flaws: BTreeMap<String, Flaw>,
     /// The directories in which git's ignore files have been looked for.
     visited: HashSet<String>,
-    /// The directories that have lost all their tracked files, and their `.gitignore`.
+    /// The `.gitignore` files that have gone with their directories, and what was ignored there.
     emptied: BTreeSet<String>,
+    pub(super) postponed: Postponed,
 
     // The rest is derived.
     matcher: Matcher,
@@ -144,6 +149,7 @@ impl<'a> Privacy<'a> {
             flaws: BTreeMap::new(),
             visited: HashSet::new(),
             emptied: read_cache(&worktree.state_path(EMPTIED), EMPTIED_FORMAT),
+            postponed: read_cache(&worktree.state_path(POSTPONED), POSTPONED_FORMAT),
             matcher: Matcher::default(),
             previous: None,
             followed: state.followed.iter().cloned().collect(),
@@ -151,7 +157,6 @@ impl<'a> Privacy<'a> {
         };
         rules.matcher.folds_case = folds_case;
         rules.read_files(&seen, index);
-        rules.find_deleted_directories(index, index);
 
         // The ignore file of a directory that the user has replaced says nothing about the new one.
         for (file, text) in seen {
@@ -164,6 +169,8 @@ impl<'a> Privacy<'a> {
             }
         }
         rules.compile();
+        rules.find_leftovers(index, index);
+        rules.forget_former_leftovers();
 
         // An index without a state file lists the ignored paths itself.
         for path in index.legacy_ignored.iter().filter(|_| is_first_use) {
@@ -187,6 +194,8 @@ impl<'a> Privacy<'a> {
         self.state.holds = self.holds.iter().cloned().collect();
         let emptied = self.worktree.state_path(EMPTIED);
         update_cache(&emptied, EMPTIED_FORMAT, &self.emptied)?;
+        let postponed = self.worktree.state_path(POSTPONED);
+        update_cache(&postponed, POSTPONED_FORMAT, &self.postponed)?;
         self.state.update(&self.worktree.state_path(STATE))
     }
 
@@ -295,9 +304,15 @@ impl<'a> Privacy<'a> {
         self.verdicts(path, is_directory).next().is_some()
     }
 
-    /// Returns the current or kept line that ignores `path` itself.
+    /// Returns the current or kept line that ignores `path` itself, or the place of its recording.
     fn verdict(&self, path: &str, is_directory: bool) -> Option<Verdict> {
-        self.decide(&self.matcher, path, is_directory)
+        let decide =
+            |(at, is_directory): (&str, bool)| self.decide(&self.matcher, at, is_directory);
+        decide((path, is_directory)).or_else(|| {
+            let destination = self.postponed.destination(path);
+            let destination = destination.filter(|_| !self.is_included(path))?;
+            self.scope(&destination, is_directory).find_map(decide)
+        })
     }
 
     fn decide(&self, matcher: &Matcher, path: &str, is_directory: bool) -> Option<Verdict> {

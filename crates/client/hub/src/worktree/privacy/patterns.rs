@@ -9,7 +9,7 @@ use unicode_normalization::UnicodeNormalization;
 use super::editors::EDITOR_NAMES;
 use crate::worktree::names::fold_case;
 
-pub(super) const DEFAULTS: [&str; 15] = [
+pub(super) const DEFAULTS: [&str; 16] = [
     "*.swp",
     "*.swo",
     "*.swn",
@@ -17,6 +17,8 @@ pub(super) const DEFAULTS: [&str; 15] = [
     "*___jb_tmp___",
     "*___jb_old___",
     ".~lock.*#",
+    // LibreOffice saves through such a file, whose name starts with its process id.
+    "lu[0-9]*.tmp",
     ".goutputstream-*",
     ".DS_Store",
     // macOS stores extended attributes in such files on disks that lack them.

@@ -119,6 +119,8 @@ impl Privacy<'_> {
         self.holds_edits(path)
             || !self.has_verdict(path, is_directory)
             || self.matcher.names(path, is_directory)
+            || (self.postponed.destination(path))
+                .is_some_and(|at| self.matcher.names(&at, is_directory))
     }
 
     /// Returns what to remember about `found`, which is untracked and which `rule` ignores.

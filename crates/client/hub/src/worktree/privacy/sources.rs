@@ -1,11 +1,12 @@
 //! Keeps track of the ignore files that are on disk.
 
 use std::collections::{BTreeSet, HashSet};
+use std::path::PathBuf;
 
-use super::Privacy;
 use super::files::{self, Flaw, GIT_FILE_NAME, GIT_FILE_NAMES, Texts, directory_of};
 use super::lines::rules_in;
-use crate::worktree::names::{ancestors, join};
+use super::{Privacy, Rule, git};
+use crate::worktree::names::{ancestors, join, split};
 use crate::worktree::{Index, parallel};
 
 /// Returns the files whose text has changed, and has lost a line or has a negation. Without such a
@@ -33,7 +34,9 @@ impl Privacy<'_> {
             return;
         }
 
-        let mut read = files::read_parents(root, known, self.folds_case);
+        let awaited = self.postponed.ignore_files.iter();
+        (self.flaws).extend(awaited.map(|file| (file.clone(), Flaw::Postponed)));
+        let mut read = files::read_parents(root, self.folds_case);
         let is_listed = |file: &String| read.iter().any(|(parent, _)| parent == file);
         (self.texts).retain(|file, _| !file.starts_with("../") || is_listed(file));
         read.push(files::read_own(root));
@@ -45,25 +48,78 @@ impl Privacy<'_> {
         self.read_git_files(files.map(directory_of).chain([""]));
     }
 
-    /// Finds the deleted directories that are still on disk, given the `old` and the `new` index. One
-    /// counts if its `.gitignore` has gone, along with all its other tracked files.
-    pub(super) fn find_deleted_directories(&mut self, old: &Index, new: &Index) {
-        let mut emptied = std::mem::take(&mut self.emptied);
+    /// Reads git's ignore files above the `new` paths again, because a cached answer of git may be
+    /// older than those. Returns whether the rules have changed.
+    pub(in crate::worktree) fn refresh<'p>(&mut self, new: impl Iterator<Item = &'p str>) -> bool {
+        let above = new.flat_map(|path| ancestors(split(path).0).chain([""]));
+        let above: HashSet<&str> = above.collect();
+        if self.is_frozen || above.is_empty() {
+            return false;
+        }
+        let root = self.worktree.root();
+        let below = above.iter().map(|at| root.join(at));
+        git::forget(below.chain(root.ancestors().map(PathBuf::from)));
+
+        let flaws = self.flaws.len();
+        self.visited.retain(|at| !above.contains(&**at));
+        let has_changed = self.note(files::read_parents(root, self.folds_case))
+            | self.read_git_files(above.into_iter());
+        if has_changed {
+            self.compile();
+        }
+        has_changed || self.flaws.len() != flaws
+    }
+
+    /// Notes what is ignored in the directories that have just been deleted, given the `old` and the
+    /// `new` index. One counts if its `.gitignore` has gone, along with all its other tracked files.
+    pub(super) fn find_leftovers(&mut self, old: &Index, new: &Index) {
         let files = self.state.seen.keys();
         let gone = files.filter(|file| !self.texts.contains_key(*file));
         let gone = gone.filter_map(|file| file.strip_suffix("/.gitignore"));
-        let gone = gone.filter(|at| old.range_below(at).len() > 1);
-        emptied.extend(gone.map(str::to_owned));
-        emptied.retain(|at| {
+        let deleted = gone.filter(|at| {
             let mut below = new.entries[new.range_below(at)].iter();
-            self.exists(at) && below.all(|entry| entry.is_directory() || !self.exists(&entry.path))
+            old.range_below(at).len() > 1
+                && below.all(|entry| entry.is_directory() || !self.exists(&entry.path))
+        });
+        for directory in deleted.map(str::to_owned).collect::<Vec<_>>() {
+            self.emptied.insert(join(&directory, GIT_FILE_NAME));
+            let mut pending = self.children(&directory);
+            while let Some(path) = pending.pop() {
+                // A hold does not count, as a rename causes one. But an editor's backup has no other rule.
+                let name = self.rotated_from(&path).unwrap_or(&path);
+                let matches = |rules| self.decide(rules, name, self.is_directory(&path)).is_some();
+                if self.previous.iter().chain([&self.matcher]).any(matches)
+                    || path.ends_with(['~', '#'])
+                {
+                    self.emptied.insert(path);
+                } else {
+                    pending.extend(self.children(&path));
+                }
+            }
+        }
+    }
+
+    /// Forgets the leftovers that have gone, are shared, or have a visible rule again.
+    pub(super) fn forget_former_leftovers(&mut self) {
+        let mut emptied = std::mem::take(&mut self.emptied);
+        emptied.retain(|path| match split(path) {
+            (directory, GIT_FILE_NAME) => self.exists(directory) && !self.exists(path),
+            _ => {
+                self.exists(path)
+                    && (self.rule(path, self.is_directory(path))).is_some_and(Rule::is_invisible)
+            }
         });
         self.emptied = emptied;
     }
 
-    /// Whether `path` is in a deleted directory. A sync is complete without what is private there.
+    /// Whether `path` was ignored when its directory was deleted. A sync is complete without it.
     pub(in crate::worktree) fn is_left_over(&self, path: &str) -> bool {
         ancestors(path).any(|at| self.emptied.contains(at))
+    }
+
+    /// Whether `directory` has been deleted together with its rules.
+    pub(super) fn is_deleted(&self, directory: &str) -> bool {
+        ancestors(directory).any(|at| self.emptied.contains(&join(at, GIT_FILE_NAME)))
     }
 
     /// Adds the rules of git's ignore files in `directories`.
@@ -78,9 +134,7 @@ impl Privacy<'_> {
         let new = directories.filter(|directory| self.visited.insert((*directory).to_owned()));
         let root = self.worktree.root();
         let read = parallel::map(&Vec::from_iter(new), |at| {
-            let is_known = |name| self.texts.contains_key(&join(at, name));
-            let read = |name| files::read_git(&root.join(at), name, is_known(name));
-            GIT_FILE_NAMES.map(|name| (join(at, name), read(name)))
+            GIT_FILE_NAMES.map(|name| (join(at, name), files::read_git(&root.join(at), name)))
         });
         self.note(read.into_flattened())
     }
@@ -90,7 +144,7 @@ impl Privacy<'_> {
         let mut has_changed = false;
         for (file, text) in read {
             match text {
-                Err(Flaw::Unlocated) => {}
+                Err(Flaw::Unlocated) if self.texts.contains_key(&file) => {}
                 Ok(text) if text.is_empty() => has_changed |= self.texts.remove(&file).is_some(),
                 Ok(text) if self.texts.get(&file) == Some(&text) => {}
                 Ok(text) if self.matcher.lines(&text).patterns().is_some() => {

@@ -60,8 +60,8 @@ impl fmt::Display for Relaxation {
             )?,
             Self::Rule(rule) => write!(
                 formatter,
-                "the ignore rule {rule:?} is in no ignore file, but stays in force on this device. Put it back \
-                 in .hubignore to keep it, or run"
+                "the ignore rule {rule:?} is in no ignore file, but stays in force on this device. Delete the \
+                 files that it matches, put it back in .hubignore to keep it, or run"
             )?,
             Self::Path(path) => write!(
                 formatter,

@@ -8,12 +8,14 @@ use std::collections::HashSet;
 
 use hub_core::NodeId;
 
-use super::matching::Matching;
+use super::matching::{Matching, ProvenMoves};
 use super::walk::{Listing, SkipReason};
+use crate::worktree::directory::Cursor;
 use crate::worktree::index::Entry;
 use crate::worktree::names::{ancestors, fold_case, join, split};
 use crate::worktree::privacy::Privacy;
-use crate::worktree::{Index, Reason, Worktree, probes};
+use crate::worktree::usage::Usage;
+use crate::worktree::{Error, Index, Reason, Worktree, probes};
 
 /// The index entries that are not on disk, even under another name.
 #[derive(Default)]
@@ -103,10 +105,17 @@ impl<'a> Findings<'a, '_> {
 
     /// Returns the paths whose absence is no deletion, and their missing parents.
     fn protected_paths(&self, missing: &[&'a Entry]) -> HashSet<&'a str> {
-        // A link that hub leaves off this device goes with its directory.
-        let unwritten = self.index.unmaterialized.iter();
-        let unwritten =
-            unwritten.filter_map(|(path, reason)| (!reason.is_withheld()).then_some(path));
+        // A link that hub leaves off this device goes with its directory, and the user has seen all
+        // of a path that only waits for a rename.
+        let complete = &self.rules.postponed.complete;
+        let unwritten = self
+            .index
+            .unmaterialized
+            .iter()
+            .filter_map(|(path, reason)| {
+                let is_seen = *reason == Reason::Locked && complete.contains(path);
+                (!reason.is_withheld() && !is_seen).then_some(path)
+            });
         let retained = missing
             .iter()
             .filter(|entry| self.moved_aside.contains(&entry.node) || self.is_ignored(entry));
@@ -134,6 +143,44 @@ impl<'a> Findings<'a, '_> {
             ancestors(path).find_map(|at| Some([self.found_at(at)?, &path[at.len()..]].concat()));
         moved.unwrap_or_else(|| path.to_owned())
     }
+}
+
+/// Keeps each marked document at its path, because its program may save by moving the old file
+/// away. A file at that path is `pinned` to the entry, and until there is one, the document is skipped.
+/// Returns whether `matching` is outdated.
+pub(super) fn keep_marked_documents(
+    worktree: &Worktree,
+    index: &Index,
+    listing: &mut Listing,
+    matching: &Matching,
+    pinned: &mut ProvenMoves,
+) -> Result<bool, Error> {
+    let usage = Usage::new(worktree);
+    let mut cursor = Cursor::new(worktree.root()).map_err(Error::io("."))?;
+    let mut is_visible = vec![true; listing.items.len()];
+    let mut has_changed = false;
+    for (position, entry) in index.entries.iter().enumerate() {
+        let item = matching.item_of[position];
+        let has_left = item.is_none_or(|at| matching.is_moved(index, &listing.items, at, position));
+        if !matching.is_examined[position]
+            || entry.is_directory()
+            || !has_left
+            || !usage.is_marked(&mut cursor, &entry.path)
+        {
+            continue;
+        }
+        has_changed = true;
+        if cursor.metadata(&entry.path).is_ok() {
+            pinned.insert(entry.path.clone(), position);
+        } else {
+            listing.skip(entry.path.clone(), SkipReason::Truncated);
+            item.into_iter().for_each(|at| is_visible[at] = false);
+        }
+    }
+    if has_changed {
+        listing.hide(index, is_visible);
+    }
+    Ok(has_changed)
 }
 
 /// Removes from `listing` what the user has created at, or moved to, the name of an excluded

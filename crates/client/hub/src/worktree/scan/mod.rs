@@ -18,7 +18,7 @@ use hub_core::{BlobId, Kind, NodeId, Tree};
 use terminal::progress::Progress;
 
 use self::matching::{Matching, ProvenMoves, is_extension};
-use self::missing::{Findings, Missing, skip_excluded_names};
+use self::missing::{Findings, Missing, keep_marked_documents, skip_excluded_names};
 pub use self::record::RecordOutcome;
 pub use self::scope::Scope;
 pub use self::walk::{IgnoredPath, SkipReason, SkippedPath};
@@ -191,22 +191,29 @@ impl<'a> Scan<'a> {
         worktree: &'a Worktree,
         index: &'a Index,
         scope: &Scope,
-        proven_moves: ProvenMoves,
+        mut proven_moves: ProvenMoves,
     ) -> Result<Self, Error> {
         let _progress = Progress::activity("Scanning");
         let started = SystemTime::now();
         let mut rules = Privacy::load(worktree, index)?;
         let mut listing = walk(worktree.root(), index, scope, &mut rules)?;
+        let new = listing.items.iter().filter(|item| item.tracked.is_none());
+        if rules.refresh(new.map(|item| &*item.path)) {
+            listing = walk(worktree.root(), index, scope, &mut rules)?;
+        }
 
-        let pair = |listing: &Listing| {
-            Matching::new(index, listing, &proven_moves, |item| {
+        let pair = |listing: &Listing, proven_moves: &ProvenMoves| {
+            Matching::new(index, listing, proven_moves, |item| {
                 hash(worktree, item).ok()
             })
         };
-        let mut matching = pair(&listing);
+        let mut matching = pair(&listing, &proven_moves);
+        if keep_marked_documents(worktree, index, &mut listing, &matching, &mut proven_moves)? {
+            matching = pair(&listing, &proven_moves);
+        }
         let moved_aside = skip_excluded_names(worktree, index, &mut listing, &matching);
         if moved_aside.is_some() {
-            matching = pair(&listing);
+            matching = pair(&listing, &proven_moves);
         }
 
         let mut scan = Self {

@@ -57,7 +57,7 @@ pub enum SkipReason {
     Unreadable(io::ErrorKind),
     /// The file changed while it was being read. Its last recorded state is kept.
     Unstable,
-    /// A program has just emptied the file, and still has it open. Its last recorded state is kept.
+    /// A program has just emptied or removed the file, and still uses it. Its last recorded state is kept.
     Truncated,
     /// A file system was mounted or unmounted at the path. The last recorded state is kept.
     MountChanged,
@@ -90,7 +90,7 @@ impl fmt::Display for SkipReason {
             Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
             Self::Unstable => formatter.write_str("changed while being read; record again"),
             Self::Truncated => formatter.write_str(
-                "a program has emptied it and still has it open, so hub waits up to five minutes for its content",
+                "a program has emptied or removed it and still has it open or marked, so hub waits up to five minutes for its content",
             ),
             Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
             Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),

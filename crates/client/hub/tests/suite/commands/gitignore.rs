@@ -350,3 +350,35 @@ fn the_manuals_recipe_for_a_git_project_on_two_devices_changes_no_file() {
         assert_eq!(desktop.sync(), version);
     }
 }
+
+#[tokio::test]
+#[ignore = "needs git"]
+async fn a_new_path_obeys_the_excludes_that_git_names_now() {
+    let directory = with_repository();
+    directory.shell("rm app/{.env,local}; hub sync");
+    let _watcher = super::watch::Watcher::start(&directory).await;
+    for (setting, name) in [("--global", "users"), ("--local", "repos")] {
+        directory.shell(&format!(
+            "set -e; cd app; echo {name}.key > ~/{name}
+            git config {setting} core.excludesFile ~/{name}; touch {name}.key {name}
+            for _ in $(seq 300); do hub ls | grep -q '{name}$' && exit; sleep 0.2; done; false"
+        ));
+        assert!(!directory.run(&["ls"]).contains(".key"), "{setting}");
+    }
+}
+
+#[test]
+#[ignore = "needs git"]
+fn new_paths_wait_if_git_has_never_answered() {
+    let directory = with_repository();
+    directory.write("../bin/git", "#!/bin/sh\nexit 128\n");
+    let failing = "hub=$(type -p hub); PATH=~/bin $hub sync 2>&1";
+    let output = directory.shell(&format!("chmod +x ~/bin/git; touch top; {failing}; true"));
+    assert_contains(&output, "git fails");
+    assert_eq!(directory.shell("hub ls | xargs"), "app/ top\n");
+
+    // An answer without any rule counts too, and git has none for a broken link to a repository.
+    directory.shell("mkdir copy; echo 'gitdir: ../gone' > copy/.git; touch copy/file; hub sync");
+    directory.shell(&format!("touch app/new; {failing}"));
+    assert_contains(&directory.run(&["ls"]), "app/new\ncopy/\ncopy/file\n");
+}

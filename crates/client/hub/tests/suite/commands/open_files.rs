@@ -215,3 +215,63 @@ fn a_marked_document_keeps_its_path() {
         assert_eq!(b.files(), a.files());
     }
 }
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_new_path_obeys_the_rules_at_both_ends_of_a_waiting_rename() {
+    for (rule, creation) in [
+        ("echo e/.env > .gitignore", "echo secret > d/.env"),
+        ("echo e/.env > .hubignore", "echo secret > d/.env"),
+        ("echo e/.env > .gitignore", "mv d/example d/.env"),
+        ("echo .env > e/.gitignore", "echo secret > d/.env"),
+    ] {
+        let (a, b) = Directory::pair(&["d/plan", "d/example"]);
+        a.shell("echo d/.env > .gitignore && touch d/.~lock.plan# && hub sync");
+        b.shell(&format!("hub sync && mv d e && {rule} && hub sync"));
+        a.shell("! hub sync && sed -i /^d/d .gitignore");
+        a.error(&["sync"]);
+        a.shell(&format!("{creation} && touch d/new && ! hub sync"));
+        b.sync();
+        assert_eq!(b.read("e/.env"), None, "{rule}");
+        assert_eq!(b.read("e/new").is_some(), !rule.contains("e/.gitignore"));
+
+        a.shell("rm d/.~lock.plan#; hub sync; hub sync");
+        b.sync();
+        assert!(a.read("e/.env").is_some() && b.read("e/new").is_some());
+        assert_eq!(b.read("e/.env"), None, "{rule}");
+    }
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_deletion_below_a_waiting_rename_spares_only_what_has_not_arrived() {
+    let (a, b) = Directory::pair(&["d/plan", "d/gone", "d/old/x", "d/edited", "d/grown/x"]);
+    a.write("d/.~lock.plan#", "editor");
+    b.shell("mv d e && echo new | tee e/edited e/grown/new && hub sync");
+    assert_contains(&a.error(&["sync"]), "`hub status`");
+    a.shell("touch d/lu4217x9k2.tmp d/lunch.tmp && ! hub sync");
+    a.shell("rm -r d/{gone,old,edited,grown} && ! hub sync");
+    a.shell("rm d/.~lock.plan# && hub sync");
+    assert_eq!(
+        b.shell("hub sync >&2 && find e | sort | xargs"),
+        "e e/edited e/grown e/grown/new e/lunch.tmp e/plan\n"
+    );
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_save_through_a_backup_is_concurrent_with_the_waiting_edit() {
+    for backup in ["doc.bak", "doc.odt.bak", "~WRL0001.tmp", "old/doc.odt"] {
+        let (a, b) = Directory::pair(&["doc.odt", "old/other"]);
+        b.write(".~lock.doc.odt#", "editor");
+        a.shell("echo from-a > doc.odt && hub sync");
+        b.error(&["sync"]);
+        b.shell(&format!(
+            "mv doc.odt '{backup}'; hub sync; echo from-b > doc.odt; hub sync
+            rm '{backup}'; hub sync; rm .~lock*; hub sync"
+        ));
+        a.sync();
+        assert_eq!(a.shell("cat doc* | sort | xargs"), "from-a from-b\n");
+        assert_eq!(a.files(), b.files());
+    }
+}

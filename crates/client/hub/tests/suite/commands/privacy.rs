@@ -165,12 +165,13 @@ fn the_leftovers_of_a_deleted_project_stay_local_and_the_sync_is_complete() {
             );
             assert_eq!(bob.status()["warnings"], json!([]));
 
-            // In a directory that is in use again, nothing explains why they have no backup.
+            // They stay left over in a directory that is in use again.
             bob.write("shop/notes", "new");
-            bob.output(&["sync"]);
-            let error = bob.error(&["sync"]);
-            assert_contains(&error, "delete");
-            assert!(!error.contains("unignore /") && !error.contains("unignore '"));
+            for device in [&bob, &ann, &bob] {
+                assert_eq!(device.json(&["sync"])["synced"], true);
+                let status = device.run(&["status"]);
+                assert!(!status.contains("/**/"), "{status}");
+            }
             assert!(!bob.run(&["ls"]).contains(".env"));
         }
     }
@@ -210,4 +211,20 @@ fn a_rule_for_some_names_is_not_taken_for_one_that_matches_all() {
     let directory = Directory::with_files(&[]);
     directory.shell("echo '*z' > .gitignore && touch a.gz && hub sync");
     assert_contains(&directory.error(&["unignore", "."]), "not an ignored path");
+}
+
+#[test]
+#[ignore = "slow: ./test core"]
+fn a_path_that_is_renamed_in_a_deleted_project_is_not_left_over() {
+    for from in ["p/build", "scratch"] {
+        let (a, b) = Directory::pair(&["readme", "p/main"]);
+        a.shell("echo build/ > p/.gitignore && echo scratch > .gitignore && hub sync");
+        b.shell("hub sync && mkdir p/build scratch && touch p/build/w scratch/w && hub sync");
+        a.shell("rm -r p && hub sync");
+        b.sync();
+        if b.metadata(from).created().is_ok() {
+            b.shell(&format!("mv {from} p/thesis && touch p/thesis/c"));
+            assert_contains(&b.error(&["sync"]), ": p/thesis. To keep");
+        }
+    }
 }

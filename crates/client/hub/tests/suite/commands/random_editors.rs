@@ -33,6 +33,8 @@ enum Save {
     Rename,
     /// Removes the document before it writes the new one.
     Recreate,
+    /// Renames the document, writes the new one, and removes the old one.
+    Backup,
 }
 
 /// The numbered lines of all files in `directory`.
@@ -98,6 +100,7 @@ impl Editor {
             Save::InPlace => {}
             Save::Rename => fs::write(self.temporary(), &self.text).unwrap(),
             Save::Recreate => fs::remove_file(&self.path).unwrap(),
+            Save::Backup => fs::rename(&self.path, self.temporary()).unwrap(),
         }
         self.save = Some(save);
     }
@@ -108,6 +111,10 @@ impl Editor {
             None => return,
             Some(Save::Rename) => fs::rename(self.temporary(), &self.path).unwrap(),
             Some(Save::InPlace | Save::Recreate) => fs::write(&self.path, &self.text).unwrap(),
+            Some(Save::Backup) => {
+                fs::write(&self.path, &self.text).unwrap();
+                fs::remove_file(self.temporary()).unwrap();
+            }
         }
         let after = lines_in(self.path.parent().unwrap());
         assert_eq!(&before - &after, BTreeSet::new(), "overwritten");
@@ -159,8 +166,8 @@ fn run(seed: u64) {
                     println!("{at} finishes its save");
                     editor.finish_save();
                 } else {
-                    let saves = [Save::InPlace, Save::Rename, Save::Recreate];
-                    let count = if editor.hold == Hold::Marker { 3 } else { 2 };
+                    let saves = [Save::InPlace, Save::Rename, Save::Recreate, Save::Backup];
+                    let count = if editor.hold == Hold::Marker { 4 } else { 2 };
                     let save = *saves[..count].choose(&mut random).unwrap();
                     println!("{at} begins to save {line}: {save:?}");
                     editor.begin_save(&line, save);
