@@ -291,7 +291,7 @@ pub(super) fn host_findings(status: &HostStatus, cluster: &ClusterView) -> Vec<F
         let text = format!("Check the set-up on {}: {symptom}.", status.machine);
         findings.push(FindingView::new(Severity::Warning, text));
     }
-    for warning in status.unknown_versions.iter().chain(&cluster.warnings) {
+    for warning in status.unserved_versions.iter().chain(&cluster.warnings) {
         findings.push(FindingView::new(Severity::Warning, warning));
     }
     findings

@@ -38,9 +38,9 @@ pub struct HostStatus {
     pub is_upgrade_damaged: bool,
     /// The faults of the set-up that the process has noticed while it serves, with their remedies.
     pub symptoms: Vec<String>,
-    /// A sentence for each sync version that devices have used within a day, and that the process
-    /// does not speak.
-    pub unknown_versions: Vec<String>,
+    /// A sentence for each sync version that devices have used within a day, and in which the
+    /// process has not served them.
+    pub unserved_versions: Vec<String>,
     /// The settings that the process was started with, by name. `None` until it serves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Option<BTreeMap<String, SettingDigest>>,
@@ -80,7 +80,7 @@ impl HostStatus {
             url_warning: self.url_warning,
             is_upgrade_damaged: self.is_upgrade_damaged,
             symptoms: self.symptoms,
-            unknown_versions: self.unknown_versions,
+            unserved_versions: self.unserved_versions,
             ..HostStatus::default()
         }
     }

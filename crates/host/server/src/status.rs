@@ -187,14 +187,21 @@ impl StatusMonitor {
             status.symptoms = symptoms
                 .map(|symptom| symptom.advice().to_owned())
                 .collect();
-            let versions = monitor.symptoms().unknown_versions().into_iter();
-            status.unknown_versions = versions.map(describe_unknown_version).collect();
+            let versions = monitor.symptoms().unserved_versions().into_iter();
+            status.unserved_versions = versions.map(describe_unserved_version).collect();
             status
         })
     }
 }
 
-fn describe_unknown_version(number: u64) -> String {
+fn describe_unserved_version(number: u64) -> String {
+    if Protocol::from_number(number).is_some() {
+        return format!(
+            "An earlier release of Holdfast's client, of sync version {number}, has connected within \
+             the last day. It cannot sync until its user upgrades it."
+        );
+    }
+
     let remedy = if number > Protocol::LATEST.number {
         "Upgrade Holdfast"
     } else {

@@ -15,8 +15,8 @@ const QUIET_TIME: Duration = Duration::from_secs(2 * 60);
 /// How long a sign is reported without recurring.
 const LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The most unknown sync versions that are remembered.
-const MAX_UNKNOWN_VERSIONS: usize = 4;
+/// The most unserved sync versions that are remembered.
+const MAX_UNSERVED_VERSIONS: usize = 4;
 
 /// A fault of the set-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -99,7 +99,7 @@ struct History {
 pub struct Symptoms {
     histories: Arc<Mutex<BTreeMap<Symptom, History>>>,
     /// With the time of each one's last message, the latest first.
-    unknown_versions: Arc<Mutex<Vec<(u64, Instant)>>>,
+    unserved_versions: Arc<Mutex<Vec<(u64, Instant)>>>,
 }
 
 impl Symptoms {
@@ -113,18 +113,18 @@ impl Symptoms {
         self.current_at(Instant::now())
     }
 
-    /// Records that a device speaks a sync version that this release does not. Devices that work
+    /// Records that a device speaks a sync version in which it is not served. Devices that work
     /// do not contradict this.
-    pub fn observe_unknown_version(&self, number: u64) {
-        let mut versions = self.unknown_versions.lock();
+    pub fn observe_unserved_version(&self, number: u64) {
+        let mut versions = self.unserved_versions.lock();
         versions.retain(|(known, _)| *known != number);
         versions.insert(0, (number, Instant::now()));
-        versions.truncate(MAX_UNKNOWN_VERSIONS);
+        versions.truncate(MAX_UNSERVED_VERSIONS);
     }
 
-    /// The unknown sync versions of the last day, the latest first.
-    pub fn unknown_versions(&self) -> Vec<u64> {
-        let versions = self.unknown_versions.lock();
+    /// The unserved sync versions of the last day, the latest first.
+    pub fn unserved_versions(&self) -> Vec<u64> {
+        let versions = self.unserved_versions.lock();
         let recent = versions.iter().filter(|(_, at)| at.elapsed() < LIFETIME);
         recent.map(|(number, _)| *number).collect()
     }

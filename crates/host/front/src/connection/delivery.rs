@@ -336,8 +336,8 @@ pub(super) fn receive(peer: &mut Peer, relay: &mut Relay, message: Incoming) {
         metrics.bytes_in.inc_by(message.len() as u64);
         relay.on_input(message, Instant::now().into_std());
         peer.socket.protocol = relay.protocol();
-        if let Some(number) = relay.unknown_version() {
-            peer.shared.set_up.observe_unknown_version(number);
+        if let Some(number) = relay.unserved_version() {
+            peer.shared.set_up.observe_unserved_version(number);
         }
     } else {
         metrics.messages.with_label_values(&["text"]).inc();

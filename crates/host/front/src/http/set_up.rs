@@ -30,8 +30,8 @@ impl SetUpWatch {
         self.symptoms.observe(evidence);
     }
 
-    pub(crate) fn observe_unknown_version(&self, number: u64) {
-        self.symptoms.observe_unknown_version(number);
+    pub(crate) fn observe_unserved_version(&self, number: u64) {
+        self.symptoms.observe_unserved_version(number);
     }
 
     /// Examines a request that `peer` sent or forwarded.

@@ -225,9 +225,9 @@ impl Relay {
             .unwrap_or(Protocol::LATEST)
     }
 
-    /// The device's sync version, if this release does not speak it.
-    pub fn unknown_version(&self) -> Option<u64> {
-        (self.sync_version).filter(|number| Protocol::from_number(*number).is_none())
+    /// The device's sync version, if it does not get its messages in that version.
+    pub fn unserved_version(&self) -> Option<u64> {
+        (self.sync_version).filter(|number| *number != self.protocol().number)
     }
 
     /// Whether the connection's worker has failed, or no longer owns the shard.

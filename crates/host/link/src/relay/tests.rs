@@ -615,7 +615,7 @@ fn the_first_sync_message_chooses_the_version_except_for_holdfasts_client() {
         for message in messages {
             relay.on_input(message.clone(), Instant::now());
         }
-        (relay.protocol(), relay.unknown_version())
+        (relay.protocol(), relay.unserved_version())
     };
     let plain = |number: u64, members: &str| {
         let payload = format!(r#"{{"v":{number},"type":"hello","sums":{{}}{members}}}"#);
@@ -632,7 +632,7 @@ fn the_first_sync_message_chooses_the_version_except_for_holdfasts_client() {
     assert_eq!(after(&[write(1)]), (oldest, None));
     assert_eq!(
         after(&[plain(8, r#","checksFiles":true"#)]),
-        (Protocol::LATEST, None)
+        (Protocol::LATEST, Some(8))
     );
     assert_eq!(after(&[plain(99, "")]), (Protocol::LATEST, Some(99)));
 }

@@ -116,7 +116,7 @@ pub async fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool> 
                         report.line("proxy", Ok(Finding::Warn(symptom.clone())))?;
                     }
                 }
-                for warning in &status.unknown_versions {
+                for warning in &status.unserved_versions {
                     report.line("sync version", Ok(Finding::Warn(warning.clone())))?;
                 }
             }
