@@ -1,12 +1,15 @@
 //! Records at derived keys and at line keys, whose forms depend on the sync version, and a segment
 //! that an earlier build could not read.
 
+use std::time::Instant;
+
 use minca_client::{SpaceHandle, Write, to_body};
 use minca_record::protocol::Protocol;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Site, word_after};
+use crate::support::output_text;
 
 pub(super) const RECOVERY_CODE: &str = "uma-recovery-code";
 /// Only the fixture `0.5.0.5` has this mirror.
@@ -111,10 +114,20 @@ impl Site {
 
     fn export_keys(&self, export: &str) {
         let subscription = self.read(SUBSCRIPTION);
-        self.run(
-            "host",
-            &format!("holdfast admin export {subscription} --to {export}"),
-        );
+        let line = format!("holdfast admin export {subscription} --to {export}");
+        // An export fails until a restore has finished.
+        let started = Instant::now();
+        loop {
+            let output = self.command("host", &line).output().unwrap();
+            if output.status.success() {
+                return;
+            }
+            assert!(
+                output_text(&output).contains("a restore is running"),
+                "{output:?}"
+            );
+            assert!(started.elapsed() < testkit::poll::TIMEOUT, "{output:?}");
+        }
     }
 
     fn in_each_space(&self, device: &str, action: impl Fn(&SpaceHandle)) {
