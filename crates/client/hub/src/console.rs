@@ -106,30 +106,6 @@ impl Console {
         })
     }
 
-    /// Adds the full directory and the remedy to an error's message, if the error is a full disk.
-    pub(crate) fn add_disk_advice(&self, message: String) -> String {
-        // Search the message. Walking the chain of causes would miss some cases, because several
-        // variants of `ClientError` do not expose their I/O error as a source.
-        let causes = [
-            Errno::NOSPC.to_string(),
-            Errno::DQUOT.to_string(),
-            io::ErrorKind::StorageFull.to_string(),
-        ];
-        if !causes.iter().any(|cause| message.contains(cause)) {
-            return message;
-        }
-        // The full disk may be a third one, such as that of a mirror or of the output.
-        match self.disks.get().filter(|disks| disks.is_one_nearly_full()) {
-            Some(disks) => format!(
-                "{message}. Nothing recorded is lost, but {}",
-                disks.advice()
-            ),
-            None => format!(
-                "{message}. Nothing recorded is lost: free some space and repeat the command"
-            ),
-        }
-    }
-
     /// Rewrites the `holdfast member` commands that a message suggests into `hub` commands for this
     /// working directory's account, and its advice to delete data, which frees nothing without a
     /// prune. Rewriting a message twice does not change it further.
@@ -161,8 +137,28 @@ impl Listener for Console {
         Console::explain(self, error)
     }
 
+    /// Adds the full directory and the remedy to an error's message, if the error is a full disk.
     fn add_disk_advice(&self, message: String) -> String {
-        Console::add_disk_advice(self, message)
+        // Search the message. Walking the chain of causes would miss some cases, because several
+        // variants of `ClientError` do not expose their I/O error as a source.
+        let causes = [
+            Errno::NOSPC.to_string(),
+            Errno::DQUOT.to_string(),
+            io::ErrorKind::StorageFull.to_string(),
+        ];
+        if !causes.iter().any(|cause| message.contains(cause)) {
+            return message;
+        }
+        // The full disk may be a third one, such as that of a mirror or of the output.
+        match self.disks.get().filter(|disks| disks.is_one_nearly_full()) {
+            Some(disks) => format!(
+                "{message}. Nothing recorded is lost, but {}",
+                disks.advice()
+            ),
+            None => format!(
+                "{message}. Nothing recorded is lost: free some space and repeat the command"
+            ),
+        }
     }
 
     fn locate(&self, disks: Disks, member_flags: String) {

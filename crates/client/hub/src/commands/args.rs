@@ -59,24 +59,7 @@ pub(super) enum Command {
         expires: Option<Duration>,
     },
     /// Record changes, exchange them with the hosts and mirrors, and update the files.
-    Sync {
-        /// First subscribe to this host, and store the current files there.
-        #[arg(long, value_name = "URL")]
-        host: Option<String>,
-        /// From now on, also sync through this directory, for example on a USB drive.
-        #[arg(long, value_name = "DIR")]
-        mirror: Option<PathBuf>,
-        /// Give up on a host that makes no progress for this long.
-        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(1..=units::DAY))]
-        timeout: Duration,
-        /// Record the deletion of most files, or of those that a changed mount hides.
-        #[arg(long)]
-        confirm_deletions: bool,
-        /// Store the current files again that a host or a mirror lacks. The new copies count
-        /// towards the quota for good.
-        #[arg(long)]
-        repair: bool,
-    },
+    Sync(SyncArgs),
     /// Sync continuously until interrupted.
     Watch,
     /// Free the space that the history takes, by continuing the folder in a new space.
@@ -272,6 +255,26 @@ pub(super) struct CloneArgs {
     /// Leave out this directory, given by its path from the top of the folder. Can be repeated.
     #[arg(long, value_name = "DIR")]
     pub(super) exclude: Vec<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SyncArgs {
+    /// First subscribe to this host, and store the current files there.
+    #[arg(long, value_name = "URL")]
+    pub(super) host: Option<String>,
+    /// From now on, also sync through this directory, for example on a USB drive.
+    #[arg(long, value_name = "DIR")]
+    pub(super) mirror: Option<PathBuf>,
+    /// Give up on a host that makes no progress for this long.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = units::seconds(1..=units::DAY))]
+    pub(super) timeout: Duration,
+    /// Record the deletion of most files, or of those that a changed mount hides.
+    #[arg(long)]
+    pub(super) confirm_deletions: bool,
+    /// Store the current files again that a host or a mirror lacks. The new copies count
+    /// towards the quota for good.
+    #[arg(long)]
+    pub(super) repair: bool,
 }
 
 #[derive(Debug, Args)]

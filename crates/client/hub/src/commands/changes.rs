@@ -81,11 +81,8 @@ pub(super) fn record(
     let mut problems = ProblemReport::new(repository, |_, _| false);
     problems.add_recording(&recording);
     Ok(RecordReport {
-        version: repository.index().base().id().to_string(),
         checkpoint: message.map(str::to_owned),
-        notes: Vec::new(),
-        problems,
-        changes: recording.changes,
+        ..edited(repository, recording.changes, problems)
     })
 }
 

@@ -134,8 +134,7 @@ async fn receive_directories(repository: Repository) -> Result<Repository> {
     let (repository, failure) = exchange_records(repository, None).await?;
     if let Some(failure) = failure {
         let failure = failure.context("this device may not know the newest directories");
-        let notices = repository.notices();
-        notices.warn(notices.explain(failure));
+        repository.notices().warn_of(failure);
     }
     Ok(repository)
 }
@@ -278,8 +277,7 @@ async fn ensure_other_copies(
     }
 
     if let Some(failure) = failure {
-        let notices = repository.notices();
-        notices.warn(notices.explain(failure));
+        repository.notices().warn_of(failure);
     }
     bail!(
         "nothing was removed, because these files may be the last copies: {}. This device has no other intact \

@@ -55,7 +55,7 @@ pub(super) async fn list(session: &Session<'_>) -> Result<Folders> {
     let working = Box::pin(working_folder(session, &client)).await;
     let working = working.ok().flatten();
     let working_space = working.as_ref().map(|(space, _)| *space);
-    Box::pin(sync_records_except(&client, session, working_space)).await?;
+    Box::pin(sync_records(&client, session, working_space)).await?;
 
     let mut folders = Vec::new();
     for entry in client
@@ -109,15 +109,8 @@ pub(super) fn is_folder(entry: &SpaceEntry) -> bool {
 }
 
 /// Syncs the records of all of the account's spaces with the hosts that can be reached. Does not
-/// wait for uploads of file contents.
+/// wait for uploads of file contents. Leaves out the space `skipped`.
 pub(super) async fn sync_records(
-    client: &Client,
-    session: &Session<'_>,
-) -> Result<Vec<SyncOutcome>> {
-    sync_records_except(client, session, None).await
-}
-
-async fn sync_records_except(
     client: &Client,
     session: &Session<'_>,
     skipped: Option<ContentId>,

@@ -59,7 +59,7 @@ pub(super) async fn leave(
     // that recovers the account from one of them would get the old list, and connect to the host
     // that was left.
     let folder = flags.open_or_create(Some(account), false, &mut stderr())?;
-    Box::pin(sync_records(&Client::new(folder), session)).await?;
+    Box::pin(sync_records(&Client::new(folder), session, None)).await?;
     Ok(())
 }
 
@@ -73,7 +73,7 @@ async fn hand_over(
 ) -> Result<()> {
     let console = &session.console;
     // Sync first, because other devices may have added folders and changes that must be copied too.
-    let outcomes = Box::pin(sync_records(&client, session)).await?;
+    let outcomes = Box::pin(sync_records(&client, session, None)).await?;
 
     let (node, mut spaces) = client
         .hosts()

@@ -38,7 +38,7 @@ impl Row for String {
 
 impl Row for UnsentFile {
     fn path(&self) -> &str {
-        UnsentFile::path(self)
+        &self.path
     }
 }
 

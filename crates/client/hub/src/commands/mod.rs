@@ -32,7 +32,6 @@ pub use args::Cli;
 
 use crate::console::Console;
 use crate::repository::{AccountArgs, Edit, Location, Login, RecordOptions, Repository};
-use crate::sync::{Repair, SyncOptions};
 use crate::watch::watch;
 use args::Command;
 use listing::Detail;
@@ -187,30 +186,8 @@ async fn dispatch(command: &Command, session: &Session<'_>) -> Result<()> {
             long,
             expires,
         } => console.print(&Box::pin(sync::invite(session, *view, *long, *expires)).await?),
-        Command::Sync {
-            host,
-            mirror,
-            timeout,
-            confirm_deletions,
-            repair,
-        } => {
-            let options = SyncOptions {
-                host: None,
-                confirm_deletions: *confirm_deletions,
-                repair: if *repair {
-                    Repair::AllHosts
-                } else {
-                    Repair::NoHost
-                },
-            };
-            let report = Box::pin(sync::sync(
-                session,
-                host.as_deref(),
-                mirror.as_deref(),
-                *timeout,
-                options,
-            ))
-            .await?;
+        Command::Sync(args) => {
+            let report = Box::pin(sync::sync(session, args)).await?;
             console.print(&report)?;
             return fail_for(report.problems.errors());
         }

@@ -153,7 +153,8 @@ impl Display for LeftOut {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Debug, Serialize, thiserror::Error)]
+#[error("{path}: {reason}")]
 struct PathProblem {
     path: String,
     reason: String,
@@ -175,12 +176,6 @@ impl Row for PathProblem {
 
     fn describe(&self, subject: &str) -> String {
         PathProblem::new(subject, &self.reason).to_string()
-    }
-}
-
-impl Display for PathProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.path, self.reason)
     }
 }
 

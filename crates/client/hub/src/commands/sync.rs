@@ -1,7 +1,6 @@
 //! `sync`, `invite` and `reid`.
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -11,9 +10,10 @@ use serde::Serialize;
 use units::plural;
 
 use super::Session;
+use super::args::SyncArgs;
 use crate::console::{MAX_LISTED_CONFLICTS, describe_changes};
 use crate::repository::{ConflictReport, MirrorReport, ProblemReport, Repository};
-use crate::sync::{SyncOptions, exchange_records, use_mirror};
+use crate::sync::{Repair, SyncOptions, exchange_records, use_mirror};
 use crate::text::short;
 
 /// The name of the role with write access, which [`Client::found`] defines in every new space.
@@ -122,22 +122,21 @@ pub(super) async fn fetch_host(url: Option<&str>) -> Result<Option<HostInfo>> {
     })
 }
 
-pub(super) async fn sync(
-    session: &Session<'_>,
-    host: Option<&str>,
-    mirror: Option<&Path>,
-    timeout: Duration,
-    options: SyncOptions,
-) -> Result<SyncReport> {
+pub(super) async fn sync(session: &Session<'_>, args: &SyncArgs) -> Result<SyncReport> {
     let login = session.login()?;
     let options = SyncOptions {
-        host: fetch_host(host).await?,
-        ..options
+        host: fetch_host(args.host.as_deref()).await?,
+        confirm_deletions: args.confirm_deletions,
+        repair: if args.repair {
+            Repair::AllHosts
+        } else {
+            Repair::NoHost
+        },
     };
 
     MirrorReport::wait_for_all(login.location(), &session.console.notices());
-    let repository = use_mirror(Repository::open(&login).await?, mirror).await?;
-    repository.client.set_timeout(timeout);
+    let repository = use_mirror(Repository::open(&login).await?, args.mirror.as_deref()).await?;
+    repository.client.set_timeout(args.timeout);
     let (repository, synced) = Box::pin(crate::sync::sync(repository, options)).await?;
 
     let mirrors = repository.mirrors().to_vec();

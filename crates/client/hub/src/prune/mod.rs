@@ -40,10 +40,10 @@ use crate::repository::{
 };
 use crate::space::{Sizes, check_writable};
 use crate::sync::{
-    ExchangeOutcome, Hosts, Repair, admission, check_hosts, download_in_rounds, exchange_records,
-    mirror_problems, missing_contents, recover_withdrawn, supply_mirrors,
+    ExchangeOutcome, Hosts, Repair, admission, check_hosts, exchange_records, mirror_problems,
+    missing_contents, recover_withdrawn, supply_mirrors, update_to_head,
 };
-use crate::worktree::{LocalChanges, Privacy};
+use crate::worktree::Privacy;
 use destination::{
     Destination, exclusions_for, index_for, scan_working_files, transfer_changes,
     untransferred_contents, untransferred_paths,
@@ -107,10 +107,8 @@ async fn survey(repository: &mut Repository, failure: Option<Error>) -> Result<P
     ensure!(!repository.is_removed(), REMOVED);
     if has_unfinished_prune(repository.login()) && !repository.has_moved() {
         if let Err(error) = warn_of_changes_on_mirrors(repository) {
-            let notices = repository.notices();
-            notices.warn(
-                notices.explain(error.context("cannot look for changes that only a mirror has")),
-            );
+            let error = error.context("cannot look for changes that only a mirror has");
+            repository.notices().warn_of(error);
         }
         return Ok(PruneStep::Finish);
     }
@@ -534,21 +532,8 @@ async fn complete_new_space(mut repository: Repository) -> Result<(Repository, O
     (repository, failure) = Box::pin(exchange_records(repository, None)).await?;
 
     if !repository.index().is_pinned() {
-        let head = repository.store.head().clone();
         let on_failure = |_: &Repository, error| _ = failure.get_or_insert(error);
-        let write = |repository: &mut Repository| {
-            Merger::new(repository).merge()?;
-            repository.checkout(None, LocalChanges::Keep)
-        };
-        download_in_rounds(
-            &mut repository,
-            &head,
-            LocalChanges::Keep,
-            &HashSet::new(),
-            on_failure,
-            write,
-        )
-        .await?;
+        update_to_head(&mut repository, &mut 0, on_failure).await?;
     }
 
     if failure.is_none() {

@@ -36,10 +36,7 @@ impl Repository {
         }
         match saved {
             Ok(()) => self.summary = Some(summary.clone()),
-            Err(error) => {
-                let notices = &self.login.notices;
-                notices.warn(notices.explain(error.into()));
-            }
+            Err(error) => self.notices().warn_of(error.into()),
         }
         Ok(summary)
     }
@@ -133,7 +130,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         warnings.push(MOVED.to_owned());
     } else if has_unfinished_prune(&repository.login) {
         warnings.push(UNFINISHED.to_owned());
-    } else if repository.standing.is_denied() {
+    } else if repository.standing.is_denied {
         warnings.push(format!("the host refused the last sync. {NOT_ADMITTED}"));
     }
 
@@ -146,7 +143,7 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
     };
 
     let is_shut_out =
-        repository.is_removed() || repository.standing.is_denied() || repository.has_moved();
+        repository.is_removed() || repository.standing.is_denied || repository.has_moved();
     if !is_shut_out {
         warnings.extend(unsent.describe_unsendable());
         // Warn about hosts that were never checked only if all records are synced. Otherwise
@@ -168,7 +165,6 @@ fn summarize(repository: &mut Repository) -> Result<Summary> {
         unsent_files: unsent.all,
         refused_packs: repository
             .refused
-            .ids()
             .iter()
             .map(|pack| *pack.as_bytes())
             .collect(),

@@ -67,7 +67,8 @@ fn move_path(repository: &mut Repository, from: &str, to: &str) -> Result<Vec<Ch
     let mut changes = repository.record_with_warnings(RecordOptions::default())?;
 
     let before = repository.base_tree()?.projection();
-    let entry = existing(&before, from)?;
+    let entry = before.get(from);
+    let entry = entry.with_context(|| format!("{from:?} is not a tracked file or directory"))?;
     let to = match before.directory(to) {
         Some(_) => join(to, split(from).1),
         None => to.to_owned(),
@@ -144,9 +145,4 @@ fn free_place<'p>(
         bail!("cannot create {path:?}: {reason}");
     }
     Ok((node, name))
-}
-
-fn existing(paths: &Projection, path: &str) -> Result<hub_core::Entry> {
-    let entry = paths.get(path).copied();
-    entry.with_context(|| format!("{path:?} is not a tracked file or directory"))
 }

@@ -18,15 +18,9 @@ const MAX_NAMED_FILES: usize = 20;
 /// reported the content as missing, or no host has confirmed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UnsentFile {
-    path: String,
+    pub(crate) path: String,
     /// The file's size in bytes.
     size: u64,
-}
-
-impl UnsentFile {
-    pub(crate) fn path(&self) -> &str {
-        &self.path
-    }
 }
 
 impl std::fmt::Display for UnsentFile {

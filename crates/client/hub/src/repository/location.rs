@@ -291,7 +291,8 @@ impl Login {
         if let Some(folder) = &args.folder {
             config.folder = normalize(folder)?;
         }
-        config.state = optional_path(args.state.as_deref())?.or(config.state);
+        let state = args.state.as_deref().map(normalize).transpose()?;
+        config.state = state.or(config.state);
         ensure!(
             config.folder.is_dir(),
             "the data folder {:?} is missing: if it has moved, pass its new path with --folder",
@@ -345,7 +346,7 @@ impl Login {
 
         let mut config = Config {
             folder: normalize(&folder.context("cannot find the home directory: set --folder")?)?,
-            state: optional_path(state.as_deref())?,
+            state: state.as_deref().map(normalize).transpose()?,
             account: String::new(),
             space: String::new(),
         };
@@ -494,10 +495,6 @@ fn with_notices<T>(notices: &Notices, call: impl FnOnce(&mut Vec<u8>) -> T) -> T
     let result = call(&mut output);
     notices.notify(&String::from_utf8_lossy(&output));
     result
-}
-
-fn optional_path(path: Option<&Path>) -> Result<Option<PathBuf>> {
-    path.map(normalize).transpose()
 }
 
 /// Makes a path absolute and removes `..`, without following symlinks.

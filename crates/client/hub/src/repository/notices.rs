@@ -33,6 +33,11 @@ impl Notices {
     pub(crate) fn warn(&self, message: impl Display) {
         self.notify(&format!("warning: {message}"));
     }
+
+    /// Warns of an error, with its causes and its remedy.
+    pub(crate) fn warn_of(&self, error: anyhow::Error) {
+        self.warn(self.explain(error));
+    }
 }
 
 impl std::ops::Deref for Notices {

@@ -12,6 +12,7 @@ use minca_client::Client;
 use minca_client::advanced::nodes_to_dial;
 use minca_client::advanced::replica::Replica;
 use minca_client::advanced::replica::mirrors::MirrorStatus;
+use minca_record::files::FileId;
 use minca_record::version::Version;
 use terminal::progress::Progress;
 
@@ -22,7 +23,7 @@ use super::lock::Lock;
 use super::members::MemberNames;
 use super::mirrors::MirrorReport;
 use super::notices::Notices;
-use super::packs::{MissingPacks, RefusedPacks};
+use super::packs::MissingPacks;
 use super::private_labels::load_private_labels;
 use super::sizes::SizesSchedule;
 use super::standing::Standing;
@@ -44,7 +45,7 @@ pub(crate) struct Repository {
     /// was missing or damaged, and has not been written since.
     pub(super) summary: Option<Summary>,
     pub(super) sizes: SizesSchedule,
-    pub(crate) refused: RefusedPacks,
+    pub(super) refused: HashSet<FileId>,
     pub(crate) missing_packs: MissingPacks,
     pub(super) mirrors: Vec<MirrorReport>,
     /// The statuses that `mirrors` describes.
@@ -105,14 +106,14 @@ impl Repository {
             index: Index::default(),
             trees: TreeCache::default(),
             sizes: SizesSchedule::load(location),
-            refused: RefusedPacks::new(summary.iter().flat_map(Summary::refused_packs).collect()),
+            refused: summary.iter().flat_map(Summary::refused_packs).collect(),
             missing_packs: MissingPacks::load(location),
             mirrors: Vec::new(),
             reported_statuses: Vec::new(),
-            standing: Standing::new(
-                summary.as_ref().is_some_and(|summary| summary.is_shut_out),
-                summary.as_ref().is_some_and(Summary::has_moved),
-            ),
+            standing: Standing {
+                is_denied: summary.as_ref().is_some_and(|summary| summary.is_shut_out),
+                has_found_successor: summary.as_ref().is_some_and(Summary::has_moved),
+            },
             summary,
             activity,
             replica,
@@ -321,7 +322,7 @@ impl Repository {
 
     /// Returns whether the folder continues in another space, as far as this device knows.
     pub(crate) fn has_moved(&self) -> bool {
-        self.standing.has_found_successor() || self.replica.has_named_successor()
+        self.standing.has_found_successor || self.replica.has_named_successor()
     }
 
     pub(super) fn pass_on_notices(&mut self) {

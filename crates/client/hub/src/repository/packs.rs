@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anyhow::Result;
 use minca_client::advanced::folder::entry::is_same_node;
-use minca_client::advanced::replica::Replica;
 use minca_record::files::FileId;
 use serde::{Deserialize, Serialize};
 
 use super::location::Location;
+use super::open::Repository;
 use crate::fs::{StateError, read_cache, update_cache};
-use crate::space::Store;
 
 const FILE: &str = "missing-packs";
 
@@ -52,28 +51,22 @@ impl MissingPacks {
     }
 }
 
-/// The packs that the host has stopped fetching from this device, usually because they exceed the
-/// quota.
-pub(crate) struct RefusedPacks(HashSet<FileId>);
-
-impl RefusedPacks {
-    pub(super) fn new(packs: HashSet<FileId>) -> RefusedPacks {
-        RefusedPacks(packs)
-    }
-
-    pub(crate) fn ids(&self) -> &HashSet<FileId> {
-        &self.0
+impl Repository {
+    /// Returns the packs that the host has stopped fetching from this device, usually because they
+    /// exceed the quota.
+    pub(crate) fn refused_packs(&self) -> &HashSet<FileId> {
+        &self.refused
     }
 
     /// Marks as refused every pack that this device has written and no host has confirmed. Call
     /// this when the host has stopped fetching these packs.
-    pub(crate) fn note_unsent(&mut self, store: &Store, replica: &Replica) {
-        self.0 = store.unsent_packs(replica);
+    pub(crate) fn note_refusal(&mut self) {
+        self.refused = self.store.unsent_packs(&self.replica);
     }
 
-    pub(crate) fn forget_confirmed(&mut self, store: &Store, replica: &Replica) {
-        if !self.0.is_empty() {
-            self.0 = &self.0 & &store.unsent_packs(replica);
+    pub(crate) fn forget_confirmed_refusals(&mut self) {
+        if !self.refused.is_empty() {
+            self.refused = &self.refused & &self.store.unsent_packs(&self.replica);
         }
     }
 }

@@ -110,10 +110,9 @@ pub(crate) fn describe_outdated(
 /// Returns the last resort for the contents that have not arrived, if there are any. Call this only
 /// after the hosts have answered a request for those contents.
 pub(crate) fn suggest_removal(repository: &Repository) -> Option<String> {
-    let mut outdated = repository.index().unmaterialized();
-    outdated
-        .any(|(_, reason)| reason == Reason::NotDownloaded)
-        .then(|| "if no device has a file's content any more, `hub rm` removes the file".to_owned())
+    let mut missing = repository.index().paths_with(Reason::NotDownloaded);
+    let advice = "if no device has a file's content any more, `hub rm` removes the file";
+    missing.next().map(|_| advice.to_owned())
 }
 
 /// Returns a sentence for each reason, which names the first path and counts the others.

@@ -143,13 +143,7 @@ fn waiting_paths(scan: &Scan<'_>) -> Vec<(String, Relaxation)> {
 /// for example during an editor's save (hub §1.6).
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was recorded, because {0:?} is being saved or moved: try again in a few seconds")]
-pub(crate) struct UnstablePathError(String);
-
-impl UnstablePathError {
-    pub(crate) fn path(&self) -> &str {
-        &self.0
-    }
-}
+pub(crate) struct UnstablePathError(pub(crate) String);
 
 impl Repository {
     /// Records the changes in the working directory.

@@ -18,29 +18,14 @@ pub(crate) const UNFINISHED: &str = "a prune is unfinished, and the old space is
 
 /// What the exchanges with the hosts have shown about this device's place in the space.
 pub(crate) struct Standing {
-    is_denied: bool,
-    has_found_successor: bool,
+    /// Whether the host denied this account access to the space during a sync, and no sync has
+    /// succeeded since.
+    pub(super) is_denied: bool,
+    /// Whether a sync has found a space in which the founder continues the folder.
+    pub(super) has_found_successor: bool,
 }
 
 impl Standing {
-    pub(super) fn new(is_denied: bool, has_found_successor: bool) -> Standing {
-        Standing {
-            is_denied,
-            has_found_successor,
-        }
-    }
-
-    /// Returns whether the host denied this account access to the space during a sync, and no sync
-    /// has succeeded since.
-    pub(super) fn is_denied(&self) -> bool {
-        self.is_denied
-    }
-
-    /// Returns whether a sync has found a space in which the founder continues the folder.
-    pub(super) fn has_found_successor(&self) -> bool {
-        self.has_found_successor
-    }
-
     /// Notes the result of an exchange with the hosts, which ended with `error`.
     pub(crate) fn note_exchange(&mut self, error: Option<&ClientError>) {
         match error {

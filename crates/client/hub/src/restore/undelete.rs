@@ -71,17 +71,12 @@ impl Series {
     fn around(start: u64, mut times: Vec<u64>) -> Series {
         times.push(start);
         times.sort_unstable();
-        let mut series = Series {
-            first: start,
-            last: start,
-        };
-        for run in times.chunk_by(|earlier, later| later - earlier <= MAX_PAUSE_SECONDS) {
-            if run.contains(&start) {
-                series.first = run[0];
-                series.last = run[run.len() - 1];
-            }
+        let mut runs = times.chunk_by(|earlier, later| later - earlier <= MAX_PAUSE_SECONDS);
+        let run = runs.find(|run| run.contains(&start)).unwrap_or(&times);
+        Series {
+            first: run[0],
+            last: run[run.len() - 1],
         }
-        series
     }
 
     fn includes(self, batch: &Batch) -> bool {

@@ -1,7 +1,7 @@
 //! Errors of hub's `Store`, which decodes a folder's history, and warnings about the records of
 //! other members.
 
-use std::{fmt, io};
+use std::io;
 
 use hub_core::{BlobId, LabelError, MissingOp};
 use minca_client::advanced::connection::FetchError;
@@ -127,13 +127,15 @@ pub enum Defect {
 
 /// A problem that does not prevent the `Store` from decoding the rest of the folder's history. Each
 /// `author` field is an account's DID.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Warning {
     /// The cache of the decoded history (`.hub/snapshot`) was ignored, because it was damaged or
     /// did not match this device's records.
+    #[error("the snapshot was damaged or out of date, and has been rebuilt")]
     SnapshotIgnored,
     /// A batch of changes is invalid, and is left out of the folder's history.
+    #[error("ignoring the change {record} by {author}: {defect}")]
     Excluded {
         /// The batch's last record.
         record: RecordId,
@@ -145,9 +147,14 @@ pub enum Warning {
     /// A batch of changes cannot be applied because it lacks an input, such as a key or an earlier
     /// batch. Its author has lost access and so may never supply that input. A sync therefore does
     /// not wait for the batch.
+    #[error("{0}, but its author has lost access, so syncs do not wait for it")]
     Abandoned(WaitingBatch),
     /// Batches of changes by an account are withdrawn, so the folder's latest version no longer
     /// includes them.
+    #[error(
+        "head no longer includes {batches} change(s) by {author}, because the account was \
+         removed, its invite was closed, or its device was revoked or copied"
+    )]
     Withdrawn {
         /// The account.
         author: String,
@@ -156,35 +163,10 @@ pub enum Warning {
     },
 }
 
-impl fmt::Display for Warning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Warning::SnapshotIgnored => {
-                f.write_str("the snapshot was damaged or out of date, and has been rebuilt")
-            }
-            Warning::Excluded {
-                record,
-                author,
-                defect,
-            } => write!(f, "ignoring the change {record} by {author}: {defect}"),
-            Warning::Abandoned(waiting) => {
-                write!(
-                    f,
-                    "{waiting}, but its author has lost access, so syncs do not wait for it"
-                )
-            }
-            Warning::Withdrawn { author, batches } => write!(
-                f,
-                "head no longer includes {batches} change(s) by {author}, because the account was \
-                 removed, its invite was closed, or its device was revoked or copied"
-            ),
-        }
-    }
-}
-
 /// A batch of changes that belongs in the folder's history but cannot be applied yet. Either the
 /// batch itself stands, or a standing batch depends on it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
+#[error("the change {record} by {author} is waiting for {missing}")]
 pub struct WaitingBatch {
     /// The batch's last record.
     pub record: RecordId,
@@ -195,31 +177,19 @@ pub struct WaitingBatch {
 }
 
 /// What this device lacks in order to apply a received batch of changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum MissingInput {
     /// The key that decrypts the record.
+    #[error("its decryption key")]
     Key,
     /// Another record of the same batch. A large batch is split into several records.
+    #[error("its remaining records")]
     Part,
     /// Another batch on which the waiting batch depends.
+    #[error("an earlier change")]
     Dependency,
     /// A newer version of hub that can read the batch's format.
+    #[error("an upgrade of hub, because it has an unknown format")]
     Upgrade,
-}
-
-impl fmt::Display for WaitingBatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let missing = match self.missing {
-            MissingInput::Key => "its decryption key",
-            MissingInput::Part => "its remaining records",
-            MissingInput::Dependency => "an earlier change",
-            MissingInput::Upgrade => "an upgrade of hub, because it has an unknown format",
-        };
-        let WaitingBatch { record, author, .. } = self;
-        write!(
-            f,
-            "the change {record} by {author} is waiting for {missing}"
-        )
-    }
 }

@@ -55,12 +55,7 @@ impl BorrowedPack {
     /// # Errors
     /// An error of the disk.
     pub fn new(replica: &mut Replica, pack: FileRef) -> io::Result<BorrowedPack> {
-        let mut own_chunks = Vec::new();
-        for chunk in all_chunks(pack) {
-            if replica.sync_mut().files_mut().has_chunk(&pack.id, chunk)? {
-                own_chunks.push(chunk);
-            }
-        }
+        let own_chunks = local_chunks(replica, pack)?;
         Ok(BorrowedPack { pack, own_chunks })
     }
 
@@ -108,11 +103,19 @@ pub fn stored_bytes(replica: &mut Replica, pack: FileRef) -> io::Result<u64> {
         return Ok(size);
     }
 
-    let mut bytes = 0;
-    for chunk in all_chunks(FileRef { size, ..pack }) {
-        bytes += u64::from(files.has_chunk(&pack.id, chunk)?) * CHUNK_SIZE;
+    let chunks = local_chunks(replica, FileRef { size, ..pack })?;
+    Ok(size.min(chunks.len() as u64 * CHUNK_SIZE))
+}
+
+/// Returns the chunks of `pack` that this device has.
+pub(super) fn local_chunks(replica: &mut Replica, pack: FileRef) -> io::Result<Vec<u32>> {
+    let mut chunks = Vec::new();
+    for chunk in all_chunks(pack) {
+        if replica.sync_mut().files_mut().has_chunk(&pack.id, chunk)? {
+            chunks.push(chunk);
+        }
     }
-    Ok(bytes.min(size))
+    Ok(chunks)
 }
 
 impl Store {

@@ -8,7 +8,7 @@ use std::io;
 use hub_core::BlobId;
 use minca_client::advanced::replica::Replica;
 
-use super::fetch::{all_chunks, is_fetched_whole};
+use super::fetch::{all_chunks, is_fetched_whole, local_chunks};
 use super::pack::{BlobIndex, BlobReader, PackFile};
 
 /// The chunks of a planned download. A forecast is outdated once a download has run.
@@ -85,11 +85,7 @@ fn present_chunks(replica: &mut Replica, pack: PackFile) -> io::Result<Option<BT
     // The pack's author may have stated a false size, which must not bound the loop.
     let list = files.chunk_list(&pack.id)?;
     if list.is_some_and(|list| list.size() == pack.size) {
-        for chunk in all_chunks(pack) {
-            if files.has_chunk(&pack.id, chunk)? {
-                present.insert(chunk);
-            }
-        }
+        present.extend(local_chunks(replica, pack)?);
     }
     Ok(Some(present))
 }

@@ -95,7 +95,7 @@ fn select_fitting(repository: &mut Repository, missing: &[MissingBlob]) -> Resul
 /// A download needs more disk space while it runs than afterwards, and a checkout can free space.
 /// On a small disk, both steps therefore repeat until no further content fits. The contents in
 /// `preferred` then get the space first.
-pub(crate) async fn download_in_rounds(
+async fn download_in_rounds(
     repository: &mut Repository,
     version: &Frontier,
     local_changes: LocalChanges,
@@ -143,6 +143,22 @@ pub(crate) async fn download_in_rounds(
     }
 }
 
+/// Downloads, merges and checks out the latest version [in rounds](download_in_rounds). Adds the
+/// number of merged files to `merged`.
+pub(crate) async fn update_to_head(
+    repository: &mut Repository,
+    merged: &mut usize,
+    on_failure: impl FnOnce(&Repository, Error),
+) -> Result<usize> {
+    let head = repository.store.head().clone();
+    let keep = LocalChanges::Keep;
+    let write = |repository: &mut Repository| {
+        *merged += Merger::new(repository).merge()?.0;
+        repository.checkout(None, keep)
+    };
+    download_in_rounds(repository, &head, keep, &HashSet::new(), on_failure, write).await
+}
+
 /// Like [`download_in_rounds`], but a failed download causes a warning.
 pub(crate) async fn download_and_write(
     repository: &mut Repository,
@@ -181,8 +197,8 @@ pub(crate) async fn complete_checkout(
 }
 
 fn warn_of_failure(repository: &Repository, error: Error) {
-    let notices = repository.notices();
-    notices.warn(notices.explain(error.context("cannot download some contents")));
+    let error = error.context("cannot download some contents");
+    repository.notices().warn_of(error);
 }
 
 /// Downloads `blobs`, and returns those that this device still lacks. A failed download causes a
@@ -191,16 +207,13 @@ pub(crate) async fn download_available(
     repository: &mut Repository,
     blobs: Vec<BlobId>,
 ) -> Result<HashSet<BlobId>> {
-    let missing = match Hosts::of(repository).download(blobs.clone()).await {
-        Ok(missing) => missing,
+    match Hosts::of(repository).download(blobs.clone()).await {
+        Ok(missing) => Ok(missing.into_iter().collect()),
         Err(error) => {
             warn_of_failure(repository, error);
-            repository
-                .store
-                .missing_ids(&mut repository.replica, blobs)?
+            repository.absent_blobs(blobs)
         }
-    };
-    Ok(missing.into_iter().collect())
+    }
 }
 
 /// Downloads `blobs`. Fails if this device still lacks any of them afterwards.

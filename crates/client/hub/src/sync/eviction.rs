@@ -1,7 +1,6 @@
 //! Deletes the downloaded packs that only excluded files need (hub §1.6).
 
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
 
 use anyhow::Result;
 use minca_record::files::{FileId, FileRef};
@@ -12,31 +11,22 @@ use crate::repository::Repository;
 use crate::space::stored_bytes;
 
 /// Why this device keeps a pack that has contents of excluded files.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum KeepReason {
+    #[error("the folder has no host")]
     NoHost,
+    #[error("this device supplies a mirror")]
     Mirror,
     /// The hosts would otherwise have the only copy.
+    #[error("this working directory recorded them")]
     WrittenHere,
+    #[error("another working directory on this device stored them")]
     OtherDirectory,
+    #[error("they are stored together with other files or earlier contents")]
     OtherContents,
+    #[error("a host has not confirmed them. Run `hub sync`, and repeat the command")]
     Unconfirmed,
-}
-
-impl fmt::Display for KeepReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NoHost => "the folder has no host",
-            Self::Mirror => "this device supplies a mirror",
-            Self::WrittenHere => "this working directory recorded them",
-            Self::OtherDirectory => "another working directory on this device stored them",
-            Self::OtherContents => "they are stored together with other files or earlier contents",
-            Self::Unconfirmed => {
-                "a host has not confirmed them. Run `hub sync`, and repeat the command"
-            }
-        })
-    }
 }
 
 /// The result of [`evict_excluded`], in bytes.
@@ -107,9 +97,8 @@ async fn confirmed_by_all(
         match Box::pin(Hosts::of(repository).unserved(node, packs)).await {
             Ok(missing) => confirmed = &confirmed - &missing,
             Err(error) => {
-                let notices = repository.notices();
                 let error = error.context("cannot ask a host for the excluded contents");
-                notices.warn(notices.explain(error));
+                repository.notices().warn_of(error);
                 confirmed.clear();
             }
         }

@@ -12,8 +12,8 @@ mod syncer;
 mod uploads;
 
 pub(crate) use download::{
-    complete_checkout, download_and_write, download_available, download_in_rounds,
-    missing_contents, require_contents,
+    complete_checkout, download_and_write, download_available, missing_contents, require_contents,
+    update_to_head,
 };
 pub(crate) use eviction::{KeepReason, evict_excluded};
 pub(crate) use exchange::{admission, exchange_records};

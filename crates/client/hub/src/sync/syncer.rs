@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 
-use anyhow::{Error, Result, anyhow};
+use anyhow::{Error, Result, ensure};
 use minca_client::{ClientError, HostInfo};
 use minca_record::files::FileId;
 
-use super::download::download_in_rounds;
+use super::download::update_to_head;
 use super::exchange::exchange;
 use super::hosts::{Hosts, ids};
 use super::mirrors::{mirror_problems, supply_mirrors};
@@ -14,14 +14,13 @@ use super::recovery::recover_withdrawn;
 use super::uploads::{
     ExchangeOutcome, Repair, check_hosts, dispensable_packs, repack, repair_for_added,
 };
-use crate::merge::Merger;
 use crate::repository::{
     Adoption, MOVED, MirrorReport, ProblemReport, REMOVED, RecordOptions, Recording, Repository,
     Summary, UNFINISHED, describe_outdated, describe_unreceived, has_unfinished_prune,
     suggest_removal, unsent_report,
 };
 use crate::space::Warning;
-use crate::worktree::{LocalChanges, Reason};
+use crate::worktree::Reason;
 
 /// The maximum number of exchanges with the hosts in one sync. After an exchange, the sync may
 /// record, merge or restore changes. The resulting records need another exchange, which can in turn
@@ -215,9 +214,7 @@ impl Attempt {
         let is_refused = self.failures.hosts.take_if(is_refusal).is_some();
         let repository = &mut self.repository;
         if is_refused {
-            repository
-                .refused
-                .note_unsent(&repository.store, &repository.replica);
+            repository.note_refusal();
         }
         // Save the summary now, so that `hub status` is current during the sync. The end of the
         // sync reports errors.
@@ -284,21 +281,8 @@ impl Attempt {
         {
             return Ok(());
         }
-        let head = repository.store.head().clone();
         let on_failure = |_: &Repository, error| self.failures.note_hosts::<()>(Err(error));
-        let write = |repository: &mut Repository| {
-            self.synced.merged += Merger::new(repository).merge()?.0;
-            repository.checkout(None, LocalChanges::Keep)
-        };
-        let updated = download_in_rounds(
-            repository,
-            &head,
-            LocalChanges::Keep,
-            &HashSet::new(),
-            on_failure,
-            write,
-        )
-        .await;
+        let updated = update_to_head(repository, &mut self.synced.merged, on_failure).await;
         let described = updated.and_then(|files| {
             self.synced.updated += files;
             repository.update_held_back(&mut self.synced.recording)
@@ -328,12 +312,8 @@ impl Attempt {
         self.repository.correct_times();
         self.repository.flush_mirrors();
         let summary = self.repository.save_caches();
-        if self.repository.is_removed() {
-            return Err(anyhow!(REMOVED));
-        }
-        if self.repository.has_moved() {
-            return Err(anyhow!(MOVED));
-        }
+        ensure!(!self.repository.is_removed(), REMOVED);
+        ensure!(!self.repository.has_moved(), MOVED);
         self.list_problems(summary.as_ref().map_or(true, |summary| summary.has_host))?;
         self.report_failures()?;
         let Attempt {

@@ -125,7 +125,7 @@ pub(crate) async fn check_hosts(
 /// needs. This device still offers them to the hosts, but a sync does not wait for their upload.
 pub(crate) fn dispensable_packs(repository: &mut Repository) -> Result<HashSet<FileId>> {
     let blobs = blobs_if_refused(repository)?;
-    let refused = repository.refused.ids();
+    let refused = repository.refused_packs();
     let needed = blobs
         .iter()
         .flat_map(|blob| repository.store.packs_needed(blob, refused));
@@ -141,7 +141,7 @@ pub(crate) fn dispensable_packs(repository: &mut Repository) -> Result<HashSet<F
 /// if the user asks for a repair, or if every host reports too little quota for the old pack.
 pub(crate) async fn repack(repository: &mut Repository, repair: &Repair) -> Result<Vec<Version>> {
     let blobs = blobs_if_refused(repository)?;
-    let refused = repository.refused.ids();
+    let refused = repository.refused_packs();
     let mut sparse = repository.store.sparse_packs(&blobs, refused);
     if !sparse.is_empty() && *repair != Repair::AllHosts {
         sparse = &sparse & &oversized_packs(repository).await?;
@@ -178,9 +178,8 @@ async fn oversized_packs(repository: &Repository) -> Result<HashSet<FileId>> {
 /// Forgets the refusals of packs that a host has confirmed since. Returns the content hashes of all
 /// current files if a refusal remains, and otherwise an empty set.
 fn blobs_if_refused(repository: &mut Repository) -> Result<HashSet<BlobId>> {
-    let refused = &mut repository.refused;
-    refused.forget_confirmed(&repository.store, &repository.replica);
-    if refused.ids().is_empty() {
+    repository.forget_confirmed_refusals();
+    if repository.refused_packs().is_empty() {
         return Ok(HashSet::new());
     }
     repository.head_contents()

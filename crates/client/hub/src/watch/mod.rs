@@ -324,7 +324,7 @@ impl<'a> Watcher<'a> {
             }
         }
 
-        let problems = self.recorder.monitor_problem().into_iter().collect();
+        let problems = self.recorder.monitor.problem().into_iter().collect();
         self.reporter.set_problems(Task::Monitor, problems);
 
         if !records.is_empty() {
@@ -523,7 +523,7 @@ impl<'a> Watcher<'a> {
             () = folder.sync_due() => self.sync_folder(repository)?,
             () = sleep_until(mirrors_due_at.into()), if has_mirrors => self.sync_folder(repository)?,
             event = next_news(&mut self.session, repository) => self.handle(event?, repository),
-            () = self.recorder.changed() => {}
+            () = self.recorder.monitor.changed() => {}
             () = sleep_until(deadline.into()) => {}
         }
         Ok(())

@@ -39,7 +39,7 @@ pub(super) enum RecordState {
 }
 
 pub(super) struct Recorder {
-    monitor: Monitor,
+    pub(super) monitor: Monitor,
     pacer: Pacer,
     new_directories: NewDirectories,
     deletion_guard: DeletionGuard,
@@ -113,8 +113,7 @@ impl Recorder {
         if self.pacer.due_at().is_none() {
             return Ok(false);
         }
-        let head = repository.store.head().clone();
-        let projection = repository.tree(&head)?.projection();
+        let projection = repository.head_tree()?.projection();
         let index = repository.index();
         let is_outdated = |path: &str| {
             let wanted = projection.get(path).map(|entry| (entry.node, entry.blob));
@@ -125,15 +124,6 @@ impl Recorder {
             self.monitor.request_scan();
         }
         Ok(has_released)
-    }
-
-    pub(super) fn monitor_problem(&self) -> Option<String> {
-        self.monitor.problem()
-    }
-
-    /// Returns once the file system has reported a change.
-    pub(super) async fn changed(&self) {
-        self.monitor.changed().await;
     }
 
     pub(super) fn timers(&self) -> Vec<Instant> {
@@ -192,13 +182,9 @@ impl Recorder {
                 return Ok(Vec::new());
             }
             Err(error) => {
-                let unstable: UnstablePathError = error.downcast()?;
-                self.pacer.retry(
-                    &mut decisions,
-                    unstable.path(),
-                    started.elapsed(),
-                    Instant::now(),
-                );
+                let UnstablePathError(path) = error.downcast()?;
+                self.pacer
+                    .retry(&mut decisions, &path, started.elapsed(), Instant::now());
                 self.backoff.reset();
                 self.monitor.defer(started.elapsed());
                 return Ok(Vec::new());

@@ -237,9 +237,7 @@ impl Updater {
         if now < self.lock_check_at {
             return;
         }
-        let outdated = repository.index().unmaterialized();
-        let locked = outdated.filter(|(_, reason)| *reason == Reason::Locked);
-        let paths: Vec<&str> = locked.map(|(path, _)| path).collect();
+        let paths: Vec<&str> = repository.index().paths_with(Reason::Locked).collect();
         if paths.is_empty() {
             return;
         }

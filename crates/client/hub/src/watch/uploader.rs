@@ -156,9 +156,7 @@ impl Uploader {
                 return Ok(());
             }
             self.progress_at = Instant::now();
-            repository
-                .refused
-                .note_unsent(&repository.store, &repository.replica);
+            repository.note_refusal();
             let records = repack(repository, &Repair::NoHost).await?;
             if !records.is_empty() {
                 session.send(&mut repository.replica, &records);

@@ -39,7 +39,7 @@ pub trait Authorship {
 }
 
 /// Who has caused a change. A change with several causes has the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     /// The command that is running.
     Command,
@@ -48,6 +48,7 @@ pub(super) enum Cause {
     /// Nobody has renamed the node, but it gains or loses a suffix because two names collide.
     Collision,
     /// Another account, or nobody that hub can name.
+    #[default]
     Other,
 }
 
@@ -58,6 +59,7 @@ impl Cause {
 }
 
 /// The change of one node.
+#[derive(Default)]
 pub(super) struct Change<'a> {
     /// `None` if the node is new on this device.
     pub(super) from: Option<&'a Entry>,
@@ -126,14 +128,7 @@ impl<'a> Changes<'a> {
     fn slot(&mut self, node: NodeId) -> &mut Change<'a> {
         let position = *self.positions.entry(node).or_insert(self.list.len());
         if position == self.list.len() {
-            self.list.push(Change {
-                from: None,
-                to: None,
-                cause: Cause::Other,
-                is_renamed: false,
-                keeps_parent: false,
-                is_untracked: false,
-            });
+            self.list.push(Change::default());
         }
         &mut self.list[position]
     }

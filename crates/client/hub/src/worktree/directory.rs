@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use durable_fs::{Directory, SyncBatch};
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, mkdirat, openat, readlinkat, statat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 
@@ -162,6 +162,12 @@ impl Cursor {
         self.directory_stat(path)
             .filter(|_| !(self.is_respelled(path) && is_ignored()))
             .ok_or_else(|| self.explain(path, reason))
+    }
+
+    /// Removes the file at `path` or, with [`AtFlags::REMOVEDIR`], the empty directory.
+    pub(super) fn unlink(&mut self, path: &str, flags: AtFlags) -> Result<(), Errno> {
+        let (parent, name) = self.parent(path)?;
+        unlinkat(parent, name, flags)
     }
 
     /// Renames `from` to `to`. Fails with `EEXIST` if `to` exists.

@@ -158,10 +158,15 @@ impl Index {
             .filter(|(_, reason)| !reason.is_withheld())
     }
 
+    /// The paths that the last checkout left out, or could not update, for `reason`.
+    pub fn paths_with(&self, reason: Reason) -> impl Iterator<Item = &str> {
+        let listed = self.unmaterialized.iter();
+        listed.filter_map(move |(path, cause)| (*cause == reason).then_some(path.as_str()))
+    }
+
     /// The outermost directories that the last checkout left out because this device excludes them.
     pub fn excluded(&self) -> impl Iterator<Item = &str> {
-        let listed = self.unmaterialized.iter();
-        listed.filter_map(|(path, reason)| (*reason == Reason::Excluded).then_some(path.as_str()))
+        self.paths_with(Reason::Excluded)
     }
 
     /// Returns an index with which a scan also lists the files in the excluded directories.
@@ -175,8 +180,7 @@ impl Index {
 
     /// Whether a path is unmaterialized because its content did not fit on the disk.
     pub fn lacks_disk_space(&self) -> bool {
-        self.unmaterialized()
-            .any(|(_, reason)| reason == Reason::NoSpace)
+        self.paths_with(Reason::NoSpace).next().is_some()
     }
 
     /// The deleted directories that a checkout could not remove from disk because they were not

@@ -514,11 +514,7 @@ impl Applier<'_, '_> {
     }
 
     fn unlink(&mut self, path: &str, flags: AtFlags) -> Result<(), Errno> {
-        match self
-            .cursor
-            .parent(path)
-            .and_then(|(directory, name)| unlinkat(directory, name, flags))
-        {
+        match self.cursor.unlink(path, flags) {
             Err(error) if is_absent(error) => Ok(()),
             result => result,
         }

@@ -139,10 +139,8 @@ impl Worktree {
     /// Returns the paths that the user deleted while they were ignored, and that are still ignored
     /// and missing.
     pub fn ignored_deletions(&self, index: &Index) -> Result<Vec<String>, Error> {
-        let listed = index
-            .unmaterialized()
-            .filter(|(_, reason)| *reason == Reason::IgnoredAndDeleted);
-        let mut paths: Vec<String> = listed.map(|(path, _)| path.to_owned()).collect();
+        let listed = index.paths_with(Reason::IgnoredAndDeleted);
+        let mut paths: Vec<String> = listed.map(str::to_owned).collect();
         if !paths.is_empty() {
             let rules = Privacy::load(self, index)?;
             // The index has no entry that says whether the path was a directory.

@@ -77,16 +77,11 @@ impl Plan {
         let force = local_changes == LocalChanges::Discard;
         let forced = force.then(|| worktree.scan(index)?.index_of_disk());
         let forced = forced.transpose()?;
-        let is_obstructed = |(_, reason): &(&str, Reason)| *reason == Reason::Obstructed;
         let mut planner = Planner {
             old: forced.as_ref().unwrap_or(index),
             cursor: Cursor::guarded(worktree).map_err(Error::io("."))?,
             rules,
-            obstructed: index
-                .unmaterialized()
-                .filter(is_obstructed)
-                .map(|(path, _)| path)
-                .collect(),
+            obstructed: index.paths_with(Reason::Obstructed).collect(),
             blocked: &moved.blocked,
             removed: HashSet::new(),
             folding: probes::folding(worktree),
@@ -115,15 +110,8 @@ impl Plan {
 
     /// The paths at which an unrecorded change prevents the update, sorted.
     pub(super) fn refused(&self) -> Vec<String> {
-        let refused = self
-            .index
-            .unmaterialized()
-            .filter(|(_, reason)| *reason == Reason::Unrecorded);
-        refused
-            .map(|(path, _)| path.to_owned())
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .collect::<Vec<_>>()
+        let refused: BTreeSet<&str> = self.index.paths_with(Reason::Unrecorded).collect();
+        refused.into_iter().map(str::to_owned).collect()
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hub_core::BlobId;
-use rustix::fs::{AtFlags, CWD, linkat, unlinkat};
+use rustix::fs::{AtFlags, CWD, linkat};
 
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::open_regular;
@@ -96,9 +96,7 @@ impl Worktree {
             if !has_content(&mut cursor, index, path, blob).map_err(Error::io(path))? {
                 continue;
             }
-            let unlinked = cursor
-                .parent(path)
-                .and_then(|(parent, name)| unlinkat(parent, name, AtFlags::empty()));
+            let unlinked = cursor.unlink(path, AtFlags::empty());
             unlinked.map_err(Error::io(path))?;
         }
         Ok(())
@@ -112,9 +110,7 @@ impl Worktree {
         };
         let parents = ancestors(split(path).0);
         for directory in parents.take_while(|directory| index.node_at(directory).is_none()) {
-            if let Ok((parent, name)) = cursor.parent(directory) {
-                unlinkat(parent, name, AtFlags::REMOVEDIR).ok();
-            }
+            cursor.unlink(directory, AtFlags::REMOVEDIR).ok();
         }
     }
 

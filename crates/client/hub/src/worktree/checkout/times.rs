@@ -18,11 +18,7 @@ use crate::worktree::{Index, Reason, Worktree};
 /// with an old time. That includes a path whose file the checkout moves away, and a missing file
 /// that it brings back.
 pub(super) fn created_files(steps: &[Step], old: &Index, new: &Index) -> Vec<(NodeId, BlobId)> {
-    let mut used_paths: HashSet<&str> = old
-        .unmaterialized()
-        .filter(|(_, reason)| *reason == Reason::Missing)
-        .map(|(path, _)| path)
-        .collect();
+    let mut used_paths: HashSet<&str> = old.paths_with(Reason::Missing).collect();
     let mut files = Vec::new();
     for step in steps {
         match step {

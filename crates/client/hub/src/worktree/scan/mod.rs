@@ -10,9 +10,9 @@ mod scope;
 mod walk;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
-use std::{fmt, io};
 
 use hub_core::{BlobId, Kind, NodeId, Tree};
 use terminal::progress::Progress;
@@ -27,7 +27,7 @@ use crate::file_time::FileTime;
 use crate::worktree::directory::Cursor;
 use crate::worktree::files::{open_regular, read_link, read_regular};
 use crate::worktree::index::{Entry, Form};
-use crate::worktree::names::{ancestors, fold_case};
+use crate::worktree::names::{ancestors, fold_case, is_at_or_below};
 use crate::worktree::privacy::{Privacy, Sighting, is_being_saved};
 use crate::worktree::stat::Stat;
 use crate::worktree::{Error, Index, Reason, Worktree, parallel, probes, stat};
@@ -98,23 +98,16 @@ enum Content {
 }
 
 /// Deletions that may be an accident, and are recorded only once the user confirms them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the deletion of {deleted} of {total} files is not recorded yet. `hub sync --confirm-deletions` deletes \
+     them on every device, and `hub restore .` brings them back here"
+)]
 pub struct MassDeletion {
     /// The number of deleted files.
     pub deleted: usize,
     /// The number of tracked files, including the deleted ones.
     pub total: usize,
-}
-
-impl fmt::Display for MassDeletion {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            formatter,
-            "the deletion of {} of {} files is not recorded yet. `hub sync --confirm-deletions` deletes them on \
-             every device, and `hub restore .` brings them back here",
-            self.deleted, self.total
-        )
-    }
 }
 
 /// The differences between the tree and an index.
@@ -425,10 +418,8 @@ impl<'a> Scan<'a> {
         let is_most =
             deleted + recent >= MIN_MASS_DELETION && 2 * (deleted + recent) > total + recent;
         let has_mount = |entry: &&Entry| {
-            self.index
-                .mounts
-                .iter()
-                .any(|mount| ancestors(mount).any(|path| path == entry.path))
+            let mut mounts = self.index.mounts.iter();
+            mounts.any(|mount| is_at_or_below(mount, &entry.path))
         };
         (deleted > 0
             && (is_most
@@ -505,11 +496,9 @@ impl<'a> Scan<'a> {
             .extract_if(.., |entry| gone.contains(&entry.node));
         let mut paths: Vec<String> = removed.map(|entry| entry.path).collect();
 
-        let ignored = self
-            .index
-            .unmaterialized()
-            .filter(|(path, reason)| *reason == Reason::IgnoredAndDeleted && is_selected(path));
-        let needed: HashSet<&str> = ignored.flat_map(|(path, _)| ancestors(path)).collect();
+        let ignored = self.index.paths_with(Reason::IgnoredAndDeleted);
+        let selected = ignored.filter(|path| is_selected(path));
+        let needed: HashSet<&str> = selected.flat_map(ancestors).collect();
         let released = index.unmaterialized.extract_if(.., |(path, reason)| {
             *reason == Reason::IgnoredAndDeleted && needed.contains(path.as_str())
         });
@@ -618,11 +607,7 @@ impl<'a> Scan<'a> {
     /// The paths that make [`Self::record`] fail, sorted.
     pub fn blocked(&self) -> Vec<BlockedPath> {
         let mut clashes: HashMap<_, Vec<_>> = HashMap::new();
-        for (path, _) in self
-            .index
-            .unmaterialized()
-            .filter(|(_, reason)| *reason == Reason::CaseClash)
-        {
+        for path in self.index.paths_with(Reason::CaseClash) {
             clashes
                 .entry(fold_case(path))
                 .or_default()

@@ -2,11 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, DirEntry};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
-use std::{fmt, io};
 
 use minca_client::advanced::replica::mirrors::MARKER;
 
@@ -43,76 +43,68 @@ pub struct SkippedPath {
 }
 
 /// Why a path cannot be recorded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
     /// The path is a symlink that hides a path of the folder, whose last recorded state is kept.
+    #[error(
+        "the symlink hides a path of the folder; move the link, or delete that path everywhere with `hub rm`"
+    )]
     Symlink,
     /// The path is a socket, FIFO or device.
+    #[error("special files are not tracked")]
     SpecialFile,
     /// The file's name is not UTF-8.
+    #[error("the name is not UTF-8")]
     NotUtf8,
     /// The path is reserved or too long, so a checkout could not write it.
+    #[error("{0}")]
     Unusable(Reason),
     /// The path could not be read. Its last recorded state is kept.
+    #[error("unreadable: {0}")]
     Unreadable(io::ErrorKind),
     /// The file changed while it was being read. Its last recorded state is kept.
+    #[error("changed while being read; record again")]
     Unstable,
     /// A program has just emptied or removed the file, and still uses it. Its last recorded state is kept.
+    #[error(
+        "a program has emptied or removed it and still has it open or marked, so hub waits up to five minutes for its content"
+    )]
     Truncated,
     /// A file system was mounted or unmounted at the path. The last recorded state is kept.
+    #[error("{MOUNT_CHANGED}")]
     MountChanged,
     /// The disk has no space for a copy of the file. Its last recorded state is kept.
+    #[error("{}", Reason::NoSpace)]
     NoSpace,
     /// The path is an ignore file whose rules cannot be used, so all new paths below its directory
     /// are ignored.
+    #[error(
+        "its rules cannot be used, because {0}. No new file below its directory is synced until it is corrected"
+    )]
     UnusableRules(Flaw),
     /// The path has moved to a place where an unusable ignore file holds it back. Its last recorded
     /// state is kept.
+    #[error("its move is recorded once the ignore file is corrected")]
     AwaitsRules,
     /// The file has changed, but another device added its path to the folder while it was ignored
     /// here. Its last recorded state is kept.
+    #[error(
+        "this device was ignoring its path when it arrived; see `hub status` to sync it, or run `hub rm --cached` on it"
+    )]
     HeldBack,
     /// The file is the journal of a database that is locked, or was not closed.
+    #[error(
+        "its database is open, so the latest changes to that are not synced; close the program, or open and close the database if the program was killed"
+    )]
     InUse,
     /// The directory is a mirror. Syncing it would change the mirror, and so go on without end.
+    #[error("{IS_MIRROR}")]
     Mirror,
     /// The path has appeared in a directory that this device excludes.
+    #[error(
+        "its directory is excluded on this device; move it elsewhere, or run `hub include` on that directory"
+    )]
     Excluded,
-}
-
-impl fmt::Display for SkipReason {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Symlink => formatter.write_str("the symlink hides a path of the folder; move the link, or delete that path everywhere with `hub rm`"),
-            Self::SpecialFile => formatter.write_str("special files are not tracked"),
-            Self::NotUtf8 => formatter.write_str("the name is not UTF-8"),
-            Self::Unusable(reason) => write!(formatter, "{reason}"),
-            Self::Unreadable(kind) => write!(formatter, "unreadable: {kind}"),
-            Self::Unstable => formatter.write_str("changed while being read; record again"),
-            Self::Truncated => formatter.write_str(
-                "a program has emptied or removed it and still has it open or marked, so hub waits up to five minutes for its content",
-            ),
-            Self::MountChanged => formatter.write_str(MOUNT_CHANGED),
-            Self::NoSpace => write!(formatter, "{}", Reason::NoSpace),
-            Self::HeldBack => formatter.write_str(
-                "this device was ignoring its path when it arrived; see `hub status` to sync it, or run `hub rm --cached` on it",
-            ),
-            Self::InUse => formatter.write_str(
-                "its database is open, so the latest changes to that are not synced; close the program, or open and close the database if the program was killed",
-            ),
-            Self::Mirror => formatter.write_str(IS_MIRROR),
-            Self::Excluded => formatter.write_str(
-                "its directory is excluded on this device; move it elsewhere, or run `hub include` on that directory",
-            ),
-            Self::UnusableRules(flaw) => write!(
-                formatter,
-                "its rules cannot be used, because {flaw}. No new file below its directory is synced until it is corrected"
-            ),
-            Self::AwaitsRules => {
-                formatter.write_str("its move is recorded once the ignore file is corrected")
-            }
-        }
-    }
 }
 
 /// A file or directory on disk that is tracked or not ignored.
@@ -161,11 +153,7 @@ pub(super) fn walk(
             .map(|entry| (entry.stat.identity, entry.path.as_str()))
             .collect(),
         all: OnceLock::new(),
-        obstructed: index
-            .unmaterialized()
-            .filter(|(_, reason)| *reason == Reason::Obstructed)
-            .map(|(path, _)| path)
-            .collect(),
+        obstructed: index.paths_with(Reason::Obstructed).collect(),
     };
 
     let mut all = Listing::default();

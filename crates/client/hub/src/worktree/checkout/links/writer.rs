@@ -165,8 +165,7 @@ impl<'a> LinkWriter<'a> {
     }
 
     pub(super) fn remove(&mut self, path: &str) -> Result<(), Reason> {
-        let (parent, name) = self.cursor.parent(path)?;
-        unlinkat(parent, name, AtFlags::empty())?;
+        self.cursor.unlink(path, AtFlags::empty())?;
         self.cursor.forget(path);
         self.links.remove(path);
         self.changed.push(path.to_owned());
