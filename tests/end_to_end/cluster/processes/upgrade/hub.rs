@@ -174,7 +174,8 @@ fn an_upgraded_working_directory_shares_nothing_that_was_private() {
     let host = host.upgrade();
     let owner = Device::new(new_hub.clone(), owner.home);
     let member = Device::new(new_hub, member.home);
-    for name in ["new.key", "new.log", ".env", "untracked.txt", "diary"] {
+    // The owner's own negation ends its rule for new paths, so only `old.log` stays private.
+    for name in ["new.key", ".env", "untracked.txt", "diary"] {
         owner.write(name, "private\n");
     }
     owner.write("public.txt", "public\n");
