@@ -764,6 +764,8 @@ async fn every_data_table_is_accessed_by_index() {
 /// The number of sequential scans that the migrations cause: one per index.
 fn migration_scans(table: &str) -> i64 {
     match table {
+        // Migration 5 also reads it once.
+        "segments" => 2,
         "spaces" => 17,
         "subscriptions" => 7,
         "mail" | "wallet_records" => 5,
