@@ -2,7 +2,7 @@
 version: 2
 updates:
   - package-ecosystem: cargo
-    directories: [/, /fuzz, /crates/host/link/generator]
+    directories: [/, /tests/fuzz, /crates/host/link/generator]
     schedule:
       interval: monthly
     groups:
@@ -18,7 +18,7 @@ updates:
         patterns: ["*"]
 
   - package-ecosystem: npm
-    directories: [/helm/monitoring, /tests/azure, /tests/browser, /tests/evm, /tests/hub]
+    directories: [/helm/monitoring, /tests/services/azure, /tests/browser, /tests/services/evm, /tests/services/watcher]
     schedule:
       interval: monthly
     groups:

@@ -33,7 +33,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/holdfast
-          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'fuzz/Cargo.lock', 'crates/host/link/generator/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
+          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'tests/fuzz/Cargo.lock', 'crates/host/link/generator/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
       - run: .ci/run
 
   # The README's two commands.

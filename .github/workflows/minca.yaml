@@ -40,7 +40,7 @@ jobs:
       - uses: actions/cache/restore@v4
         with:
           path: ~/.cache/holdfast
-          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'fuzz/Cargo.lock', 'crates/host/link/generator/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
+          key: libraries-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'tests/fuzz/Cargo.lock', 'crates/host/link/generator/Cargo.lock', '.cargo/config.toml', 'crates/support/workspace-hack/Cargo.toml', '.github/workflows/gate.yaml') }}
       # The cache only saves time, so its failure does not fail the group.
       - run: .ci/cache restore || true
       - run: ./test minca

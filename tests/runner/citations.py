@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 # Migrations and fixtures never change, and the tests of the checks cite pages that do not exist.
-EXEMPT = re.compile(r"migrations/|tests/upgrade/fixtures/|(book|tests/runner)/test_\w+\.py")
+EXEMPT = re.compile(r"migrations/|tests/data/fixtures/|(docs/site|tests/runner)/test_\w+\.py")
 
 # A line break, with the marks that continue a string or a comment.
 LINE_BREAK = re.compile(r"\\?\n[ \t]*(?://[/!]?|#|--)?")

@@ -8,20 +8,20 @@ from scripts import linters
 class ScriptsTest(unittest.TestCase):
     def test_the_extension_or_the_shebang_selects_the_linters(self):
         for path, first_line, expected in [
-            ("book/new.py", "", ["ruff", "mypy"]),
+            ("docs/site/new.py", "", ["ruff", "mypy"]),
             ("packaging/new", "#!/usr/bin/env -S python3 -B\n", ["ruff", "mypy"]),
             ("packaging/new.sh", "", ["shellcheck"]),
             ("packaging/new.postinst", "#!/bin/sh -e\n", ["shellcheck"]),
             ("tests/deploy/new", "#!/usr/bin/env bash\n", ["shellcheck"]),
             ("tests/browser/new.mjs", "", ["biome"]),
             ("helm/monitoring/src/new.ts", "", ["biome"]),
-            ("book/new", "#!/usr/bin/env node", ["biome"]),
+            ("docs/site/new", "#!/usr/bin/env node", ["biome"]),
         ]:
             with self.subTest(path):
                 self.assertEqual(linters(path, first_line), expected)
 
     def test_tests_need_no_types(self):
-        for path in ["tests/soak/new.py", "crates/client/hub/tests/new.py", "book/test_new.py"]:
+        for path in ["tests/soak/new.py", "crates/client/hub/tests/new.py", "docs/site/test_new.py"]:
             with self.subTest(path):
                 self.assertEqual(linters(path, ""), ["ruff"])
 

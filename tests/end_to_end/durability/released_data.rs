@@ -1,5 +1,5 @@
 //! Every fixture's data must still be served: a database, its bucket, an export, a member's folders
-//! and hub folders. `tests/upgrade/README.md` says how to add a fixture.
+//! and hub folders. `tests/data/README.md` says how to add a fixture.
 //!
 //! The clients remember their host's URL and their own paths, so each database's test has a fixed
 //! port and a fixed folder.

@@ -17,7 +17,7 @@ use testkit::raw_client::SocketEvent;
 use crate::support::{Kit, WAIT, config_from_flags, migrate_with_shards};
 use client::{Client, blob, blobs, topic};
 
-const VECTORS: &str = include_str!("../../vectors/upstream/04-05-07.json");
+const VECTORS: &str = include_str!("../../data/vectors/upstream/04-05-07.json");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_published_exchanges_get_the_published_replies() {

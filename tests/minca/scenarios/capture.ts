@@ -1,5 +1,5 @@
 // Writes every kind of key, and changes access. If CAPTURE_FILE is set, it saves the versions and
-// the nodes' fingerprints there, as in tests/vectors/minca.json, which the fast tier replays.
+// the nodes' fingerprints there, as in tests/data/vectors/minca.json, which the fast tier replays.
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";

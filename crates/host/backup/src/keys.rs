@@ -186,7 +186,7 @@ mod tests {
     fn keys_match_the_test_vectors() {
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../../../tests/vectors/hosting.json"
+            "/../../../tests/data/vectors/hosting.json"
         );
         let vectors: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         let keys = &vectors["bucket_keys"];

@@ -113,7 +113,7 @@ fn sample_version() -> json::Value {
 
 fn vectors(name: &str) -> Object {
     let path = format!(
-        "{}/../../../tests/vectors/{name}",
+        "{}/../../../tests/data/vectors/{name}",
         env!("CARGO_MANIFEST_DIR")
     );
     json::from_slice(&std::fs::read(path).unwrap(), MAX_MESSAGE_DEPTH)

@@ -1,4 +1,4 @@
-//! The system calls that write files to disk. `clippy.toml` forbids them everywhere else.
+//! The system calls that write files to disk. `.clippy.toml` forbids them everywhere else.
 //!
 //! On macOS, `fsync` only hands data to the drive, and `F_FULLFSYNC` also empties the drive's
 //! cache. Some file systems, such as exFAT and network shares, do not support that call.

@@ -25,7 +25,7 @@ pub fn vectors() -> &'static serde_json::Value {
     static VECTORS: LazyLock<serde_json::Value> = LazyLock::new(|| {
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../../../tests/vectors/hosting.json"
+            "/../../../tests/data/vectors/hosting.json"
         );
         serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
     });

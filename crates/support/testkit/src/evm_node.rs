@@ -1,4 +1,4 @@
-//! A real local EVM node (Anvil) with the token contracts of `tests/evm`, behind a proxy that
+//! A real local EVM node (Anvil) with the token contracts of `tests/services/evm`, behind a proxy that
 //! injects the faults of public nodes.
 
 use std::path::{Path, PathBuf};
@@ -376,7 +376,7 @@ fn quantity(value: &Value) -> Option<u64> {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/evm")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/services/evm")
 }
 
 /// The native program. npm's launcher would leave it running when the test kills the launcher.

@@ -1,4 +1,4 @@
-//! The stored formats that the source names, and those that the fixtures in `tests/upgrade` hold.
+//! The stored formats that the source names, and those that the fixtures in `tests/data` hold.
 //!
 //! A format is a migration, or a constant whose name contains `FORMAT` and whose value is a number
 //! or a tag such as `hub/index/1`.
@@ -30,7 +30,7 @@ fn repository() -> PathBuf {
 
 /// The folder of the fixtures.
 pub fn fixtures() -> PathBuf {
-    repository().join("tests/upgrade/fixtures")
+    repository().join("tests/data/fixtures")
 }
 
 /// The formats that this tree writes.
@@ -129,7 +129,7 @@ mod tests {
         let missing: Vec<_> = formats.difference(&frozen).collect();
         assert!(
             missing.is_empty(),
-            "no fixture holds {missing:?}: see tests/upgrade/README.md"
+            "no fixture holds {missing:?}: see tests/data/README.md"
         );
     }
 }

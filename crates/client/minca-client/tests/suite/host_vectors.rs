@@ -14,7 +14,7 @@ use minca_record::derive::identity_key;
 use minca_record::hex;
 use serde_json::{Value, json};
 
-const VECTORS: &str = include_str!("../../../../../tests/vectors/upstream/06-08.json");
+const VECTORS: &str = include_str!("../../../../../tests/data/vectors/upstream/06-08.json");
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap()

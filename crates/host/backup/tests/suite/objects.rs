@@ -47,7 +47,7 @@ async fn setup(backends: Backends) -> Setup {
 fn vectors() -> Value {
     let file = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/records.json"
+        "/../../../tests/data/vectors/records.json"
     );
     serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap()
 }

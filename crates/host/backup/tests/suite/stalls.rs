@@ -39,7 +39,7 @@ async fn run_host(server: &S3Server) {
 }
 
 async fn back_up_subscription(bucket: &HostBucket) {
-    let vectors = include_str!("../../../../../tests/vectors/hosting.json");
+    let vectors = include_str!("../../../../../tests/data/vectors/hosting.json");
     let vectors: Value = serde_json::from_str(vectors).unwrap();
     let seed = vectors["keys"]["host"]["seed_base64url"].as_str().unwrap();
     let secret = BucketSecret::from_host_seed(&base64url::decode_exact(seed).unwrap());

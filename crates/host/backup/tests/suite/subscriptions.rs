@@ -37,7 +37,7 @@ impl Setup {
     async fn new() -> Setup {
         let path = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../../../tests/vectors/hosting.json"
+            "/../../../tests/data/vectors/hosting.json"
         );
         let vectors: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();

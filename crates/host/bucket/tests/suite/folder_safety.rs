@@ -36,7 +36,7 @@ fn key_error(error: object_store::Error) -> KeyError {
 async fn file_names_match_the_test_vectors() {
     let file = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/records.json"
+        "/../../../tests/data/vectors/records.json"
     );
     let vectors: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     let cases = vectors["fileNames"].as_array().unwrap();

@@ -55,7 +55,7 @@ async fn open_bucket(folder: &TempDir) -> HostBucket {
 fn vectors() -> Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/hosting.json"
+        "/../../../tests/data/vectors/hosting.json"
     );
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
 }

@@ -13,7 +13,7 @@ use testkit::signer::key;
 fn vectors() -> Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/records.json"
+        "/../../../tests/data/vectors/records.json"
     );
     json::from_slice(&std::fs::read(path).unwrap(), json::MAX_MESSAGE_DEPTH).unwrap()
 }

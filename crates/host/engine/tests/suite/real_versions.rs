@@ -11,7 +11,7 @@ use testkit::signer::{key, version_id};
 use crate::support::host::Host;
 use crate::support::responder::{did_after, hello};
 
-const SPACES: &[u8] = include_bytes!("../../../../../tests/vectors/minca.json");
+const SPACES: &[u8] = include_bytes!("../../../../../tests/data/vectors/minca.json");
 
 /// The fingerprints with which the host answers a new peer's hello.
 fn fingerprints(host: &mut Host, peer: u64, depth: Depth) -> Value {

@@ -18,7 +18,7 @@ use testkit::signer::{Draft, VersionSigner, key, space};
 use crate::support::files::run_ready;
 use crate::support::host::Host;
 
-const VECTORS: &[u8] = include_bytes!("../../../../../tests/vectors/upstream/04-05-07.json");
+const VECTORS: &[u8] = include_bytes!("../../../../../tests/data/vectors/upstream/04-05-07.json");
 
 fn field<'a>(value: &'a Value, name: &str) -> &'a Value {
     value.as_object().unwrap().get(name).unwrap()

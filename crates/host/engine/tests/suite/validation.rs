@@ -10,7 +10,7 @@ use testkit::signer::{Draft, VersionSigner, key, space};
 fn vectors() -> Object {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/records.json"
+        "/../../../tests/data/vectors/records.json"
     );
     let read = json::from_slice(&std::fs::read(path).unwrap(), MAX_MESSAGE_DEPTH).unwrap();
     read.into_object().unwrap()

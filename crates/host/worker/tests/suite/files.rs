@@ -331,7 +331,7 @@ fn parse_request(message: &Value) -> (FileId, PartSelection) {
 async fn want_file_replies_match_the_vectors() {
     let vectors = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/sync.json"
+        "/../../../tests/data/vectors/sync.json"
     );
     let vectors: Value = serde_json::from_slice(&std::fs::read(vectors).unwrap()).unwrap();
     let vectors = &vectors["files"];

@@ -14,7 +14,7 @@ const MAX_CASE_BYTES: u64 = 64 << 20;
 #[derive(Clone, Debug, clap::Parser)]
 #[command(name = "replay")]
 pub(crate) struct ReplayArgs {
-    /// Test case such as those in tests/vectors/access/, or `-` for standard input
+    /// Test case such as those in tests/data/vectors/access/, or `-` for standard input
     #[arg(value_name = "CASE")]
     pub(crate) case: PathBuf,
 

@@ -1,6 +1,6 @@
 //! Test cases for the replay: a constitution, events, records to judge and the expected outcome.
 //!
-//! The format is `minca-access-case/1`, described in `tests/vectors/access/README.md`. A case
+//! The format is `minca-access-case/1`, described in `tests/data/vectors/access/README.md`. A case
 //! contains parsed events rather than versions, so nothing in it is signed.
 
 mod differences;

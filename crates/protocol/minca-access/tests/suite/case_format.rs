@@ -8,7 +8,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 
 const FILE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../../tests/vectors/access/case-015.json"
+    "/../../../tests/data/vectors/access/case-015.json"
 );
 
 fn case() -> Object {

@@ -1,4 +1,4 @@
-//! Checks the replay against the cases in `tests/vectors/access`.
+//! Checks the replay against the cases in `tests/data/vectors/access`.
 
 use crate::support::cases::{cases, differences};
 

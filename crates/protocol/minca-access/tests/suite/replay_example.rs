@@ -14,7 +14,7 @@ use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Value, from_slice};
 use minca_record::signing::SigningKey;
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/vectors/access")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/data/vectors/access")
 }
 
 fn cases() -> Vec<PathBuf> {

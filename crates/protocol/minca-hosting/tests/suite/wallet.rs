@@ -9,7 +9,7 @@ use minca_record::content_id::ContentId;
 use proptest::prelude::*;
 use serde_json::Value;
 
-const UPSTREAM: &str = include_str!("../../../../../tests/vectors/upstream/06-08.json");
+const UPSTREAM: &str = include_str!("../../../../../tests/data/vectors/upstream/06-08.json");
 
 #[test]
 fn an_address_with_both_letter_cases_needs_its_checksum() {

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 pub(crate) fn load_vectors(name: &str) -> Value {
     let path = format!(
-        "{}/../../../tests/vectors/{name}",
+        "{}/../../../tests/data/vectors/{name}",
         env!("CARGO_MANIFEST_DIR")
     );
     serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()

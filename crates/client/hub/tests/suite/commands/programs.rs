@@ -128,7 +128,10 @@ async fn the_marker_of_a_killed_libreoffice_stops_counting() {
 async fn the_watcher_of_vs_code_sees_each_incoming_edit() {
     require("node");
     let (ann, bob) = Directory::pair(&["top", "src/nested"]);
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/hub/watcher.js");
+    let script = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/services/watcher/watcher.js"
+    );
     let mut watcher = Script::start(Command::new("node").arg(script).current_dir(&bob.root));
     for round in 0..5 {
         for (path, name) in [("top", "top"), ("src/nested", "nested")] {

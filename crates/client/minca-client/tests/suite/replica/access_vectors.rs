@@ -25,7 +25,7 @@ impl Randomness for CountingBytes {
 fn vectors() -> Object {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/access.json"
+        "/../../../tests/data/vectors/access.json"
     );
     from_slice(&std::fs::read(path).unwrap(), MAX_MESSAGE_DEPTH)
         .unwrap()

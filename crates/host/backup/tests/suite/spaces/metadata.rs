@@ -14,7 +14,7 @@ use super::fixture::{Backend, Host};
 fn public_space() -> NewSpace {
     let file = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/records.json"
+        "/../../../tests/data/vectors/records.json"
     );
     let vectors: serde_json::Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     let space = &vectors["spaces"][0];

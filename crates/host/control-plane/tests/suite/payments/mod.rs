@@ -330,7 +330,7 @@ impl Host {
 
 /// Upstream's published examples of one kind.
 fn upstream_cases(kind: &str) -> Vec<Value> {
-    let vectors = include_str!("../../../../../../tests/vectors/upstream/06-08.json");
+    let vectors = include_str!("../../../../../../tests/data/vectors/upstream/06-08.json");
     let vectors: Value = serde_json::from_str(vectors).unwrap();
     let cases = vectors["cases"].as_array().unwrap().iter();
     cases.filter(|case| case["kind"] == kind).cloned().collect()

@@ -1,11 +1,14 @@
-//! Loads the cases in `tests/vectors/access` and compares outcomes with them.
+//! Loads the cases in `tests/data/vectors/access` and compares outcomes with them.
 
 use minca_access::case::Case;
 use minca_record::json::{MAX_MESSAGE_DEPTH, Object, Text, Value, from_slice};
 
 /// Every case with its file name, sorted by name.
 pub fn cases() -> Vec<(String, Case)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/vectors/access");
+    let folder = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../../tests/data/vectors/access"
+    );
     let files = std::fs::read_dir(folder).expect("the case directory exists");
     let mut paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
     paths.retain(|path| {

@@ -15,7 +15,7 @@ use minca_record::version::{VerifiedVersion, Version};
 pub(crate) fn vectors() -> serde_json::Value {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/vectors/access.json"
+        "/../../../tests/data/vectors/access.json"
     );
     let text = std::fs::read(path).expect("the vector file");
     serde_json::from_slice(&text).expect("a JSON file")

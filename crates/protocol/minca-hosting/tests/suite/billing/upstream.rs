@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::billing::{DAY, START};
 
-const VECTORS: &str = include_str!("../../../../../../tests/vectors/upstream/06-08.json");
+const VECTORS: &str = include_str!("../../../../../../tests/data/vectors/upstream/06-08.json");
 
 #[test]
 fn ledger_examples_pass() {

@@ -14,7 +14,7 @@ pub(crate) fn section(file: &str, name: &str) -> Value {
 /// A whole vector file.
 pub(crate) fn vectors(file: &str) -> Value {
     let path = format!(
-        "{}/../../../tests/vectors/{file}",
+        "{}/../../../tests/data/vectors/{file}",
         env!("CARGO_MANIFEST_DIR")
     );
     let text = std::fs::read(&path).expect("the vector file");

@@ -211,7 +211,7 @@ fn main() {
 
 /// The first events and the first probe of each access history case.
 fn access_cases() -> Vec<Vec<u8>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/vectors/access");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/vectors/access");
     let files = std::fs::read_dir(folder).expect("the cases");
     let paths = files.map(|file| file.expect("a file").path());
     let paths = paths.filter(|path| {
@@ -260,7 +260,7 @@ fn sealed_invites(case: &Value) -> Vec<Vec<u8>> {
 }
 
 fn vectors(name: &str) -> Value {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/vectors");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/vectors");
     let text = std::fs::read(folder.join(name).with_extension("json")).expect("the vectors");
     serde_json::from_slice(&text).expect("JSON")
 }

@@ -2,7 +2,7 @@
 
 - It fails if a page in docs/ is missing from SUMMARY.md.
 - It renames each README.md to index.md, also in links.
-- It points links to the client library's lib.rs at its reference, which book/build copies into the site.
+- It points links to the client library's lib.rs at its reference, which docs/site/build copies into the site.
 - It adds a page for each file or folder outside docs/ that a link leads to, so the site is complete without the repository.
 """
 
@@ -14,7 +14,7 @@ import sys
 from pathlib import Path, PurePosixPath
 from urllib.parse import quote, unquote
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 DOCS = "docs/"
 COPIES = "repository/"
 LIBRARY = "crates/client/minca-client/src/lib.rs"
@@ -148,7 +148,7 @@ def main():
     try:
         Site(ROOT, repository_files()).convert(book)
     except BookError as error:
-        sys.exit(f"book/pages.py: {error}")
+        sys.exit(f"docs/site/pages.py: {error}")
     json.dump(book, sys.stdout)
 
 

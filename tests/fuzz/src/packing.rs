@@ -2,7 +2,7 @@
 
 // Included by path because it is private to `store`.
 #[allow(dead_code, reason = "the fallback would hide a failed round trip")]
-#[path = "../../crates/host/store/src/packing.rs"]
+#[path = "../../../crates/host/store/src/packing.rs"]
 mod format;
 
 use format::{Context, pack_key, pack_unchecked, unpack, unpack_key};

@@ -7,7 +7,7 @@ pub mod access_case;
 pub mod did;
 // Included by path because it is private to `front`. It is the first code to see untrusted input.
 #[allow(dead_code, unused_imports, reason = "only the decoder is fuzzed")]
-#[path = "../../crates/host/front/src/websocket/frame/mod.rs"]
+#[path = "../../../crates/host/front/src/websocket/frame/mod.rs"]
 mod frame;
 pub mod handshake;
 pub mod history;
@@ -16,7 +16,7 @@ pub mod item_runs;
 pub mod json_differential;
 pub mod json_read;
 // The naive replay model from the tests of `minca-access`.
-#[path = "../../crates/protocol/minca-access/tests/suite/support/model/mod.rs"]
+#[path = "../../../crates/protocol/minca-access/tests/suite/support/model/mod.rs"]
 mod model;
 mod naive_json;
 pub mod negentropy;
