@@ -9,7 +9,8 @@ use std::time::Duration;
 /// The shortest and the longest pause between two checks of the resident size.
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// A process gains less memory than this in a millisecond, so one with much room can pause longer.
+/// The fastest that the resident size is assumed to grow, in bytes per millisecond. The next check
+/// comes when growth at this rate would reach half of the limit: after 128 ms if 1 GiB is left.
 const MAX_GROWTH_PER_MILLI: u64 = 8 << 20;
 
 /// Purges freed pages whenever more than half of `memory_limit` bytes is resident. Below that,
