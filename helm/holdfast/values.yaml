@@ -191,8 +191,9 @@ worker:
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}
-  # The emptyDir in which uploads wait, with 5Mi for each. A worker requests this much ephemeral storage,
-  # and uses at most half of any limit on that. With 0, uploads wait in memory.
+  # The emptyDir in which uploads wait, with 5Mi for each. With 0, uploads wait in memory.
+  # A worker requests this much ephemeral storage. Its limit is 1Gi more, plus the sizeLimit of each
+  # emptyDir in extraVolumes. If you set that limit yourself, the spool takes at most half of it.
   spoolSize: 4Gi
   # A worker hands its shards over at once, but the last one first flushes them to the bucket.
   terminationGracePeriodSeconds: 120

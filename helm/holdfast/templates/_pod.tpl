@@ -31,6 +31,13 @@ rollback restores the old values, and commands run by `kubectl exec` see them.
   {{- $spool = dict "files" (dict "spool-folder" "/spool" "spool-size" (div (mul $spoolBytes 15) 16 | toString)) -}}
   {{- $requests := merge ($resources.requests | default dict) (dict "ephemeral-storage" (toString $spoolBytes)) -}}
   {{- $_ := set $resources "requests" $requests -}}
+  {{- /* Without a limit, a LimitRange's default applies, and rejects the pod if it is below the request. */ -}}
+  {{- /* The kubelet counts every emptyDir and the logs against the limit. The logs and /tmp get 1Gi. */ -}}
+  {{- $limit := get $requests "ephemeral-storage" | include "holdfast.quantity" | float64 | int64 | max $spoolBytes | add 1073741824 -}}
+  {{- range $values.extraVolumes -}}
+    {{- with (.emptyDir).sizeLimit }}{{ $limit = include "holdfast.quantity" . | float64 | int64 | add $limit }}{{ end -}}
+  {{- end -}}
+  {{- $_ := set $resources "limits" (merge ($resources.limits | default dict) (dict "ephemeral-storage" (toString $limit))) -}}
 {{- end -}}
 
 {{- /* Files from Secrets: the variable that names each file, its Secret and its key. */ -}}
