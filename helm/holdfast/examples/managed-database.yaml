@@ -35,6 +35,14 @@ extraObjects:
       secretName: "{{ .Values.tls.existingSecret }}"
       dnsNames: [sync.example.com]
       issuerRef: {kind: ClusterIssuer, name: letsencrypt}
+# The load balancer sends connections straight to the pods, and can take minutes to accept one. A
+# rollout could replace every front-end in that time, unless the pods have the readiness gate of the
+# AWS Load Balancer Controller. Turn it on before you install:
+#
+#   kubectl label namespace holdfast elbv2.k8s.aws/pod-readiness-gate-inject=enabled
+#
+# Only pods that are created after the load balancer get the gate, which includes those of every
+# upgrade. `kubectl get pods -o wide` shows it. Give such an upgrade a longer --timeout.
 service:
   type: LoadBalancer
   port: 443
