@@ -45,6 +45,15 @@ impl Verdict {
             Verdict::Grown
         }
     }
+
+    /// Why the comparison fails, and what to do next. Only a cost that has held passes.
+    pub fn failure(self) -> Option<&'static str> {
+        match self {
+            Verdict::Held => None,
+            Verdict::Unclear => Some("UNCLEAR: repeat on a quieter machine, or with more --runs"),
+            Verdict::Grown => Some("GROWN"),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -64,6 +73,15 @@ mod tests {
             let runs = Runs::new(current.into());
             assert_eq!(Verdict::of(earlier, runs), verdict, "{current:?}");
         }
+    }
+
+    #[test]
+    fn a_doubled_median_fails_even_if_the_runs_overlap() {
+        let earlier = Runs::new(vec![100.0, 100.0, 210.0]);
+        let failure = |median| Verdict::of(earlier, Runs::new(vec![median])).failure();
+        assert_eq!(failure(105.0), None);
+        assert!(failure(200.0).unwrap().starts_with("UNCLEAR: repeat"));
+        assert_eq!(failure(220.0), Some("GROWN"));
     }
 
     #[test]

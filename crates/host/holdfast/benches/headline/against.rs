@@ -14,7 +14,7 @@ const BUILD_SCRIPT: &str = concat!(
 );
 
 /// Runs the parts with these `names`, or all, and prints a table. `earlier` is a commit or the path
-/// of a binary. Returns whether no cost has grown.
+/// of a binary. Returns whether every cost has held.
 pub(crate) async fn compare(earlier: &str, names: &[String], runs: usize) -> bool {
     let find = |name: &String| {
         let part = PARTS.iter().find(|(known, _)| known == name);
@@ -48,13 +48,9 @@ pub(crate) async fn compare(earlier: &str, names: &[String], runs: usize) -> boo
     println!("{:52} {:>24} {:>24}  Ratio", "Cost", "Earlier", "This tree");
     let mut has_held = true;
     for (name, [earlier, current]) in rows {
-        let verdict = Verdict::of(earlier, current);
-        has_held &= verdict != Verdict::Grown;
-        let remark = match verdict {
-            Verdict::Held => "",
-            Verdict::Unclear => "  within the spread",
-            Verdict::Grown => "  GROWN",
-        };
+        let failure = Verdict::of(earlier, current).failure();
+        has_held &= failure.is_none();
+        let remark = failure.map_or_else(String::new, |failure| format!("  {failure}"));
         let ratio = current.median / earlier.median;
         let [earlier, current] = [earlier, current].map(|runs| {
             format!(

@@ -147,7 +147,7 @@ struct Arguments {
     /// Scenarios to run, each optionally with the suffix -sqlite or -postgres
     scenarios: Vec<String>,
     /// Instead, compare the host's costs with those of this commit or binary, and exit with 1 if
-    /// one has grown
+    /// one has grown by over a tenth, or may have
     #[arg(long, value_name = "COMMIT|PATH")]
     against: Option<String>,
     /// Runs of each build in a comparison
