@@ -9,14 +9,16 @@ use testkit::port::{ReservedPort, reserve_port};
 use testkit::stripe_server::{SECRET_KEY, StripeServer, WEBHOOK_SECRET, deliver};
 
 use super::scenario;
+use crate::support::prometheus::{ACTIVE_ALERTS, Prometheus};
 use crate::support::{BINARY, RunningHost, scrape_metrics};
 
 /// The series that stay at zero while the host refuses, drops and stalls nothing.
-const TROUBLE: [&str; 9] = [
+const TROUBLE: [&str; 10] = [
     r#"minca_host_versions_total{result="refused"}"#,
     r#"minca_host_versions_total{result="withdrawn"}"#,
     r#"minca_host_verifications_total{result="invalid"}"#,
     r#"minca_host_file_fetches_total{result="corrupt"}"#,
+    r#"minca_host_socket_closes_total{code="4000"}"#,
     "minca_host_versions_dropped_total",
     "minca_host_stalled_spaces",
     "minca_host_sync_limit_hits_total",
@@ -54,7 +56,8 @@ pub enum Host {
 }
 
 impl Host {
-    /// Asserts that the scenario `name` passes, and that the host counts no trouble.
+    /// Asserts that the scenario `name` passes, that the host counts no trouble, and that no alert
+    /// is pending unless the scenario has killed the host.
     pub async fn check(name: &str, store: Store, pricing: Pricing) {
         scenario::installation();
         let stripe = StripeServer::start().await;
@@ -67,10 +70,20 @@ impl Host {
         host.start().await;
 
         let address = host.address();
+        let targets = host.metrics_addresses();
+        let mut prometheus = Some(Prometheus::start(&targets, "2s"));
+        // A rate needs a sample from before the scenario.
+        prometheus
+            .as_ref()
+            .unwrap()
+            .until_scraped(targets.len())
+            .await;
+
         let mut stored = 0;
         scenario::run(name, address, async |request| match request {
             "kill" => {
                 stored += host.check_metrics().await;
+                prometheus = None;
                 host.kill();
             }
             "start" => host.start().await,
@@ -85,6 +98,12 @@ impl Host {
 
         stored += host.check_metrics().await;
         assert!(stored > 0, "the host stored nothing");
+        if let Some(prometheus) = prometheus {
+            prometheus.until_scraped(targets.len()).await;
+            prometheus.until_evaluated().await;
+            let alerts = prometheus.query(ACTIVE_ALERTS).await;
+            assert!(alerts.is_empty(), "{alerts:#?}");
+        }
         if let Host::Cluster { cluster, .. } = &mut host {
             cluster.assert_healthy();
         }
@@ -148,16 +167,19 @@ impl Host {
         }
     }
 
-    /// Asserts that no process has counted trouble, and returns how many versions they accepted.
-    async fn check_metrics(&self) -> u64 {
-        let addresses = match self {
+    fn metrics_addresses(&self) -> Vec<SocketAddr> {
+        match self {
             Host::Single { process, .. } => vec![process.as_ref().unwrap().metrics_address],
             Host::Cluster { cluster, nodes } => {
                 nodes.map(|node| cluster[node].metrics_address()).to_vec()
             }
-        };
+        }
+    }
+
+    /// Asserts that no process has counted trouble, and returns how many versions they accepted.
+    async fn check_metrics(&self) -> u64 {
         let mut metrics = String::new();
-        for address in addresses {
+        for address in self.metrics_addresses() {
             metrics += &scrape_metrics(address).await;
         }
 

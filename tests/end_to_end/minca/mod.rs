@@ -27,6 +27,8 @@ mod sqlite {
             taking_turns,
             recovery,
             files,
+            late_file,
+            guide,
             invites,
             removal,
             partial_copies,
@@ -52,6 +54,6 @@ mod cluster {
     scenarios!(
         Store::Cluster,
         Pricing::Free,
-        [taking_turns, files, removal, killed_host]
+        [taking_turns, files, late_file, removal, killed_host]
     );
 }

@@ -82,6 +82,11 @@ async fn recovery_codes() {
 }
 
 #[tokio::test]
+async fn workarounds() {
+    check("workarounds").await;
+}
+
+#[tokio::test]
 async fn hub() {
     check("hub").await;
 }

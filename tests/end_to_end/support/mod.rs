@@ -8,6 +8,7 @@ mod kit;
 mod logs;
 mod member_cli;
 mod operator;
+pub mod prometheus;
 mod requests;
 mod scenarios;
 mod settings;

@@ -14,6 +14,8 @@ export default async function (host: Host): Promise<void> {
   await settle(space, laptop, phone);
 
   await assertOnlyHellos(() => sleep(35_000));
+  // A chat sends such a message while its user types.
+  await phone.node.spaces.send(space, { typing: true });
   await phone.write(space, "after");
   await laptop.expectNotes(space, ["before", "after"]);
   await settle(space, laptop, phone);

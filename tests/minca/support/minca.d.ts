@@ -71,6 +71,7 @@ declare module "@minca/core" {
       join(invite: string): Promise<{ id: string }>;
       assign(space: string, account: string, role: string): Promise<void>;
       removeMember(space: string, account: string): Promise<void>;
+      send(space: string, message: unknown): Promise<void>;
       changeKey(space: string): Promise<void>;
       reached(space: string, peer: string, waitMs: number): Promise<boolean>;
       access(space: string): Promise<{

@@ -9,6 +9,7 @@ export interface Message {
   type: string;
   sums?: Record<string, string>;
   shallow?: boolean;
+  missing?: unknown[];
   chunk?: number | "list";
   version?: { id: string };
   versions?: { id: string }[];
@@ -25,6 +26,24 @@ export interface Entry {
 /** Everything so far, oldest first. */
 export const traffic: Entry[] = [];
 
+/** The types of the sync messages that are lost on their way to the host. */
+export const dropSent = new Set<string>();
+
+let hold: { types: string[]; deliveries: (() => void)[] } | undefined;
+
+/** Keeps the host's messages of these types from the nodes, until the returned function is called. */
+export function holdReceived(...types: string[]): () => void {
+  const deliveries: (() => void)[] = [];
+  hold = { types, deliveries };
+  return () => {
+    hold = undefined;
+    for (const deliver of deliveries) deliver();
+  };
+}
+
+/** The latest socket of each node in each space, by the node's session DID and the space. */
+export const sockets = new Map<string, WebSocket>();
+
 /** How long a host gets to react to a hello. */
 const REACTION_MS = 1_000;
 
@@ -35,26 +54,35 @@ globalThis.WebSocket = class extends WebSocket {
 
   constructor(...parameters: ConstructorParameters<typeof WebSocket>) {
     super(...parameters);
-    this.addEventListener("message", (event) => this.#recordFrame("received", event.data));
+    this.addEventListener("message", (event) => {
+      const message = this.#recordFrame("received", event.data);
+      if (!hold?.types.includes(message?.type ?? "")) return;
+      event.stopImmediatePropagation();
+      hold.deliveries.push(() => this.dispatchEvent(new MessageEvent("message", { data: event.data })));
+    });
     for (const type of ["open", "close"]) this.addEventListener(type, () => this.#record("received", { type }));
   }
 
   override send(data: Parameters<WebSocket["send"]>[0]): void {
     if (typeof data === "string") this.#device ||= JSON.parse(data).did ?? "";
-    this.#recordFrame("sent", data);
-    super.send(data);
+    const message = this.#recordFrame("sent", data);
+    if (!dropSent.has(message?.type ?? "")) super.send(data);
   }
 
-  #recordFrame(direction: Entry["direction"], data: unknown): void {
+  #recordFrame(direction: Entry["direction"], data: unknown): Message | undefined {
     if (!(data instanceof ArrayBuffer || data instanceof Uint8Array)) return;
     const envelope = JSON.parse(new TextDecoder().decode(data));
-    if (envelope.type === "sync") this.#record(direction, envelope.payload);
+    if (envelope.type !== "sync") return;
+    this.#record(direction, envelope.payload);
+    return envelope.payload;
   }
 
   #record(direction: Entry["direction"], message: Message): void {
     // A mailbox's socket names no space.
     const space = new URL(this.url).searchParams.get("space");
-    if (space) traffic.push({ space, device: this.#device, direction, message });
+    if (!space) return;
+    traffic.push({ space, device: this.#device, direction, message });
+    if (direction === "sent") sockets.set(`${this.#device} ${space}`, this);
   }
 };
 
@@ -94,7 +122,8 @@ export async function assertOnlyHellos(action: () => Promise<void>): Promise<voi
   for (const [sender, hellos] of Map.groupBy(entries, describe)) assert.ok(hellos.length <= 3, sender);
 }
 
-async function beat(): Promise<void> {
+/** Makes every node compare its sums with the host's now. */
+export async function beat(): Promise<void> {
   for (const heartbeat of heartbeats.values()) heartbeat();
   await sleep(REACTION_MS);
 }

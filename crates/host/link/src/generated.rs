@@ -37,7 +37,7 @@ pub struct ToFront {
     pub id: u64,
     #[prost(
         oneof = "to_front::Kind",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub kind: ::core::option::Option<to_front::Kind>,
 }
@@ -72,6 +72,9 @@ pub mod to_front {
         Park(super::Parking),
         #[prost(message, tag = "14")]
         Wake(super::Empty),
+        /// The 32-byte id of the file.
+        #[prost(bytes, tag = "15")]
+        FileStored(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

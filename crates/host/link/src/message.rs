@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::FileId;
 
 use crate::parking::{Parking, Stamp};
 
@@ -202,6 +203,13 @@ pub enum ToFront {
         /// The socket.
         connection: ConnectionId,
     },
+    /// The host has just stored a file of the socket's space. The device is not told.
+    FileStored {
+        /// The socket.
+        connection: ConnectionId,
+        /// The file.
+        file: FileId,
+    },
 }
 
 /// The proof that a peer needs to connect to a space.
@@ -253,6 +261,7 @@ impl ToFront {
             | Self::Detach { connection }
             | Self::Ticket { connection, .. }
             | Self::Park { connection, .. }
+            | Self::FileStored { connection, .. }
             | Self::Wake { connection } => &mut connection.0,
         }
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::FileId;
 use minca_sync::close::Close;
 
 use crate::queue::Frame;
@@ -160,6 +161,9 @@ impl From<Frame<ToFront>> for pb::ToFront {
                 payer: parking.payer,
             }),
             ToFront::Wake { .. } => Kind::Wake(pb::Empty {}),
+            ToFront::FileStored { file, .. } => {
+                Kind::FileStored(Bytes::copy_from_slice(file.as_bytes()))
+            }
         });
         Self { id, kind }
     }
@@ -219,6 +223,10 @@ impl pb::ToFront {
                 }),
             },
             Kind::Wake(_) => ToFront::Wake { connection },
+            Kind::FileStored(id) => ToFront::FileStored {
+                connection,
+                file: FileId::from_bytes(id[..].try_into().ok()?),
+            },
         };
         Some(Frame { message, remaining })
     }
@@ -334,6 +342,7 @@ mod tests {
         let parking = Box::new(Parking { stamp: [4; 16], interests: [5; 16], reply: hi(), is_silent: false, payer: 3 });
         check(ToFront::Park { connection, parking }, 0, &[b"\x6a\x31\x0a\x10", &[4; 16], b"\x12\x10", &[5; 16], b"\x1a\x02hi\x21\x03", &[0; 7]], read);
         check(ToFront::Wake { connection }, 0, &[b"\x72\x00"], read);
+        check(ToFront::FileStored { connection, file: FileId::from_bytes([6; 32]) }, 0, &[b"\x7a\x20", &[6; 32]], read);
     }
 
     #[test]

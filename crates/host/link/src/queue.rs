@@ -76,6 +76,7 @@ impl Message for ToFront {
             | Self::Close { .. }
             | Self::Detach { .. }
             | Self::Ticket { .. }
+            | Self::FileStored { .. }
             | Self::Park { .. } => Lane::Ordinary,
         }
     }

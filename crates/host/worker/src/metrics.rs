@@ -22,7 +22,6 @@ const LIMITS: &[&str] = &[
     "ignored",
     "invalid_who",
     "line_gap",
-    "live",
     "malformed",
     "not_hosted",
     "parse_memory",

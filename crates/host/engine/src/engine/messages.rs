@@ -106,9 +106,9 @@ impl Engine {
                     .sizes
                     .on_oversized(peer.connection.presence().session());
             }
-            // A host writes nothing itself, so it needs no acknowledgements (05 §4).
-            PeerMessage::Sync(Message::Stored(_)) => {}
-            PeerMessage::Live => out.record_limit("live"),
+            // A host writes nothing itself, so it needs no acknowledgements (05 §4). Apps send their
+            // live messages, such as "is typing", to every peer.
+            PeerMessage::Sync(Message::Stored(_)) | PeerMessage::Live => {}
             PeerMessage::Ignored => out.record_limit("ignored"),
             PeerMessage::UnknownVersion(_) => out.record_limit("unknown_version"),
             PeerMessage::Sync(_) if peer.connection.presence().drops_messages() => {

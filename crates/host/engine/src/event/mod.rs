@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::FileId;
 use minca_record::json::Value;
 use minca_record::note::Note;
 use minca_record::version::VersionError;
@@ -321,6 +322,8 @@ pub enum Effect {
     /// Wake the space's parked sockets, because a peer has gained read access and may be about to
     /// write.
     WakeParked,
+    /// Tell the peers' front-ends that this file can now be served.
+    FileStored(FileId),
     /// Record a metric.
     Metric(Metric),
     /// Readers of this private space must prove this key from now on (04 §6.3).

@@ -790,6 +790,7 @@ impl Fetcher {
                 if is_last {
                     let fetch = &self.fetches[index];
                     self.listings[fetch.class()].mark_stored(fetch.file());
+                    out.push(Effect::FileStored(fetch.file().id));
                     self.settle(fetch.file().id);
                     out.record(Metric::File("stored"));
                     self.remove(index, out);

@@ -138,7 +138,7 @@ fn live_messages_are_dropped_and_the_socket_stays() {
             bytes: 10,
         });
     }
-    assert_eq!((host.limit_hits("live"), host.handled_bytes), (200, 2_000));
+    assert_eq!((host.limit_hits("live"), host.handled_bytes), (0, 2_000));
     assert!(host.closed.is_empty() && host.take_sent(1).is_empty());
     host.receive_versions(1, &[signer.write(&Draft::first("a", "one"))]);
     host.settle();

@@ -158,7 +158,9 @@ impl Attachment {
     fn watch_files(&mut self, peer: &mut Peer) {
         let relay = &mut self.relay;
         let latest_request = relay.latest_file_request();
-        if self.file_watch.is_none() && latest_request.is_some() && relay.may_give_up_files() {
+        let failed_request = relay.take_failed_file_request();
+        let is_downloading = latest_request.is_some() || failed_request.is_some();
+        if self.file_watch.is_none() && is_downloading && relay.may_give_up_files() {
             let watch = FileWatch::new(self.applicant.peer, Instant::now());
             self.file_watch = Some(Box::new(watch));
         }
@@ -168,7 +170,7 @@ impl Attachment {
 
         let socket = Observation {
             latest_request,
-            failed_request: relay.take_failed_file_request(),
+            failed_request,
             open_requests: relay.open_file_requests(),
             is_idle: relay.is_ready_for_file_requests(),
             is_ping_answered: peer.socket.is_ping_answered(),

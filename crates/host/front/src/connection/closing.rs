@@ -23,6 +23,27 @@ pub(super) async fn close_with_delivery(
     disconnect: Disconnect,
     delivery: Option<&mut Delivery>,
 ) {
+    let code = match disconnect {
+        Disconnect::Dropped(_) => "dropped".to_owned(),
+        Disconnect::ByPeer(_) => "client".to_owned(),
+        Disconnect::Close { code, .. } => {
+            close_codes::reason(code).map_or("other".to_owned(), |_| code.to_string())
+        }
+    };
+    peer.permit
+        .metrics()
+        .closes
+        .with_label_values(&[code])
+        .inc();
+    close_uncounted(peer, disconnect, delivery).await;
+}
+
+/// Like [`close_with_delivery`], for a socket that is no device's.
+pub(super) async fn close_uncounted(
+    peer: &mut Peer,
+    disconnect: Disconnect,
+    delivery: Option<&mut Delivery>,
+) {
     let inbox = Arc::clone(&peer.permit.inbox);
     tokio::select! {
         () = Box::pin(exchange_close_frames(peer, disconnect, delivery)) => {}
@@ -36,10 +57,8 @@ async fn exchange_close_frames(
     disconnect: Disconnect,
     delivery: Option<&mut Delivery>,
 ) {
-    let closes = peer.permit.metrics().closes.clone();
     let awaits_reply = match disconnect {
         Disconnect::Dropped(reason) => {
-            closes.with_label_values(&["dropped"]).inc();
             if reason == DropReason::ConnectionLost
                 && let Some(delivery) = delivery
             {
@@ -52,7 +71,6 @@ async fn exchange_close_frames(
             return;
         }
         Disconnect::ByPeer(code) => {
-            closes.with_label_values(&["client"]).inc();
             peer.permit.inbox.discard_outgoing();
             peer.socket.discard_output();
             peer.socket.queue_close(code.map(|code| (code, "")));
@@ -60,8 +78,6 @@ async fn exchange_close_frames(
         }
         Disconnect::Close { code, after_output } => {
             let reason = close_codes::reason(code);
-            let label = reason.map_or("other".to_owned(), |_| code.to_string());
-            closes.with_label_values(&[&label]).inc();
             if !after_output {
                 peer.permit.inbox.discard_outgoing();
                 peer.socket.discard_output();

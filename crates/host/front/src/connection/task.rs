@@ -36,7 +36,8 @@ async fn run(peer: &mut Peer, request: PeerRequest) {
     if request.is_address_check {
         // The check names no space. Closing at once keeps it out of the address's queue of
         // handshakes, and out of their metrics.
-        return close(peer, Disconnect::close(Close::MissingSpace), None).await;
+        let end = Disconnect::close(Close::MissingSpace);
+        return closing::close_uncounted(peer, end, None).await;
     }
 
     let (applicant, route) = match Box::pin(handshake::run(peer, request.target)).await {

@@ -470,7 +470,12 @@ async fn the_address_check_has_a_gauge_and_affects_neither_readiness_nor_other_m
         assert_eq!(metric(&host, "ready").await, Some(1));
 
         let text = metrics_port(host.metrics_address, "metrics").await;
-        let counters = ["http_requests", "handshakes", "connection_limit_hits"];
+        let counters = [
+            "http_requests",
+            "handshakes",
+            "connection_limit_hits",
+            "socket_closes",
+        ];
         let is_counted = |line: &&str| {
             let is_series = |name| line.starts_with(&format!("minca_host_{name}_total"));
             counters.into_iter().any(is_series) && !line.ends_with(" 0")

@@ -161,12 +161,10 @@ impl FileRequests {
         self.has_new_output = true;
     }
 
-    /// Records the worker's `file-done`.
-    pub(super) fn on_done(&mut self, done: &FileDone, now: Instant) {
+    /// Records the worker's `file-done`. Returns the file if the reply says that the host lacks it.
+    pub(super) fn on_done(&mut self, done: &FileDone, now: Instant) -> Option<FileId> {
         let index = self.open.iter().position(|open| open.want.id == done.id);
-        let Some(request) = index.and_then(|index| self.open.remove(index)) else {
-            return;
-        };
+        let request = self.open.remove(index?)?;
         let (file, part) = position(&request.want);
         let is_served = !done.missing.contains(&part);
 
@@ -180,6 +178,7 @@ impl FileRequests {
         } else if is_served && part == Part::List {
             self.follow_up = Some((file, now + FOLLOW_UP_WAIT));
         }
+        (!is_served && !done.is_slowed).then_some(file)
     }
 
     /// Takes the next answer that is due. If the socket `is_closing`, the worker's replies end, and

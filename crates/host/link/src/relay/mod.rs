@@ -29,6 +29,7 @@
 
 mod files;
 mod input;
+mod missed_files;
 #[cfg(test)]
 mod tests;
 
@@ -36,14 +37,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use minca_record::did::Did;
+use minca_record::files::FileId;
 use minca_record::protocol::Protocol;
 use minca_sync::close::Close;
 use minca_sync::envelope::write_sync;
-use minca_sync::message::{Message, is_hello_that_checks_files, is_plain_stored};
+use minca_sync::message::{Message, Part, is_hello_that_checks_files, is_plain_stored};
 
 use files::{Answer, FileRequests};
 pub use files::{FileFailure, FilePosition};
 use input::{Meaning, Purpose, Uncredited, Unsent};
+use missed_files::MissedFiles;
 
 use crate::parking::{Parking, Stamp};
 use crate::{CREDIT_BATCH, ConnectionId, INBOUND_WINDOW, ToFront, ToWorker};
@@ -77,6 +80,8 @@ pub enum Signal {
     Park(Box<Parking>),
     /// A priority message that may be a `file-done` was queued for the socket at this time.
     FileDone(Bytes, Instant),
+    /// [`ToFront::FileStored`].
+    FileStored(FileId),
     /// [`ToFront::Wake`].
     Wake,
     /// [`ToFront::Detach`].
@@ -94,6 +99,7 @@ impl Signal {
             ToFront::Credit { bytes, .. } => Some(Signal::Credit(bytes as usize)),
             ToFront::Ticket { number, ticket, .. } => Some(Signal::Ticket(number, ticket)),
             ToFront::Park { parking, .. } => Some(Signal::Park(parking)),
+            ToFront::FileStored { file, .. } => Some(Signal::FileStored(file)),
             ToFront::Wake { .. } => Some(Signal::Wake),
             ToFront::Detach { .. } => Some(Signal::Detach),
             _ => None,
@@ -162,6 +168,7 @@ pub struct Relay {
     /// The `v` of the device's first sync message.
     sync_version: Option<u64>,
     files: Option<Box<FileRequests>>,
+    missed_files: Option<Box<MissedFiles>>,
     /// When the latest message of at least [`UPLOAD_BYTES`] arrived.
     uploaded_at: Option<Instant>,
     /// The highest ticket number of the current connection.
@@ -197,6 +204,7 @@ impl Relay {
             checks_files: false,
             sync_version: None,
             files: None,
+            missed_files: None,
             uploaded_at: None,
             ticket_number: 0,
             parking: None,
@@ -239,7 +247,8 @@ impl Relay {
     pub fn buffered_bytes(&self) -> usize {
         let who = self.who.as_ref().map_or(0, Bytes::len);
         let files = self.files.as_deref().map_or(0, FileRequests::bytes);
-        self.unsent.bytes() + self.uncredited.bytes() + who + files
+        let missed = self.missed_files.as_deref().map_or(0, MissedFiles::bytes);
+        self.unsent.bytes() + self.uncredited.bytes() + who + files + missed
     }
 
     /// Whether the driver may read another message. An attached socket is read one message beyond
@@ -281,6 +290,11 @@ impl Relay {
 
     /// Takes a request that the reference client has probably given up since the previous call.
     pub fn take_failed_file_request(&mut self) -> Option<FileFailure> {
+        if let Some(missed) = &mut self.missed_files
+            && let Some(file) = missed.take_arrived()
+        {
+            return Some(FileFailure::Unserved((file, Part::List)));
+        }
         self.files.as_mut()?.take_failed()
     }
 
@@ -334,6 +348,9 @@ impl Relay {
         let mut purpose = Purpose::Unparsed;
         if let Some(want) = input::parse_want_file(&message) {
             purpose = Purpose::WantFile(want.id);
+            if let Some(missed) = &mut self.missed_files {
+                missed.on_request(want.file);
+            }
             self.files
                 .get_or_insert_with(|| Box::new(FileRequests::new(&want, now)))
                 .on_request(want, now);
@@ -431,8 +448,15 @@ impl Relay {
             Signal::FileDone(message, now) => {
                 if let Some(files) = &mut self.files
                     && let Some(Message::FileDone(done)) = input::parse_sync(&message)
+                    && let Some(file) = files.on_done(&done, now)
+                    && self.may_give_up_files()
                 {
-                    files.on_done(&done, now);
+                    self.missed_files.get_or_insert_default().on_missing(file);
+                }
+            }
+            Signal::FileStored(file) => {
+                if let Some(missed) = &mut self.missed_files {
+                    missed.on_stored(file);
                 }
             }
             Signal::Wake => self.wake(),

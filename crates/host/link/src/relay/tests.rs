@@ -291,6 +291,69 @@ fn a_reply_fails_if_it_is_silent_or_slowed_late() {
     }
 }
 
+/// Lets the device ask for a file, and the worker answer.
+fn request_file(relay: &mut Relay, file: FileId, is_stored: bool, now: Instant) {
+    let about = format!(r#""id":7,"hash":"{file}""#);
+    relay.on_input(
+        sync(&format!(r#""type":"want-file",{about},"chunks":[0,0]"#)),
+        now,
+    );
+    let missing = if is_stored { "" } else { "0" };
+    let done = sync(&format!(
+        r#""type":"file-done",{about},"missing":[{missing}]"#
+    ));
+    relay.on_signal(Signal::FileDone(done, now));
+}
+
+proptest::proptest! {
+    #![proptest_config(proptest::test_runner::Config {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..Default::default()
+    })]
+
+    #[test]
+    fn a_request_fails_exactly_when_a_file_arrives_that_was_last_reported_missing(
+        steps in proptest::collection::vec((0..4u8, 0..6u8), 1..40),
+    ) {
+        let now = Instant::now();
+        let mut relay = attached();
+        let mut missed = std::collections::BTreeSet::new();
+        for (action, number) in steps {
+            let file = FileId::from_bytes([number; 32]);
+            let mut must_fail = false;
+            match action {
+                0 => {
+                    request_file(&mut relay, file, true, now);
+                    missed.remove(&number);
+                }
+                1 | 2 => {
+                    request_file(&mut relay, file, false, now);
+                    missed.insert(number);
+                }
+                _ => {
+                    relay.on_signal(Signal::FileStored(file));
+                    must_fail = missed.contains(&number);
+                }
+            }
+            assert_eq!(relay.take_failed_file_request().is_some(), must_fail);
+            if must_fail {
+                missed.clear();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_device_that_missed_more_files_than_are_remembered_still_redials() {
+    let now = Instant::now();
+    let mut relay = attached();
+    for number in 0..200 {
+        request_file(&mut relay, FileId::from_bytes([number; 32]), false, now);
+    }
+    relay.on_signal(Signal::FileStored(FileId::from_bytes([199; 32])));
+    assert!(relay.take_failed_file_request().is_some());
+}
+
 #[test]
 fn a_chunk_list_that_no_request_follows_was_given_up() {
     let now = Instant::now();

@@ -10,6 +10,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use link::ToFront;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
+use minca_record::files::FileId;
 use rows::OpenedSpace;
 use store::Lease;
 
@@ -54,6 +55,7 @@ pub(super) enum Action {
     Park(PeerId, Box<ParkingOffer>),
     /// The engine has finished with the batch of versions that a restore or a pull gave it.
     BatchIngested,
+    FileStored(FileId),
     ReadKeyChanged(Did),
     Count(Metric),
     /// The space must close.
@@ -330,6 +332,7 @@ impl Executor {
                 self.parked.wake(&space);
                 None
             }
+            Effect::FileStored(file) => Some(Action::FileStored(file)),
             Effect::ReadKeyChanged(read_key) => Some(Action::ReadKeyChanged(read_key)),
             Effect::ReportMissingRows => {
                 storage.report(space, Damage::MissingRows);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use engine::{Engine, Event, Millis, ParkingOffer, PeerId, PeerRank, Ticket};
 use link::{ConnectionId, LinkSender, Parking, ToFront, interests_digest};
 use minca_record::did::Did;
+use minca_record::files::FileId;
 use minca_sync::close::Close;
 use store::HostingState;
 use tokio::time::Instant;
@@ -15,6 +16,9 @@ use super::input::{AuthenticatedPeer, Barrier, DisconnectCause};
 use super::open_spaces::Registration;
 use super::sockets::{Admission, Candidate, Origin, Sockets};
 use crate::accounts::{Membership, PeerMeter, SpaceAccount};
+
+/// How many stored files are announced again to a socket that re-attaches.
+const RECENT_FILES: usize = 16;
 
 /// Converts a connection's id to the id of its peer in the engine. The two have the same number.
 pub(super) fn to_peer_id(connection: ConnectionId) -> PeerId {
@@ -49,6 +53,7 @@ pub(super) struct Peers {
     events: VecDeque<Event>,
     /// The number of access changes when the shares of all connections were last checked.
     checked_changes: Option<usize>,
+    recent_files: VecDeque<FileId>,
 }
 
 impl Peers {
@@ -71,6 +76,7 @@ impl Peers {
             account,
             events: VecDeque::new(),
             checked_changes: None,
+            recent_files: VecDeque::new(),
         }
     }
 
@@ -204,6 +210,25 @@ impl Peers {
         self.send(ToFront::Admitted { connection }).await;
         if self.is_public() {
             self.send_payer(connection, Membership::NonMember).await;
+        }
+    }
+
+    /// Tells every socket's front-end that `file` is stored. Its device may have given up on it.
+    pub(super) async fn announce_file(&mut self, file: FileId) {
+        if self.recent_files.len() == RECENT_FILES {
+            self.recent_files.pop_front();
+        }
+        self.recent_files.push_back(file);
+        for connection in self.sockets.connections() {
+            self.send(ToFront::FileStored { connection, file }).await;
+        }
+    }
+
+    /// An uploader's return wakes the parked sockets, but its first files may be stored before they
+    /// have re-attached.
+    pub(super) async fn repeat_announcements(&mut self, connection: ConnectionId) {
+        for file in self.recent_files.clone() {
+            self.send(ToFront::FileStored { connection, file }).await;
         }
     }
 

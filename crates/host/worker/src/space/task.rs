@@ -371,6 +371,7 @@ impl SpaceTask {
                     self.bucket_reader
                         .batch_ingested(|id| self.engine.was_refused(id));
                 }
+                Some(Action::FileStored(file)) => self.peers.announce_file(file).await,
                 Some(Action::ReadKeyChanged(read_key)) => self.peers.set_read_key(read_key),
                 Some(Action::Count(metric)) => self.metrics.count(metric),
                 // The engine abandons the space when the store reports that the lease is lost or
@@ -509,6 +510,9 @@ impl SpaceTask {
         }
 
         self.peers.welcome(connection).await;
+        if authenticated.is_reattaching() {
+            self.peers.repeat_announcements(connection).await;
+        }
         self.executor.record_connection();
         if let Some(users) = &self.users
             && self.peers.has_current_key(&authenticated)

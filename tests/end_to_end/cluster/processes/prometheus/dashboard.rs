@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::server::{CHART, JOB, Prometheus};
+use crate::support::prometheus::{CHART, JOB, Prometheus};
 
 pub struct Dashboard(Value);
 

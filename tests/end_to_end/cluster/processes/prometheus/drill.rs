@@ -12,9 +12,9 @@ use testkit::host_process::Process;
 use testkit::tcp_proxy::TcpProxy;
 
 use super::dashboard::Dashboard;
-use super::server::Prometheus;
 use crate::cluster::load::Load;
 use crate::cluster::{TIMEOUT, log, until};
+use crate::support::prometheus::Prometheus;
 use crate::support::{BINARY, holdfast};
 
 const PARTS: [&str; 4] = ["Front-ends", "Workers", "Database", "Bucket"];

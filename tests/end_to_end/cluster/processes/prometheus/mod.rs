@@ -2,7 +2,6 @@
 
 mod dashboard;
 mod drill;
-mod server;
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -15,13 +14,8 @@ use super::flush;
 use crate::cluster::team::Team;
 use crate::cluster::{POLL_INTERVAL, TIMEOUT, log, until};
 use crate::support::BINARY;
+use crate::support::prometheus::{ACTIVE_ALERTS, JOB, Prometheus};
 use dashboard::{Dashboard, items, number, query_of, text};
-use server::{JOB, Prometheus};
-
-/// Includes pending alerts, because the test is shorter than most `for` clauses. Omits the alerts
-/// that depend on the speed of the machine.
-const ACTIVE_ALERTS: &str =
-    r#"ALERTS{alertname!~"Holdfast(WriteLatencyBudgetBurn|(Cpu|Database)PoolSaturated)"}"#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dashboards_and_alerts_match_a_loaded_cluster() {

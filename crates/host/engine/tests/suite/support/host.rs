@@ -211,6 +211,7 @@ impl Host {
                 Effect::ReportMissingRows
                 | Effect::Ticket { .. }
                 | Effect::Park { .. }
+                | Effect::FileStored(_)
                 | Effect::WakeParked => {}
                 Effect::Abandon => self.abandoned = true,
                 Effect::ReadKeyChanged(read_key) => {

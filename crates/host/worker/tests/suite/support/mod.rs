@@ -418,7 +418,10 @@ impl Front {
 
             let recipient = match &message {
                 ToFront::ReadPolicy { request, .. } => ConnectionId(*request),
-                ToFront::Credit { .. } | ToFront::Throttled { .. } | ToFront::Payer { .. } => {
+                ToFront::Credit { .. }
+                | ToFront::Throttled { .. }
+                | ToFront::Payer { .. }
+                | ToFront::FileStored { .. } => {
                     continue;
                 }
                 ToFront::Admitted { connection }

@@ -449,6 +449,7 @@ impl Worker {
             Effect::WakeParked => self.wake_all(context),
             Effect::Abandon => self.resign(context),
             Effect::Metric(_)
+            | Effect::FileStored(_)
             | Effect::CpuUsed { .. }
             | Effect::Throttled { .. }
             | Effect::ReadKeyChanged(_)

@@ -7,12 +7,18 @@ use std::process::Stdio;
 use reqwest::{Client, Url};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use testkit::eventually;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../helm/holdfast");
 
 pub const JOB: &str = "holdfast/test";
+
+/// Includes pending alerts, because a test is shorter than most `for` clauses. Omits the alerts
+/// that depend on the speed of the machine.
+pub const ACTIVE_ALERTS: &str =
+    r#"ALERTS{alertname!~"Holdfast(WriteLatencyBudgetBurn|(Cpu|Database)PoolSaturated)"}"#;
 
 /// A Prometheus server with the chart's rules. Dropping it kills the process.
 pub struct Prometheus {
@@ -87,6 +93,33 @@ impl Prometheus {
 
     pub async fn query(&self, query: &str) -> Vec<Value> {
         serde_json::from_value(self.get("query", query).await.unwrap()["result"].take()).unwrap()
+    }
+
+    /// Waits until each of the `targets` has been scraped again.
+    pub async fn until_scraped(&self, targets: usize) {
+        let query = format!("timestamp(up == 1) > {}", clock::unix_seconds() + 1);
+        let count = |data: Value| data["result"].as_array().map_or(0, Vec::len);
+        eventually!(self.get("query", &query).await.map_or(0, count) == targets);
+    }
+
+    /// Waits until every group of rules has been evaluated again.
+    pub async fn until_evaluated(&self) {
+        let evaluations = async || -> Vec<Value> {
+            let data = self.get("rules", "").await.unwrap();
+            let groups = data["groups"].as_array().unwrap().iter();
+            groups
+                .map(|group| group["lastEvaluation"].clone())
+                .collect()
+        };
+        let before = evaluations().await;
+        assert!(!before.is_empty());
+        eventually!(
+            evaluations()
+                .await
+                .iter()
+                .zip(&before)
+                .all(|(now, then)| now != then)
+        );
     }
 
     /// Asserts that `promtool check metrics` accepts a target's output.
