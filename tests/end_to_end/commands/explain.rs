@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use control_plane::explanation::StoredSpace;
+use admin::explanation::StoredSpace;
 use minca_client::advanced::connection::Connection;
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space, SystemRandomness, Write, access};

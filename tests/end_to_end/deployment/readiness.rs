@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use control_plane::space_file;
+use admin::space_file;
 use minca_record::constitution::Visibility;
 use testkit::eventually;
 use testkit::postgres_server::{Server, free_port};

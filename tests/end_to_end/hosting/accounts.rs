@@ -1,6 +1,6 @@
 //! Hosting an account's spaces with `holdfast member host use`.
 
-use control_plane::hosting::SweepReport;
+use control_plane::jobs::SweepReport;
 use holdfast::admin_client::AdminClient;
 use hyper::Method;
 use minca_client::advanced::hosts::HostClient;

@@ -5,7 +5,7 @@
 
 use std::io::Write;
 
-use control_plane::space_file;
+use admin::space_file;
 use minca_client::advanced::connection::{Connection, Options};
 use minca_client::advanced::replica::Replica;
 use minca_client::{Account, Space, SystemRandomness};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use control_plane::hosting::SweepReport;
+use control_plane::jobs::SweepReport;
 use holdfast::admin_client::AdminClient;
 use holdfast::commands::verify::{self, Report, VerifyArgs};
 use hyper::Method;

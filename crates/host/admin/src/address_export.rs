@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use axum::{BoxError, Extension};
-use control_plane::hosting::SubscriptionService;
+use control_plane::billing::SubscriptionService;
 use futures::stream;
 use minca_record::content_id::ContentId;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
-use control_plane::smtp::parse_address;
+use control_plane::providers::smtp::parse_address;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

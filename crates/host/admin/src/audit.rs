@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use serde::{Deserialize, Serialize};
 use store::AuditEntry;
 use utoipa::{IntoParams, ToSchema};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::response::Response;
 use axum::{BoxError, Extension};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use futures::stream;
 use minca_hosting::billing::{Entry, Money, Turnover};
 use minca_hosting::subscription::SubscriptionId;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use control_plane::hosting::SubscriptionService;
+use control_plane::billing::SubscriptionService;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{Control, ControlError, ScrubStatus};

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use control_plane::explanation::ExplainError;
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::lifecycle::applicant_key;
 use minca_hosting::standing::Standing;
 use minca_hosting::subscription::Subscription;
@@ -20,6 +19,7 @@ use super::suspensions::targets_of;
 use super::{
     Admin, ClusterView, HostStatus, QuotaState, SpaceUsageView, SubscriptionDetails, SuspendedView,
 };
+use crate::explanation::ExplainError;
 
 /// A subscription gets a warning if none of its spaces has had a connection or a write for this
 /// long.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};

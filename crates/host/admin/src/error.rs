@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use control_plane::explanation::ExplainError;
-use control_plane::hosting::WalletError;
+use control_plane::billing::wallet::WalletError;
 use store::{ControlError, StoreError};
 use utoipa::openapi::response::{Response as ResponseSpec, ResponseBuilder};
 use utoipa::openapi::{ContentBuilder, RefOr};
 use utoipa::{IntoResponses, PartialSchema};
+
+use crate::explanation::ExplainError;
 
 /// A failed admin request. The message may identify a user's account or space, because only
 /// operators read it.

@@ -11,7 +11,7 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::{BoxError, Extension};
 use backup::{ArchiveWriter, ExportGaps};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use minca_hosting::pass::pass_key;

@@ -1,6 +1,6 @@
 //! Picks the identifiers out of what a user sends: a command's output, a link or a sentence.
 
-use control_plane::hosting::approval_code;
+use control_plane::wording::approval_code;
 use minca_record::content_id::ContentId;
 use minca_record::did::Did;
 

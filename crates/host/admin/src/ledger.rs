@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use control_plane::payments::PaymentPurpose;
+use control_plane::providers::payments::PaymentPurpose;
 use minca_hosting::billing::{Event, LedgerState, Money, Posting, StatementLine, statement};
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};

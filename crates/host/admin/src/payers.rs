@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use serde::{Deserialize, Deserializer, Serialize};
 use store::{DecisionKey, Resource, SignUps};
 use utoipa::{IntoParams, ToSchema};

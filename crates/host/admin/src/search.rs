@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
-use control_plane::explanation::{ExplainError, StoredSpace};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::policy::Policy;
 use minca_hosting::references::Reference;
 use minca_hosting::subscription::SubscriptionId;
@@ -22,6 +21,7 @@ use super::diagnosis::describe_outages;
 use super::error::AdminError;
 use super::spaces::parse_space;
 use super::{Admin, ClusterView, PAGE_SIZE, QuotaState, SuspendedView};
+use crate::explanation::{ExplainError, StoredSpace};
 
 /// The maximum number of subscribers that a [`SpaceView`] lists. The list is limited because
 /// describing each subscriber takes several queries.

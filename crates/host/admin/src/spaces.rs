@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use control_plane::space_file;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};
 use store::{HostedSpace, NewSpace};
@@ -14,6 +13,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::audit_writer::AuditEvent;
 use super::error::AdminError;
 use super::{Admin, PAGE_SIZE};
+use crate::space_file;
 
 /// A request to host a space.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

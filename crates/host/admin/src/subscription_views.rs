@@ -1,7 +1,7 @@
 //! The admin API's representations of a subscription.
 
-use control_plane::hosting::SubscriptionService;
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::billing::SubscriptionService;
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::allowances::Traffic;
 use minca_hosting::billing::Money;
 use minca_hosting::lifecycle::Renewal;

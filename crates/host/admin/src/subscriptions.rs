@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
-use control_plane::hosting::{CANNOT_CANCEL, Period, ReconcileReport, Sweep, SweepReport};
+use control_plane::billing::{CANNOT_CANCEL, Period, ReconcileReport};
+use control_plane::jobs::{Sweep, SweepReport};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};
 use minca_record::json::MAX_SAFE_INTEGER;

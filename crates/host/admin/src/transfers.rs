@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Query};
 use axum::{Extension, Json};
-use control_plane::hosting::{ScanProgress, Transfers, WalletError};
-use control_plane::web::FormatNumber;
+use control_plane::billing::wallet::{ScanProgress, Transfers, WalletError};
+use control_plane::wording::FormatNumber;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::TransferId;
 use serde::{Deserialize, Serialize};

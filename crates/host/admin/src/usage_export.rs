@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use futures::{Stream, StreamExt, stream};
 use minca_hosting::billing::Money;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use control_plane::space_file;
+use admin::space_file;
 use minca_hosting::subscription::{Carry, Subscription, SubscriptionId};
 use minca_record::constitution::Visibility;
 use minca_record::content_id::ContentId;

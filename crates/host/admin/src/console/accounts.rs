@@ -7,7 +7,8 @@ use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use control_plane::web::{FormatMoney, FormatNumber, page};
+use control_plane::pages::page;
+use control_plane::wording::{FormatMoney, FormatNumber};
 use serde::Deserialize;
 
 use super::form::{self, Context, Step};

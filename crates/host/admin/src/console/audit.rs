@@ -7,7 +7,8 @@ use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
-use control_plane::web::{FormatNumber, page};
+use control_plane::pages::page;
+use control_plane::wording::FormatNumber;
 use serde::Deserialize;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS, paginate};

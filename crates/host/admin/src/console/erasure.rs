@@ -6,7 +6,7 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use control_plane::web::page;
+use control_plane::pages::page;
 
 use super::form::{self, Context, Step};
 use super::report::{ConfirmationPage, Question};

@@ -32,7 +32,7 @@ use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{Redirect, Response};
 use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
-use control_plane::web::{assets, page};
+use control_plane::pages::{assets, page};
 use store::Role;
 
 use super::access::{Authenticator, with_role};

@@ -7,7 +7,8 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
-use control_plane::web::{FormatNumber, page};
+use control_plane::pages::page;
+use control_plane::wording::FormatNumber;
 use minca_record::content_id::ContentId;
 use serde::Deserialize;
 

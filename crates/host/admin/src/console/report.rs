@@ -16,7 +16,7 @@ use axum::extract::{Query, Request};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
-use control_plane::web::page;
+use control_plane::pages::page;
 use minca_record::base64url;
 use minca_record::content_id::ContentId;
 use serde::{Deserialize, Serialize};

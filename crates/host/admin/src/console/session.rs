@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::{Extension, Form};
-use control_plane::web::page;
+use control_plane::pages::page;
 use minca_record::content_id::ContentId;
 use serde::Deserialize;
 use store::Operator;

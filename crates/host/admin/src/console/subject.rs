@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::billing::{Event, Money};
 use minca_hosting::subscription::SubscriptionId;
 use minca_record::content_id::ContentId;

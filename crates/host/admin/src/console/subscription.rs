@@ -7,7 +7,8 @@ use axum::Extension;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
 use axum::response::Response;
-use control_plane::web::{FormatMoney, FormatNumber, page};
+use control_plane::pages::page;
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::subscription::SubscriptionId;
 use serde::Deserialize;
 

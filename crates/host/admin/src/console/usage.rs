@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::Response;
-use control_plane::web::page;
+use control_plane::pages::page;
 
 use super::{Admin, AdminError, Layout, PAGE_ROWS};
 use crate::Ranking;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::explanation::SpaceLimits;
 use admin::{AddressList, AdminContext, AdminToken};
-use control_plane::explanation::SpaceLimits;
-use control_plane::hosting::SubscriptionService;
+use control_plane::billing::SubscriptionService;
 use minca_record::content_id::ContentId;
 use store::{Control, Store};
 use tokio::net::TcpListener;

@@ -4,7 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use control_plane::hosting::{SubscriptionService, Sweep};
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::Sweep;
 use sqlx::PgConnection;
 use store::{Milestone, Store};
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use backup::HostBucket;
 use bucket::FolderStore;
-use control_plane::hosting::SubscriptionService;
+use control_plane::billing::SubscriptionService;
 use minca_hosting::billing::Money;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::{FreeTier, Policy, Pricing};

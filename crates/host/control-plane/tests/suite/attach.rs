@@ -2,7 +2,7 @@
 
 use backup::HostBucket;
 use backup::restore_records;
-use control_plane::hosting::Sweep;
+use control_plane::jobs::Sweep;
 use minca_access::{InvitationDraft, encode_invite};
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::policy::Policy;

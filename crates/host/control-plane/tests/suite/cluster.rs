@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use admin::AdminToken;
-use control_plane::hosting::{Settings, Sweep};
+use control_plane::jobs::Sweep;
+use control_plane::settings::Settings;
 use futures::StreamExt;
 use futures::future::join_all;
 use minca_hosting::policy::Policy;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
-use control_plane::hosting::Sweep;
+use control_plane::jobs::Sweep;
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::{FreeTier, Policy, Pricing};
 use minca_hosting::subscription::SubscriptionId;

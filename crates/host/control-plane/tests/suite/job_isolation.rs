@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use backup::HostBucket;
 use bucket::FolderStore;
-use control_plane::hosting::{LeaderJobs, SubscriptionService};
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::LeaderJobs;
 use jobs::JobMetrics;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;

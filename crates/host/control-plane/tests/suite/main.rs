@@ -21,12 +21,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin::explanation::SpaceLimits;
 use admin::{AddressList, AdminContext};
 use backup::HostBucket;
 use bucket::FolderStore;
-use control_plane::explanation::SpaceLimits;
-use control_plane::hosting::{LeaderJobs, Settings, SubscriptionService, routes};
-use control_plane::payments::PaymentProvider;
+use control_plane::api::routes;
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::LeaderJobs;
+use control_plane::providers::payments::PaymentProvider;
+use control_plane::settings::Settings;
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity};
 use jobs::JobMetrics;
 use minca_hosting::policy::Policy;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use backup::{HostBucket, restore_records};
-use control_plane::hosting::{SubscriptionService, Sweep};
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::Sweep;
 use minca_hosting::document::BucketSecret;
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::{Subscription, SubscriptionId};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use backup::{HostBucket, Recipient, RecordMode, RecordPass, Records, restore_records};
-use control_plane::hosting::{LeaderJobs, SubscriptionService};
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::LeaderJobs;
 use futures::TryStreamExt;
 use minca_hosting::billing::{Entry, Event, LedgerState, Money};
 use minca_hosting::document::{BucketSecret, document_name};

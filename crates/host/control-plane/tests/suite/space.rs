@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use backup::restore_records;
-use control_plane::hosting::Sweep;
+use control_plane::jobs::Sweep;
 use minca_hosting::document::{BucketSecret, decode, document_name};
 use minca_hosting::pass::pass_body;
 use minca_hosting::policy::Policy;

@@ -4,10 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::space_file;
 use admin::{CarriedView, CarryRequest};
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
-use control_plane::space_file;
 use hyper::Method;
 use minca_record::content_id::ContentId;
 

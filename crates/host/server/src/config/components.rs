@@ -23,8 +23,8 @@ const REATTACH_LEASES: u32 = 5;
 
 impl Config {
     /// The limits per space by which `explain` and the admin API judge a space.
-    pub fn space_limits(&self) -> control_plane::explanation::SpaceLimits {
-        control_plane::explanation::SpaceLimits {
+    pub fn space_limits(&self) -> admin::explanation::SpaceLimits {
+        admin::explanation::SpaceLimits {
             memory: self.worker().max_space_bytes(),
             history: self.engine().history_bytes,
             files: self.files.quota_per_space,

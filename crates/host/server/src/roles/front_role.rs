@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use control_plane::web::{Site, public_routes};
+use control_plane::pages::{Site, public_routes};
 use front::{Front, FrontConfig, FrontHandle, FrontMetrics, HostIdentity, MailboxConfig};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
@@ -37,7 +37,7 @@ impl FrontRole {
 
     pub(super) async fn start(
         config: &Config,
-        api: &control_plane::hosting::Settings,
+        api: &control_plane::settings::Settings,
         services: &Services,
         listener: TcpListener,
         front: FrontConfig,
@@ -56,9 +56,9 @@ impl FrontRole {
         .await;
 
         let extra_routes = services.subscriptions.clone().map(|service| {
-            let routes = control_plane::hosting::routes(service, services.key.clone(), api);
+            let routes = control_plane::api::routes(service, services.key.clone(), api);
             if config.hosting.is_free_for_all() {
-                control_plane::hosting::local_only(routes)
+                control_plane::http::local_only(routes)
             } else {
                 routes
             }

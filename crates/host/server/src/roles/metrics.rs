@@ -1,7 +1,7 @@
 //! Registers all metrics of a role. The test generates `docs/reference/metrics.md` from them.
 
 use bucket::BucketMetrics;
-use control_plane::hosting::BillingMetrics;
+use control_plane::metrics::BillingMetrics;
 use front::FrontMetrics;
 use instrumentation::Registry;
 use jobs::JobMetrics;

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use control_plane::hosting::{LeaderJobs, SubscriptionService};
+use control_plane::billing::SubscriptionService;
+use control_plane::jobs::LeaderJobs;
 use instrumentation::gauge_value;
 use link::Multiplexer;
 use store::Holder;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::billing::{Entry, Event, Money, Opening};
 use serde_json::{Value, json};
 use store::BackupState;

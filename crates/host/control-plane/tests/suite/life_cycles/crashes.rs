@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use control_plane::hosting::{Period, Reminders, Sweep};
+use control_plane::billing::Period;
+use control_plane::jobs::{Reminders, Sweep};
 use minca_hosting::billing::{Event, Money};
 use minca_hosting::subscription::SubscriptionId;
 use parking_lot::Mutex;

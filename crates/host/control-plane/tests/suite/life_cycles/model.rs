@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::billing::Money;
 use minca_hosting::commitments::Price;
 use minca_hosting::quota::PassState;

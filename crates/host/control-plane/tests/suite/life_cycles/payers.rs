@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_record::content_id::ContentId;
 use minca_record::file_name::encode_uri_component;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! What the payment page, the mails and the checkout page say that a payment buys, and to whom.
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 
 use super::deletion::lapsed_customer;
 use super::user::User;

@@ -1,6 +1,6 @@
 //! A lower price applies at once. A rise is announced after a day, and applies 30 days later.
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use minca_hosting::billing::Money;
 use serde_json::Value;
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use backup::LedgerScope::{All, OfChangedSubscriptions};
-use control_plane::hosting::Sweep;
+use control_plane::jobs::Sweep;
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::Policy;
 use minca_record::derive::SpaceKey;

@@ -1,6 +1,6 @@
 //! The operator's lists, counts and exports agree on each subscription's standing.
 
-use control_plane::web::FormatNumber;
+use control_plane::wording::FormatNumber;
 use serde_json::Value;
 
 use super::user::User;

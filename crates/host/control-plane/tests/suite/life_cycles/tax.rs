@@ -1,6 +1,6 @@
 //! Stripe Tax with inclusive prices.
 
-use control_plane::payments::TaxSetup;
+use control_plane::providers::payments::TaxSetup;
 use store::Milestone;
 
 use super::money::monthly_customer;

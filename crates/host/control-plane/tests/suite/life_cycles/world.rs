@@ -13,13 +13,17 @@ use backup::{
     HostBucket, LedgerScope, RecordMode, RecordPass, Records, Restore, RestoreError,
     RestoreProgress, back_up_metadata, restore_records,
 };
-use control_plane::chain::Chain;
-use control_plane::hosting::{
-    ChainScan, Mailer, Period, Reminders, Settings, SubscriptionService, Sweep, routes,
-};
-use control_plane::payments::{PaymentProvider, Stripe, StripeSettings};
-use control_plane::smtp::SmtpClient;
-use control_plane::web::{Site, public_routes};
+use control_plane::api::routes;
+use control_plane::billing::wallet::ChainScan;
+use control_plane::billing::{Period, SubscriptionService};
+use control_plane::jobs::{Reminders, Sweep};
+use control_plane::mail::Mailer;
+use control_plane::pages::{Site, public_routes};
+use control_plane::providers::chain::Chain;
+use control_plane::providers::payments::PaymentProvider;
+use control_plane::providers::smtp::SmtpClient;
+use control_plane::providers::stripe::{Stripe, StripeSettings};
+use control_plane::settings::Settings;
 use futures::TryStreamExt;
 use limits::AddressKey;
 use minca_hosting::billing::{Entry, Money};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control_plane::hosting::LeaderJobs;
+use control_plane::jobs::LeaderJobs;
 use instrumentation::Registry;
 use jobs::JobMetrics;
 use minca_hosting::billing::{Money, Terms};

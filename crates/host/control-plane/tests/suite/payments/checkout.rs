@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control_plane::payments::{Checkout, PaymentProvider, ProviderError};
+use control_plane::providers::payments::{Checkout, PaymentProvider, ProviderError};
 use minca_hosting::billing::Money;
 use minca_hosting::payment::{PayRequest, PaymentMethod};
 use minca_hosting::policy::Pricing;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control_plane::hosting::Settings;
-use control_plane::web::{Site, public_routes};
+use control_plane::pages::{Site, public_routes};
+use control_plane::settings::Settings;
 use minca_hosting::billing::{Event, Money, Posting};
 use minca_hosting::policy::Policy;
 use minca_hosting::subscription::SubscriptionId;

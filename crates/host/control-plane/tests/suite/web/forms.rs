@@ -50,7 +50,7 @@ async fn every_form_applies_once_and_is_refused_on_a_colleagues_outdated_page() 
     let space = format!("/console/spaces/{}", new_space("1").space);
     port.add_applicant(9).await;
     let applicant = did(9).to_string();
-    let code = control_plane::hosting::approval_code(&applicant);
+    let code = control_plane::wording::approval_code(&applicant);
     let ann = port.log_in().await;
     let bob = port.log_in().await;
 

@@ -1,7 +1,7 @@
 //! The pages on the public port.
 
-use control_plane::hosting::Settings;
-use control_plane::web::{Site, public_routes};
+use control_plane::pages::{Site, public_routes};
+use control_plane::settings::Settings;
 use minca_hosting::policy::Policy;
 use reqwest::RequestBuilder;
 

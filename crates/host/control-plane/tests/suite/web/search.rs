@@ -30,7 +30,7 @@ async fn an_account_is_found_by_a_note_a_prefixed_id_or_a_pasted_message() {
     session.submit("/console/accounts", &fields).await;
 
     let failure = format!("Sync of Notes with wss://a.example/#{} failed.", did(HOST));
-    let code = control_plane::hosting::approval_code(&account);
+    let code = control_plane::wording::approval_code(&account);
     for text in [
         "ZOË from acc".to_owned(),
         "accounting zoe".to_owned(),

@@ -15,7 +15,8 @@ use admin::{
 };
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use control_plane::hosting::{ReconcileReport, SweepReport};
+use control_plane::billing::ReconcileReport;
+use control_plane::jobs::SweepReport;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;

@@ -6,7 +6,8 @@ use admin::{
     AuditView, QuotaState, Severity, SpaceStateView, SpaceUsageView, SpaceView,
     SubscriptionDetails, SubscriptionView, SuspendedKind, SuspendedView, UsageView,
 };
-use control_plane::hosting::{ReconcileReport, SweepReport};
+use control_plane::billing::ReconcileReport;
+use control_plane::jobs::SweepReport;
 use minca_hosting::subscription::SubscriptionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use control_plane::web::{APPROVAL_DELAYED, describe_rises_for_staff};
+use control_plane::wording::{APPROVAL_DELAYED, describe_rises_for_staff};
 
 use super::{Finding, Storage};
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use control_plane::chain::Chain;
-use control_plane::hosting::{ALERT_AMOUNT, ReconcileReport, ScanStatus};
-use control_plane::payments::{PaymentProvider, ProviderError, TaxSetup};
-use control_plane::smtp::SmtpClient;
+use control_plane::billing::ReconcileReport;
+use control_plane::billing::wallet::{ALERT_AMOUNT, ScanStatus};
+use control_plane::providers::chain::Chain;
+use control_plane::providers::payments::{PaymentProvider, ProviderError, TaxSetup};
+use control_plane::providers::smtp::SmtpClient;
 use store::{ChainRead, Milestone};
 
 use super::{Finding, Storage};

@@ -4,8 +4,8 @@ mod source;
 
 use std::path::{Path, PathBuf};
 
+use admin::explanation::StoredSpace;
 use anyhow::{Context, Result, bail};
-use control_plane::explanation::StoredSpace;
 use futures::future::BoxFuture;
 use minca_record::content_id::ContentId;
 

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{self, Child, Command, Stdio};
 
-use control_plane::space_file;
+use admin::space_file;
 use minca_client::Space;
 use minca_record::did::Did;
 use minca_record::url::NodeUrl;

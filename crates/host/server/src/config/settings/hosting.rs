@@ -13,7 +13,7 @@ use super::Config;
 /// The default of `hosting.new-subscriptions-per-day` where a subscription costs nothing.
 const FREE_TIER_SIGN_UPS_PER_DAY: u32 = 5;
 
-// Rate limits that no honest client reaches. `control_plane::hosting::Settings` describes them.
+// Rate limits that no honest client reaches. `control_plane::settings::Settings` describes them.
 const FAILURES_PER_MINUTE: u32 = 120;
 const BAD_SIGNATURES_PER_MINUTE: u32 = 20;
 const CARRY_CALLS_PER_HOUR: u32 = 30;
@@ -127,8 +127,8 @@ table! {
 
 impl HostingConfig {
     /// The settings of the hosting API.
-    pub fn api(&self) -> control_plane::hosting::Settings {
-        control_plane::hosting::Settings {
+    pub fn api(&self) -> control_plane::settings::Settings {
+        control_plane::settings::Settings {
             name: self.name.clone(),
             url: self.url.clone().unwrap_or_default(),
             price: self.price.clone(),
@@ -177,8 +177,8 @@ fn web_address(text: &str) -> Result<String, &'static str> {
         .ok_or("expected a web address, such as https://host.example/privacy")
 }
 
-fn email_address(text: &str) -> Result<String, control_plane::smtp::AddressError> {
-    Ok(control_plane::smtp::parse_address(text)?
+fn email_address(text: &str) -> Result<String, control_plane::providers::smtp::AddressError> {
+    Ok(control_plane::providers::smtp::parse_address(text)?
         .as_str()
         .to_owned())
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use control_plane::smtp::{SmtpClient, SmtpConfigError};
+use control_plane::providers::smtp::{SmtpClient, SmtpConfigError};
 
 use super::Config;
 use crate::config::secret::SecretString;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use control_plane::payments::{PaymentProvider, Stripe, StripeSettings};
+use control_plane::providers::payments::PaymentProvider;
+use control_plane::providers::stripe::{Stripe, StripeSettings};
 
 use super::Config;
 use super::hosting::origin;

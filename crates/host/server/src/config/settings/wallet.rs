@@ -1,6 +1,6 @@
 //! The table `[wallet]`: the address and the chain for payments in USDC.
 
-use control_plane::chain::Chain;
+use control_plane::providers::chain::Chain;
 use minca_hosting::wallet::{Address, Receiver};
 use reqwest::Url;
 

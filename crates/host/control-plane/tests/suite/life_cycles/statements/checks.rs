@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::billing::Money;
 use minca_hosting::standing::ServiceState;
 use minca_hosting::subscription::SubscriptionId;

@@ -1,6 +1,6 @@
 //! Compares each mail, and the pages that it links to, with what staff see and what has happened.
 
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::wording::{FormatMoney, FormatNumber};
 use serde_json::Value;
 
 use super::super::inbox::{Mail, quoted_dollars};

@@ -1,6 +1,6 @@
 //! Uses the page that a confirmed address can ask for, and compares it with what staff see.
 
-use control_plane::web::{FormatMoney, FormatNumber};
+use control_plane::wording::{FormatMoney, FormatNumber};
 use minca_hosting::standing::ServiceState;
 use serde_json::Value;
 

@@ -7,7 +7,7 @@ mod limits;
 mod once;
 mod unmatched;
 
-use control_plane::hosting::{ChainScan, ScanStatus, WalletError};
+use control_plane::billing::wallet::{ChainScan, ScanStatus, WalletError};
 use minca_hosting::billing::Event;
 use minca_hosting::subscription::SubscriptionId;
 use minca_hosting::wallet::Receiver;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use control_plane::hosting::Transfers;
+use control_plane::billing::wallet::Transfers;
 use futures::TryStreamExt;
 use minca_hosting::billing::Money;
 use minca_hosting::migration::spent_payment;

@@ -1,6 +1,6 @@
 //! Transfers that pay no invoice, and what an operator does with them.
 
-use control_plane::hosting::ALERT_AMOUNT;
+use control_plane::billing::wallet::ALERT_AMOUNT;
 
 use super::*;
 use crate::life_cycles::books::books_split_at;

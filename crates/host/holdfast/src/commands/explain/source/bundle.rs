@@ -8,9 +8,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use admin::space_file;
 use anyhow::{Result, anyhow, ensure};
 use backup::MAX_SEGMENT_BYTES;
-use control_plane::space_file;
 use explain::{claimed_id, is_access};
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

@@ -4,8 +4,8 @@ mod bundle;
 
 pub(super) use bundle::Bundle;
 
+use admin::explanation::StoredSpace;
 use anyhow::Result;
-use control_plane::explanation::StoredSpace;
 use explain::StallReport;
 use minca_record::constitution::Constitution;
 use minca_record::content_id::ContentId;

@@ -1,0 +1,369 @@
+//! Attaches and detaches an account's carry space (08 §9, §10.4).
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use limits::AddressKey;
+use minca_hosting::attach::{AttachContext, AttachError, Attachment, attach, proven_account};
+use minca_hosting::call::Call;
+use minca_hosting::lifecycle::{Lifecycle, applicant_key};
+use minca_hosting::replay::{ReplayAction, ReplayLookup};
+use minca_hosting::request::SignedRequest;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::base64url;
+use minca_record::content_id::ContentId;
+use minca_record::did::Did;
+use store::{
+    AcceptedRequest, DecisionKey, NewSpace, SubscriptionChange, SuspensionTarget, WriteOutcome,
+};
+
+use super::Handler;
+use crate::billing::{MAX_ATTEMPTS, Settlement};
+use crate::http::ApiError;
+use crate::wording::approval_code;
+
+/// When an account replaces its carry space, the host keeps the spaces that the old carry space
+/// listed for at least this many seconds.
+const REPLACEMENT_SECONDS: u64 = 7 * 24 * 60 * 60;
+
+impl Handler {
+    /// Attaches the carry space whose invite is in `body`.
+    pub(super) async fn attach(
+        self: &Arc<Self>,
+        signed: &SignedRequest,
+        body: &Bytes,
+        client: AddressKey,
+    ) -> Result<(), ApiError> {
+        let Some(request) = self.check_replay(Call::Attach, signed).await? else {
+            return Ok(());
+        };
+
+        let id = SubscriptionId::Account(signed.subscription);
+        let subscriber = signed.subscription;
+        let admitted = self.check_admission(&id, body, client).await?;
+        let now = self.service.time().subscription_time().await?;
+
+        for attempt in 0..MAX_ATTEMPTS {
+            let current = self.service.store.subscription(&id).await?;
+            if attempt == 0 && current.is_some() {
+                self.limits.charge_change(&id).await?;
+            }
+            let expected_revision = current.as_ref().map(|current| current.revision);
+            let was_attached = current
+                .as_ref()
+                .is_some_and(|current| current.carry.is_some());
+            let current = match current {
+                None => self.with_remaining_balance(id, now).await?,
+                current => current,
+            };
+
+            let body = body.clone();
+            let before = current.clone();
+            let attached = self.run_blocking(move |handler| {
+                let mut policy = handler.service.offer();
+                if let Some(allowlist) = &mut policy.allowlist {
+                    allowlist.extend(admitted);
+                }
+                let context = AttachContext {
+                    subscriber,
+                    subscription: current.as_ref(),
+                    policy: &policy,
+                    now: request.now,
+                    billing_time: now,
+                };
+                attach(&body, context)
+            });
+
+            let Attachment {
+                mut subscription,
+                carry_space,
+                replaces,
+            } = match (attached.await?, &before) {
+                (Err(AttachError::NotPaid), before) => {
+                    let payer = before.clone().unwrap_or_else(|| Subscription::new(id, now));
+                    return Err(self.payment_required(&payer, None, now).await);
+                }
+                (attached, _) => attached?,
+            };
+
+            subscription.lifecycle.is_admitted = admitted.is_some();
+            let account = SuspensionTarget::Account(carry_space.reader.account());
+            if subscription.lifecycle.has_own_suspension {
+                return Err(ApiError::new(
+                    StatusCode::FORBIDDEN,
+                    "the operator has suspended this subscription",
+                ));
+            }
+            if self.service.store.is_suspended(&account).await? {
+                return Err(AttachError::NotAllowed.into());
+            }
+
+            let payer = before.as_ref().unwrap_or(&subscription);
+            if !self
+                .pay_offline_time(payer, &carry_space.constitution.id(), now)
+                .await?
+            {
+                continue;
+            }
+
+            // An existing subscription may still be a new sign-up, because requesting a checkout
+            // page creates a subscription without counting against the sign-up limits. A
+            // subscription is therefore treated as a free sign-up if it had no carry space and is
+            // not paid.
+            let is_unpaid = !was_attached && subscription.unpaid_from() <= now;
+            let has_free_tier = self.service.policy().free_tier.is_some();
+            let mut sign_ups = None;
+            if is_unpaid {
+                sign_ups = Some(self.service.store.sign_ups().await?);
+            }
+            if sign_ups.is_some_and(|sign_ups| sign_ups.is_closed) {
+                return Err(self.cashier.closed(&id));
+            }
+            if expected_revision.is_none() || (is_unpaid && has_free_tier) {
+                self.limits.charge_creation(client).await?;
+            }
+            if expected_revision.is_none() {
+                self.limits.charge_change(&id).await?;
+            }
+            if let Some(sign_ups) = sign_ups {
+                self.limits.charge_free_sign_up(sign_ups.per_day).await?;
+            }
+
+            // Check whether the subscription's service has already ended with a notice. If so, the
+            // notice already sets a deletion date for the data, and the store keeps the data until
+            // that date.
+            let is_dated = before.as_ref().is_some_and(|before| {
+                let notice = |ending| before.lifecycle.retention.notice_for(ending);
+                before.lifecycle.ending().and_then(notice).is_some()
+            });
+            let mut delete_at = self.service.time().delete_at().await?;
+            if replaces.is_some() && is_dated {
+                subscription.lifecycle.retention.carry_over(now);
+                // Keep the old carry space's spaces for a while, so that the new carry space's
+                // passes for those spaces have time to arrive.
+                delete_at = now + REPLACEMENT_SECONDS;
+            }
+
+            let previous = before.as_ref().and_then(|before| before.carry.as_ref());
+            if let Some(replaced) = previous.filter(|_| replaces.is_some()) {
+                let usage = self.service.store.usage(&replaced.space).await?;
+                let lifecycle = &mut subscription.lifecycle;
+                lifecycle.remember_spaces(&replaced.account, &usage, now);
+            }
+
+            let change = SubscriptionChange {
+                request: Some(&request),
+                space: Some(&NewSpace::from(&carry_space.constitution)),
+                delete_at,
+                ..SubscriptionChange::new(&subscription, expected_revision)
+            };
+            if self.service.store.write_subscription(&change).await? != WriteOutcome::Conflict {
+                // Apply the operators' decisions again, in case a suspension or an admission
+                // changed during this request.
+                return Ok(self.service.store.apply_decisions(&[subscription]).await?);
+            }
+        }
+
+        Err(ApiError::unavailable())
+    }
+
+    /// Charges for the time offline of every space that attaching `space` brings back online.
+    /// Returns `true` if nothing is owed, and `false` if the subscription has changed and must be
+    /// read again.
+    ///
+    /// # Errors
+    /// HTTP 402 if the subscription's balance does not cover the charge.
+    pub(super) async fn pay_offline_time(
+        &self,
+        subscription: &Subscription,
+        space: &ContentId,
+        now: u64,
+    ) -> Result<bool, ApiError> {
+        let offline = self.service.offline();
+        match Box::pin(offline.settle_service(subscription, Some(space), now)).await? {
+            Settlement::InsufficientBalance => {
+                Err(self.payment_required(subscription, Some(space), now).await)
+            }
+            settlement => Ok(settlement == Settlement::Settled),
+        }
+    }
+
+    /// Returns an HTTP 402 (Payment Required) error. If an amount can be quoted, the message states
+    /// a payment that is enough to restore the service on any day until the subscription's data is
+    /// deleted.
+    pub(super) async fn payment_required(
+        &self,
+        subscription: &Subscription,
+        attaching: Option<&ContentId>,
+        now: u64,
+    ) -> ApiError {
+        if matches!(self.cashier.is_closed_to(subscription).await, Ok(true)) {
+            return self.cashier.closed(&subscription.id);
+        }
+
+        let quote = Box::pin(self.service.offline().quote(subscription, attaching, now)).await;
+        let mut message = match quote.ok().and_then(|quote| quote.amount_due) {
+            Some(amount) => format!(
+                "the subscription is not paid: pay at least ${amount}, which includes any debt and the \
+                 storage of data that the host has kept offline"
+            ),
+            None => AttachError::NotPaid.to_string(),
+        };
+        if let Some(instructions) = self.cashier.manual_payment_instructions(&subscription.id) {
+            message = format!("{message}. {instructions}");
+        }
+        ApiError::new(StatusCode::PAYMENT_REQUIRED, message)
+    }
+
+    /// A ledger outlives its subscription. If the ledger for `id` still has money at `now`, returns
+    /// a new subscription that uses this ledger. Otherwise returns `None`.
+    async fn with_remaining_balance(
+        &self,
+        id: SubscriptionId,
+        now: u64,
+    ) -> Result<Option<Subscription>, ApiError> {
+        let ledger = self.service.store.ledger_state(&id).await?;
+        let subscription = Subscription {
+            ledger,
+            ..Subscription::new(id, now)
+        };
+        Ok((ledger.balance().depleted_at() > now).then_some(subscription))
+    }
+
+    /// Checks an attach request on a private host, which is a host with an allowlist. Returns the
+    /// account if an operator has admitted it. If the account is neither admitted, on the allowlist
+    /// nor suspended, adds it to the list of accounts that await approval and fails with 403.
+    ///
+    /// Returns `None` in all other cases, and leaves the decision to [`attach`]. That includes a
+    /// request without a valid invite signed by the account, so nobody can put another person's
+    /// account on the list.
+    async fn check_admission(
+        self: &Arc<Self>,
+        id: &SubscriptionId,
+        body: &Bytes,
+        client: AddressKey,
+    ) -> Result<Option<Did>, ApiError> {
+        let service = &self.service;
+        let store = &self.service.store;
+        let body = body.clone();
+        let offer = service.offer();
+        if offer.allowlist.is_none() {
+            return Ok(None);
+        }
+
+        let now = (service.clock)();
+        let Some(account) = self
+            .run_blocking(move |_| proven_account(&body, now))
+            .await?
+        else {
+            return Ok(None);
+        };
+
+        if store.is_decided(&DecisionKey::admission(&account)).await? {
+            return Ok(Some(account));
+        }
+        if offer.allows_account(&account)
+            || store
+                .is_suspended(&SuspensionTarget::Account(account))
+                .await?
+        {
+            return Ok(None);
+        }
+
+        let source = service
+            .secret
+            .keyed_hash(&format!("pending {}", client.site().address()));
+        store
+            .add_pending_account(&account, &base64url::encode(&source[..9]), now)
+            .await?;
+
+        let did = account.to_string();
+        // Apps pay first, so let the operator find what this account has paid.
+        let applicant = |lifecycle: &mut Lifecycle| lifecycle.applicant = Some(applicant_key(&did));
+        service.ledgers().update_lifecycle(id, applicant).await?;
+
+        let code = approval_code(&did);
+        let contact = match &*self.settings.contact {
+            "" => String::new(),
+            address => format!(" ({address})"),
+        };
+        let message = format!(
+            "this host is private, and your account is waiting for approval. Give the code {code} \
+             to its operator{contact}, and add the host again once you are admitted"
+        );
+        Err(ApiError::new(StatusCode::FORBIDDEN, message))
+    }
+
+    /// Detaches the carry space, which ends the service. The subscription and its paid period
+    /// remain, and the data is kept until its notice comes due.
+    pub(super) async fn detach(self: &Arc<Self>, signed: &SignedRequest) -> Result<(), ApiError> {
+        let Some(request) = self.check_replay(Call::Detach, signed).await? else {
+            return Ok(());
+        };
+
+        let id = SubscriptionId::Account(signed.subscription);
+        let store = &self.service.store;
+        let policy = &self.service.policy();
+        let now = self.service.time().subscription_time().await?;
+
+        for attempt in 0..MAX_ATTEMPTS {
+            let current = store.subscription(&id).await?;
+            if current.is_none() {
+                self.limits.charge_unknown_detach()?;
+            } else if attempt == 0 {
+                self.limits.charge_change(&id).await?;
+            }
+
+            let expected_revision = current.as_ref().map(|current| current.revision);
+            let changed = current.and_then(|mut subscription| {
+                let is_changed =
+                    subscription.leave(policy, now) || subscription.withdraw_renewals(policy, now);
+                is_changed.then_some(subscription)
+            });
+            let Some(subscription) = changed else {
+                // There is nothing to detach, but record the request so that replaying it cannot
+                // undo a later attach.
+                return Ok(store.accept_request(&request).await?);
+            };
+
+            let change = SubscriptionChange {
+                request: Some(&request),
+                ..SubscriptionChange::new(&subscription, expected_revision)
+            };
+            if store.write_subscription(&change).await? != WriteOutcome::Conflict {
+                return Ok(());
+            }
+        }
+
+        Err(ApiError::unavailable())
+    }
+
+    /// Checks whether the host has already accepted this signed request (08 §5.3), and returns
+    /// `None` if so. Otherwise returns a record of the request, which the caller must commit
+    /// together with the request's change. That commit repeats the check, in case a copy of the
+    /// request is being handled concurrently.
+    async fn check_replay(
+        &self,
+        call: Call,
+        signed: &SignedRequest,
+    ) -> Result<Option<AcceptedRequest>, ApiError> {
+        let now = (self.service.clock)();
+        let lookup = self.service.store.has_accepted(&signed.replay_key, now);
+        let lookup = match lookup.await {
+            Ok(true) => ReplayLookup::Seen,
+            Ok(false) => ReplayLookup::New,
+            Err(_) => ReplayLookup::Unknown,
+        };
+        let expires_at = match ReplayAction::decide(call, signed, lookup) {
+            ReplayAction::Respond | ReplayAction::RespondWithStatus => return Ok(None),
+            ReplayAction::Unavailable => return Err(ApiError::unavailable()),
+            ReplayAction::Execute { expires_at } => expires_at,
+        };
+        Ok(Some(AcceptedRequest {
+            key: signed.replay_key,
+            now,
+            expires_at,
+        }))
+    }
+}

@@ -1,0 +1,74 @@
+//! Builds a subscription's [`Standing`].
+
+use minca_hosting::standing::Standing;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use store::StoreError;
+
+use super::{Notices, OfflineCharges};
+use crate::providers::payments::{LedgerIndex, payment_key};
+
+/// Finds the standing of subscriptions. It writes nothing.
+pub struct Standings<'a> {
+    pub(super) notices: Notices<'a>,
+    pub(super) offline: OfflineCharges<'a>,
+}
+
+impl Standings<'_> {
+    /// Returns the standing of `subscription` at `now`, in seconds since 1970. A subscription that
+    /// is in service, and has never had a notice come due, needs no query unless it has a notice
+    /// or a recent debit.
+    pub async fn of(&self, subscription: &Subscription, now: u64) -> Result<Standing, StoreError> {
+        let mut standing = self.without_quote(subscription, now).await?;
+        let offline = &self.offline;
+
+        for debit in subscription.lifecycle.open_debits(now) {
+            let key = payment_key(&debit.id);
+            if offline.store.holder_of(&key).await?.is_none() {
+                standing.pending = standing.pending + debit.amount;
+            }
+        }
+
+        // A suspension withdraws the notices, but not the need to pay.
+        let mut needs_quote =
+            !standing.notices.is_empty() || subscription.lifecycle.ending().is_some();
+        if matches!(subscription.id, SubscriptionId::Space(_)) && subscription.pass.is_none() {
+            needs_quote = !offline
+                .offline_spaces_of(Some(subscription), now)
+                .await?
+                .is_empty();
+        }
+        if needs_quote {
+            let quote = Box::pin(offline.quote(subscription, None, now)).await?;
+            standing.amount_due = quote.amount_due;
+        }
+
+        Ok(standing)
+    }
+
+    /// Like [`Standings::of`], without `amount_due` and `pending`, which cost the most queries.
+    pub async fn without_quote(
+        &self,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Standing, StoreError> {
+        let finder = &self.notices;
+        let notices = Box::pin(finder.of(subscription)).await?;
+        let is_space = matches!(subscription.id, SubscriptionId::Space(_));
+        let mut kept_by_others = Vec::new();
+        let mut deleted_spaces = Vec::new();
+        if subscription.lifecycle.deleted_at > 0
+            || notices
+                .iter()
+                .any(|stated| is_space || !stated.spaces.is_empty())
+        {
+            let usage = finder.usage_of(subscription).await?;
+            kept_by_others = Box::pin(finder.kept_by_others(subscription, &usage)).await?;
+            deleted_spaces = Box::pin(finder.deleted_spaces(&usage, now)).await?;
+        }
+
+        let mut standing = Standing::new(subscription, kept_by_others, &finder.policy.get(), now);
+        standing.notices = notices;
+        standing.deleted_spaces = deleted_spaces;
+        Ok(standing)
+    }
+}

@@ -1,0 +1,516 @@
+//! The leader's job that scans the confirmed reminder addresses and sends the mails that are due.
+//!
+//! To send a mail, a process claims the recipient's row in the database, sends the mail, and then
+//! records it as sent. The claim keeps a second leader from sending the same mail. The process may
+//! die or lose its connection after the SMTP server has accepted the mail but before the mail is
+//! recorded. The mail is then sent again with the same `Message-ID`, because a duplicate does less
+//! harm than a missed warning.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use backup::Recipient;
+use jobs::{Error, Job, Next, Queue, Runner};
+use minca_hosting::actions::Action;
+use minca_hosting::allowances::LimitHits;
+use minca_hosting::document::BucketSecret;
+use minca_hosting::limits_report::LimitWarning;
+use minca_hosting::policy::SharedPolicy;
+use minca_hosting::reminder::{EmailAddress, LIMIT_HIT_SECONDS, Progress, Reminder, Step};
+use minca_hosting::retention::Cause;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+use store::{ListedRecipient, Store, StoreError, Topic, limits_report, quota_usage};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::billing::{
+    BillingClock, Ledgers, OfflineCharges, PAGE_SIZE, RecordBackups, Reviewer, Standings,
+    SubscriptionService,
+};
+use crate::links::mail_query;
+use crate::mail::{Mailer, ReminderContent, kind};
+use crate::metrics::BillingMetrics;
+use crate::providers::payments::PaymentProvider;
+use crate::providers::smtp::{Email, SmtpError};
+use crate::wording::{PriceList, describe_own_rise};
+
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a process has the exclusive right to mail a recipient after claiming it. This must be
+/// long enough to send the mail, which takes up to [`SEND_TIMEOUT`], and then to record the mail
+/// even if the database fails over in between.
+const CLAIM_DURATION: Duration = Duration::from_secs(5 * 60);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The number of billing rounds between two scans for due reminders. A scan does not run in every
+/// round, because it reads all reminder addresses.
+const ROUNDS_PER_SCAN: u32 = 5;
+
+const MAX_BACKOFF: Duration = Duration::from_secs(30 * 60);
+
+#[derive(Clone)]
+struct Context {
+    service: Arc<SubscriptionService>,
+    /// The ids of the recipients for which an action is due, such as sending a mail. The queue
+    /// holds each recipient at most once.
+    deliveries: Queue<ContentId>,
+}
+
+/// Spawns the jobs that find and send due reminders. Does nothing if the host has no mailer.
+pub(super) fn spawn(runner: &Runner, service: &Arc<SubscriptionService>) {
+    if service.mailer.is_none() {
+        return;
+    }
+    let context = Context {
+        service: Arc::clone(service),
+        deliveries: Queue::default(),
+    };
+    let interval = service.review_interval;
+    let job = Job::new("reminder")
+        .concurrency(4)
+        .timeout(2 * CLAIM_DURATION);
+    let job = job.backoff(interval.min(MAX_BACKOFF), MAX_BACKOFF);
+    runner.spawn(job, &context.deliveries, context.clone(), step);
+    runner.spawn_periodic(
+        Job::new("reminder_scan"),
+        interval * ROUNDS_PER_SCAN,
+        context,
+        scan,
+    );
+}
+
+async fn scan(context: Context) -> Result<(), Error> {
+    let reminders = Reminders::new(&context.service);
+    for id in reminders.recipients_to_remind().await? {
+        context.deliveries.trigger(id);
+    }
+    Ok(())
+}
+
+async fn step(context: Context, id: ContentId) -> Result<Next, Error> {
+    if !Box::pin(Reminders::new(&context.service).remind(id)).await? {
+        return Ok(Next::Done);
+    }
+    // The recipient has changed, so wake the job that backs up host records.
+    context.service.control.publish(Topic::Subscriptions).await;
+    Ok(Next::Continue)
+}
+
+/// Finds and sends the reminders that are due.
+pub struct Reminders<'a> {
+    store: &'a Arc<Store>,
+    secret: &'a BucketSecret,
+    policy: &'a SharedPolicy,
+    metrics: Option<&'a BillingMetrics>,
+    mailer: Option<&'a Arc<Mailer>>,
+    provider: Option<&'a dyn PaymentProvider>,
+    takes_payments: bool,
+    time: BillingClock<'a>,
+    backups: RecordBackups<'a>,
+    ledgers: Ledgers<'a>,
+    offline: OfflineCharges<'a>,
+    standings: Standings<'a>,
+    reviewer: Reviewer<'a>,
+}
+
+impl Reminders<'_> {
+    /// Prepares the reminders for the subscriptions of `service`.
+    pub fn new(service: &SubscriptionService) -> Reminders<'_> {
+        Reminders {
+            store: &service.store,
+            secret: &service.secret,
+            policy: &service.policy,
+            metrics: service.metrics.as_ref(),
+            mailer: service.mailer.as_ref(),
+            provider: service.provider(),
+            takes_payments: service.takes_payments(),
+            time: service.time(),
+            backups: service.backups(),
+            ledgers: service.ledgers(),
+            offline: service.offline(),
+            standings: service.standings(),
+            reviewer: service.reviewer(),
+        }
+    }
+
+    /// Returns the ids of the recipients for which [`Self::remind`] has something to do. Makes two
+    /// database queries for each page of recipients.
+    ///
+    /// # Errors
+    /// If the database fails.
+    pub async fn recipients_to_remind(&self) -> Result<Vec<ContentId>, StoreError> {
+        let now = self.time.billing_time().await?;
+        let mut last = None;
+        let mut pending = Vec::new();
+        let limited = self
+            .limited_payers(now.saturating_sub(LIMIT_HIT_SECONDS))
+            .await?;
+
+        loop {
+            let page = self.store.recipients(last.as_ref(), PAGE_SIZE).await?;
+            for ListedRecipient {
+                row,
+                subscription,
+                bytes,
+            } in &page
+            {
+                let hits = limited.get(&row.subscription).copied().unwrap_or_default();
+                // Also list a recipient whose row cannot be decrypted. `remind` then fails for that
+                // recipient, which reports the damage to the operator.
+                let is_due =
+                    Recipient::open(&row.id, &row.sealed, self.secret).is_none_or(|opened| {
+                        let progress = &opened.progress;
+                        progress.next_step(
+                            subscription.as_ref(),
+                            *bytes,
+                            hits,
+                            &self.policy.get(),
+                            now,
+                        ) != Step::Wait
+                    });
+                pending.extend(is_due.then_some(row.id));
+            }
+
+            if page.len() < PAGE_SIZE {
+                return Ok(pending);
+            }
+            last = page.last().map(|listed| listed.row.id);
+        }
+    }
+
+    /// Returns the payers that have reached a limit at or after `since`, in seconds since 1970.
+    async fn limited_payers(
+        &self,
+        since: u64,
+    ) -> Result<HashMap<SubscriptionId, LimitHits>, StoreError> {
+        let mut payers = HashMap::new();
+        let mut last = None;
+        loop {
+            let page = self.store.limited_payers(since, last, PAGE_SIZE).await?;
+            last = page.get(PAGE_SIZE - 1).map(|(id, _)| *id);
+            payers.extend(page);
+            if last.is_none() {
+                return Ok(payers);
+            }
+        }
+    }
+
+    /// Returns the limits that the subscription has reached, for the mail about `reminder`.
+    async fn reached_limits(
+        &self,
+        reminder: &Reminder,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Vec<LimitWarning>, StoreError> {
+        let is_limited = reminder.is_slowed || reminder.is_full;
+        let Some(referrer) = subscription.referrer_id().filter(|_| is_limited) else {
+            return Ok(Vec::new());
+        };
+        let store = self.store;
+        let policy = &self.policy.get();
+        let bytes = quota_usage(store, policy, &referrer, now).await?.1.bytes;
+        let report = limits_report(store, policy, subscription, bytes, now).await?;
+        let mut limits = report.map(|report| report.warnings()).unwrap_or_default();
+        limits.retain(|limit| limit.is_reached() && *limit != LimitWarning::Full);
+        // Take the `Full` warning from the reminder instead of the current limits report. The
+        // report stops showing `Full` soon after the device whose write was refused disconnects.
+        limits.splice(..0, reminder.is_full.then_some(LimitWarning::Full));
+        Ok(limits)
+    }
+
+    /// Performs the action that is due for the recipient `id`: sends a mail, updates which
+    /// reminders it has had, or removes it. Returns `true` if the recipient's row changed and so
+    /// needs a backup.
+    ///
+    /// # Errors
+    /// If the database, the bucket or the SMTP server fails. The action stays due.
+    pub async fn remind(&self, id: ContentId) -> Result<bool, Error> {
+        let row = self.store.recipient(&id).await?;
+        let (Some(mailer), Some(sealed)) = (self.mailer, row.map(|row| row.sealed)) else {
+            return Ok(false);
+        };
+        let recipient = Recipient::open(&id, &sealed, self.secret)
+            .ok_or("a reminder address in the database is damaged or has a newer format")?;
+
+        // A deferred subscription's notices may be outdated.
+        if self
+            .store
+            .is_subscription_deferred(&recipient.subscription)
+            .await?
+        {
+            return Ok(false);
+        }
+
+        // Review the subscription first, so that the mail states current deletion dates. The review
+        // also postpones a deletion if this mail would otherwise warn of it too late.
+        let clocks = self.time.read_clocks().await?;
+        let reviewed = self
+            .reviewer
+            .review(&recipient.subscription, clocks)
+            .await?;
+        let subscription = reviewed.map(|reviewed| reviewed.subscription);
+
+        let seal = |progress| {
+            let next = Recipient {
+                revision: recipient.revision + 1,
+                progress,
+                ..recipient.clone()
+            };
+            next.seal(&id, self.secret)
+        };
+
+        let hits = self.store.recent_usage(&recipient.subscription).await?.hits;
+        let measured = self.store.subscription_with_size(&recipient.subscription);
+        let bytes = measured.await?.map_or(0, |found| found.bytes);
+        // Read the time again. The review may have recorded that the service ended slightly after
+        // `clocks.now`, and that end must not appear to be in the future.
+        let now = self.time.billing_time().await?;
+        let progress = &recipient.progress;
+        let step = progress.next_step(subscription.as_ref(), bytes, hits, &self.policy.get(), now);
+
+        if matches!(step, Step::Announce(_)) {
+            self.ledgers
+                .announce_address(&recipient.subscription, &id, now)
+                .await?;
+        }
+
+        match (step, subscription) {
+            (Step::Wait, _) => return Ok(false),
+            (Step::Remove, _) => drop(self.store.remove_recipients(&id).await?),
+            (Step::Record(progress) | Step::Announce(progress), _) => {
+                let sealed = seal(progress)?;
+                self.store
+                    .update_recipient(&id, recipient.revision, &sealed)
+                    .await?;
+            }
+            (Step::Send(reminder, progress), subscription) => {
+                // A recipient's last mail may report that its subscription was deleted. The
+                // database then has no subscription, so compose the mail from an empty placeholder.
+                let subscription =
+                    subscription.unwrap_or_else(|| Subscription::new(recipient.subscription, now));
+                self.backups.commit_to_dates(&subscription).await?;
+                let content = ReminderContent {
+                    actions: (self.new_actions(&recipient.progress, &subscription, now)).await?,
+                    ..Box::pin(self.content(&id, reminder, &subscription, bytes, now)).await?
+                };
+
+                let delivery = Delivery {
+                    id,
+                    revision: recipient.revision,
+                    email: mailer.reminder(&id, &recipient, &content, self.secret)?,
+                    kind: kind(&reminder),
+                    sealed: seal(progress)?,
+                    bounced: seal(recipient.progress.after_bounce(now))?,
+                };
+
+                // Deliver in a separate task, so that the end of the leader's term cannot cancel
+                // the delivery between sending and recording. The task stops retrying when its
+                // claim on the recipient expires.
+                let store = Arc::clone(self.store);
+                let task = deliver(store, Arc::clone(mailer), self.metrics.cloned(), delivery);
+                return tokio::spawn(task).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the actions that a recipient with `progress` must be told of, with their addresses.
+    async fn new_actions(
+        &self,
+        progress: &Progress,
+        subscription: &Subscription,
+        now: u64,
+    ) -> Result<Vec<(Action, Option<EmailAddress>)>, Error> {
+        let new = progress.new_actions(&subscription.lifecycle, now);
+        let mut actions: Vec<_> = new.map(|action| (action.clone(), None)).collect();
+        for (action, address) in &mut actions {
+            let id = ContentId::parse(&action.recipient)?;
+            let row = self.store.recipient(&id).await?;
+            let recipient = row.and_then(|row| Recipient::open(&id, &row.sealed, self.secret));
+            *address = recipient.map(|recipient| recipient.address);
+        }
+        Ok(actions)
+    }
+
+    async fn content(
+        &self,
+        recipient: &ContentId,
+        reminder: Reminder,
+        subscription: &Subscription,
+        bytes: u64,
+        now: u64,
+    ) -> Result<ReminderContent<'_>, Error> {
+        let lifecycle = &subscription.lifecycle;
+        let standing = Box::pin(self.standings.of(subscription, now)).await?;
+        let notices = &standing.notices;
+        let policy = self.policy.get();
+        let with_cause = |cause| {
+            notices
+                .iter()
+                .filter(move |stated| stated.notice.cause == cause)
+        };
+
+        let mut space_amounts = HashMap::new();
+        let mut space_queries = Vec::new();
+        for stated in with_cause(Cause::SharedSpaceLimit) {
+            for space in &stated.spaces {
+                let id = SubscriptionId::Space(*space);
+                let own = self.store.subscription(&id).await?;
+                let own = Subscription {
+                    ledger: self.store.ledger_state(&id).await?,
+                    ..own.unwrap_or_else(|| Subscription::new(id, now))
+                };
+                let mut amount = Box::pin(self.standings.of(&own, now)).await?.amount_due;
+                if amount.is_none() {
+                    // The notice can take effect shortly before the space goes offline.
+                    let quote = self.offline.quote_own_payment(space, stated.notice, now);
+                    amount = quote.await?;
+                }
+                space_amounts.extend(amount.map(|amount| (*space, amount)));
+                if self.takes_payments && own.is_allowed(&policy) {
+                    space_queries.push((*space, mail_query(&id, recipient, now, self.secret)?));
+                }
+            }
+        }
+
+        let mut over_quota = None;
+        if let (Some(carry), Some(tier)) = (&subscription.carry, policy.free_tier)
+            && with_cause(Cause::Quota).next().is_some()
+        {
+            let mut usage = self.store.usage(&carry.space).await?;
+            usage
+                .passed
+                .retain(|passed| !standing.deleted_spaces.contains(&passed.space));
+            over_quota = Some((usage, subscription.quota.unwrap_or(tier.account_bytes)));
+        }
+
+        let limits = self.reached_limits(&reminder, subscription, now).await?;
+        let wants_payment = reminder.balance.is_some()
+            || reminder.failed_payment.is_some()
+            || !limits.is_empty()
+            || reminder.is_renewal_failing
+            || standing.amount_due.is_some()
+            || notices
+                .iter()
+                .any(|stated| stated.notice.cause.is_undone_by_payment());
+
+        let needs_payment = wants_payment && standing.is_payable;
+        let has_limited_space = with_cause(Cause::SharedSpaceLimit).next().is_some();
+
+        let mut price_lists = Vec::new();
+        if needs_payment {
+            price_lists.extend(PriceList::for_subscription(&policy, &subscription.id));
+        }
+        if has_limited_space {
+            price_lists.extend(PriceList::for_spaces(&policy));
+        }
+        let mut prices = Vec::new();
+        if let Some(pricing) = policy.pricing {
+            prices.extend((price_lists.iter()).map(|list| list.paragraph(pricing.min_payment)));
+        }
+
+        let query = || mail_query(&subscription.id, recipient, now, self.secret);
+        let has_renewal = !lifecycle.renewals.is_empty();
+        let provider = self.provider;
+        Ok(ReminderContent {
+            actions: Vec::new(),
+            rise: (reminder.rise)
+                .map(|rise| describe_own_rise(&rise, &policy, &subscription.id, bytes)),
+            reminder,
+            limits,
+            standing,
+            now,
+            renews: lifecycle.renews(),
+            has_renewal,
+            has_prices: policy.pricing.is_some(),
+            space_amounts,
+            over_quota,
+            prices,
+            space_queries,
+            is_paid_to_operator: (needs_payment || has_limited_space)
+                && !policy.is_free
+                && !self.takes_payments,
+            payment_query: (needs_payment && self.takes_payments)
+                .then(query)
+                .transpose()?,
+            manage_url: provider
+                .filter(|_| has_renewal)
+                .and_then(|provider| provider.manage_url()),
+        })
+    }
+}
+
+/// A mail to send, and the recipient's next encrypted state: `sealed` if the mail is accepted, and
+/// `bounced` if the mailbox does not exist.
+struct Delivery {
+    id: ContentId,
+    revision: u64,
+    email: Email,
+    kind: &'static str,
+    sealed: Vec<u8>,
+    bounced: Vec<u8>,
+}
+
+/// Claims the recipient, sends the mail and records the outcome. Returns `false` if the recipient
+/// could not be claimed.
+async fn deliver(
+    store: Arc<Store>,
+    mailer: Arc<Mailer>,
+    metrics: Option<BillingMetrics>,
+    delivery: Delivery,
+) -> Result<bool, Error> {
+    let Delivery {
+        id,
+        revision,
+        email,
+        kind,
+        sealed,
+        bounced,
+    } = delivery;
+
+    let start = Instant::now();
+    let claim = store.claim_recipient(&id, revision, CLAIM_DURATION.as_secs());
+    let Some(claim) = claim.await? else {
+        return Ok(false);
+    };
+
+    let mut session = None;
+    let send = async {
+        session
+            .insert(mailer.smtp.connect().await?)
+            .send(email)
+            .await
+    };
+    let result = timeout_at(start + SEND_TIMEOUT, Box::pin(send)).await;
+    let result = result.unwrap_or(Err(SmtpError::Timeout));
+    if let Some(metrics) = metrics {
+        metrics.record_mail(kind, &result);
+    }
+
+    let record = || async {
+        match &result {
+            Ok(()) => claim.record(&sealed).await,
+            Err(SmtpError::RecipientRejected) => claim.record(&bounced).await,
+            Err(_) => claim.release().await,
+        }
+    };
+    while let Err(error) = record().await {
+        if start.elapsed() >= CLAIM_DURATION {
+            return Err(error.into());
+        }
+        sleep(RECORD_RETRY_DELAY).await;
+    }
+
+    if let Some(session) = session {
+        session.close().await;
+    }
+    match result {
+        Ok(()) => Ok(true),
+        Err(SmtpError::RecipientRejected) => {
+            tracing::warn!("a reminder bounced: the SMTP server reports no such mailbox");
+            Ok(true)
+        }
+        Err(error) => Err(error.into()),
+    }
+}

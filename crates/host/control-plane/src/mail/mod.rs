@@ -1,0 +1,10 @@
+//! Composes, limits and sends mail (08 §20). The leader's job `reminders` decides which reminders
+//! are due.
+
+mod limits;
+mod mailer;
+mod requested;
+
+pub(crate) use self::limits::{MAILS_PER_MAILBOX_AND_CLIENT, MailRequest, Purpose, TIMEOUT};
+pub use mailer::Mailer;
+pub(crate) use mailer::{ReminderContent, kind};

@@ -1,0 +1,174 @@
+//! The page to which a payer returns from a checkout. Anyone who was given the checkout page gets
+//! here, so the page describes only the payment, and what the same link shows on the payment page.
+
+use askama::Template;
+use axum::extract::Query;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use limits::AddressKey;
+use minca_hosting::billing::{Event, Money};
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+
+use super::Pages;
+use super::page;
+use crate::billing::{ADMISSION_NOTE, provider_failure};
+use crate::http::ApiError;
+use crate::links::{Link, PAY_PATH};
+use crate::providers::payments::{CheckoutOutcome, RenewalChange};
+use crate::wording::FormatMoney;
+
+#[derive(Template)]
+#[template(path = "paid.html")]
+struct ReturnPage<'a> {
+    host_name: &'a str,
+    contact: &'a str,
+    manage_url: Option<&'a str>,
+    outcome: Outcome,
+    /// The payment page from which the payer came. `None` if the payer came from an app.
+    back: Option<String>,
+}
+
+enum Outcome {
+    /// The ledger has the payment.
+    Credited {
+        amount: Money,
+        /// The part that was refunded or disputed.
+        reversed: Option<Money>,
+        is_monthly: bool,
+        awaits_admission: bool,
+        /// The request for a further payment, if data is still offline.
+        amount_due: Option<String>,
+    },
+    /// The whole payment of this amount was refunded or disputed.
+    Reversed(Money),
+    Pending,
+    Unpaid,
+    Cancelled,
+    /// The link names no checkout, or the host cannot look it up now.
+    Unknown,
+}
+
+impl Pages {
+    /// Says whether the checkout in `uri` was paid.
+    pub(super) async fn return_page(&self, client: AddressKey, uri: &Uri) -> Response {
+        let Query(link) = Query::<Link>::try_from_uri(uri).unwrap_or_default();
+        let outcome = match &link.checkout {
+            Some(id) => Box::pin(self.settle_checkout(id, &link, client))
+                .await
+                .unwrap_or(Outcome::Unknown),
+            None if link.cancelled.is_some() => Outcome::Cancelled,
+            None => Outcome::Unknown,
+        };
+        let shown = ReturnPage {
+            host_name: &self.settings.name,
+            contact: &self.settings.contact,
+            manage_url: self
+                .service
+                .provider()
+                .and_then(|provider| provider.manage_url()),
+            outcome,
+            back: link
+                .payee_query()
+                .map(|query| format!("{PAY_PATH}?{query}")),
+        };
+        page(StatusCode::OK, &shown)
+    }
+
+    /// Asks the provider about the checkout `id`, and credits its payment without waiting for the
+    /// webhook. Both use the same ledger key, so the payment counts once.
+    async fn settle_checkout(
+        &self,
+        id: &str,
+        link: &Link,
+        client: AddressKey,
+    ) -> Result<Outcome, ApiError> {
+        self.service.ensure_verified()?;
+        self.limits.charge_return(client)?;
+
+        let service = &*self.service;
+        let Some(provider) = service.provider() else {
+            return Ok(Outcome::Unknown);
+        };
+        let found = provider.checkout_outcome(self.cashier.host, id, (service.clock)());
+        let transfer = match found.await.map_err(provider_failure)? {
+            Some(CheckoutOutcome::Paid(transfer)) => transfer,
+            Some(CheckoutOutcome::Pending(None)) => return Ok(Outcome::Pending),
+            Some(CheckoutOutcome::Pending(Some(payee))) => {
+                // Only a webhook reports a debit that failed before its charge, such as for want of a
+                // verified bank account.
+                let payee = service.store.subscription(&payee).await?;
+                let has_failed = payee.is_some_and(|payee| payee.lifecycle.has_debit_failed(id));
+                return Ok(if has_failed {
+                    Outcome::Unpaid
+                } else {
+                    Outcome::Pending
+                });
+            }
+            Some(CheckoutOutcome::Unpaid) => return Ok(Outcome::Unpaid),
+            None => return Ok(Outcome::Unknown),
+        };
+
+        let mut amount = Money::ZERO;
+        let mut reversed = Money::ZERO;
+        for posting in &transfer.postings {
+            match posting.event {
+                Event::Payment(paid) => amount = amount + paid,
+                event => reversed = reversed - event.amount(),
+            }
+        }
+
+        let applied = self.cashier.apply_transfer(&transfer).await;
+        if reversed >= amount {
+            return Ok(Outcome::Reversed(amount));
+        }
+        if applied.is_err() {
+            // The webhook or the next reconciliation credits it.
+            return Ok(Outcome::Pending);
+        }
+
+        let payee = service.store.subscription(&transfer.subscription).await?;
+        let mut amount_due = None;
+        if let Some(payee) = &payee {
+            amount_due = Box::pin(self.remaining_amount(payee, link)).await?;
+        }
+        let is_monthly = matches!(
+            (&transfer.renewal, &payee),
+            (Some(RenewalChange::Set(renewal)), Some(payee))
+                if !renewal.is_paused && !payee.must_cancel(renewal)
+        );
+        Ok(Outcome::Credited {
+            amount,
+            reversed: (reversed > Money::ZERO).then_some(reversed),
+            is_monthly,
+            awaits_admission: payee.is_some_and(|payee| self.cashier.awaits_admission(&payee)),
+            amount_due,
+        })
+    }
+
+    /// Asks for the amount that `payee` still needs, if the holder of `link` may know it. A space's
+    /// amount is in its public status.
+    async fn remaining_amount(
+        &self,
+        payee: &Subscription,
+        link: &Link,
+    ) -> Result<Option<String>, ApiError> {
+        let now = self.service.time().subscription_time().await?;
+        let is_visible = match payee.id {
+            SubscriptionId::Space(_) => !payee.lifecycle.is_on_hold(),
+            SubscriptionId::Account(_) => {
+                let linked = self.find_payee(link, now).await?;
+                linked.is_ok_and(|linked| linked.subscription.id == payee.id)
+            }
+        };
+        if !is_visible {
+            return Ok(None);
+        }
+
+        Ok(self
+            .service
+            .standings()
+            .of(payee, now)
+            .await?
+            .describe_amount_due())
+    }
+}

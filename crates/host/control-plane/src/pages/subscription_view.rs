@@ -1,0 +1,181 @@
+//! Composes the page on which a subscriber reads the standing, the ledger and the spaces.
+
+use askama::Template;
+use minca_hosting::billing::Money;
+use minca_hosting::lifecycle::Renewal;
+use minca_hosting::quota::{PassState, RequestedSpace};
+use minca_hosting::retention::Cause;
+use minca_hosting::standing::Standing;
+use minca_hosting::subscription::{Subscription, SubscriptionId};
+use minca_record::content_id::ContentId;
+
+use super::Pages;
+use super::statement::{self, Line};
+use crate::http::ApiError;
+use crate::links::{Holder, PAY_PATH};
+use crate::wording::{FormatMoney, FormatNumber, PriceList, name_spaces, name_subscription};
+
+/// How many lines of the statement the page shows.
+const MAX_LINES: usize = 200;
+
+#[derive(Template)]
+#[template(path = "subscription.html")]
+pub(super) struct SubscriptionPage<'a> {
+    host_name: &'a str,
+    contact: &'a str,
+    token: &'a str,
+    subscription: &'a Subscription,
+    name: String,
+    standing: Standing,
+    /// What needs the subscriber's attention.
+    warnings: Vec<String>,
+    /// What becomes of the data, if no notice says that.
+    outlook: Option<String>,
+    /// `None` on a host without prices.
+    balance: Option<Money>,
+    price: Option<String>,
+    includes_tax: bool,
+    /// `None` if the host takes no payment for this subscription.
+    pay_url: Option<String>,
+    /// How to pay a host that takes no payments itself.
+    instructions: Option<String>,
+    manage_url: Option<&'a str>,
+    spaces: Vec<Space>,
+    /// The size of the list of spaces itself.
+    carry_space_bytes: u64,
+    lines: Vec<Line>,
+    has_older_lines: bool,
+}
+
+struct Space {
+    id: ContentId,
+    state: &'static str,
+    bytes: u64,
+    /// The payment page of a space that must pay for itself.
+    pay_url: Option<String>,
+}
+
+impl Pages {
+    pub(super) async fn compose_subscription<'a>(
+        &'a self,
+        subscription: &'a Subscription,
+        token: &'a str,
+        holder: &Holder,
+    ) -> Result<SubscriptionPage<'a>, ApiError> {
+        let service = &*self.service;
+        let id = &subscription.id;
+        let policy = service.policy();
+        let now = service.time().subscription_time().await?;
+        let standing = Box::pin(service.standings().of(subscription, now)).await?;
+
+        let mut warnings = Vec::new();
+        let mut outlook = None;
+        if standing.notices.is_empty() {
+            outlook = Some(standing.describe_outlook(u64::long_date));
+        } else if service
+            .backups()
+            .commit_to_dates(subscription)
+            .await
+            .is_ok()
+        {
+            warnings.extend(standing.notices.iter().map(|stated| {
+                let spaces = name_spaces(&stated.spaces);
+                standing.describe_with_remedy(&stated.notice, &spaces, None, u64::long_date)
+            }));
+        } else {
+            let text = "Some data is or will be offline. The host cannot state the dates at the \
+                moment, so reload this page later.";
+            warnings.push(text.to_owned());
+        }
+        warnings.extend(standing.describe_pending(false));
+        warnings.extend(standing.describe_deleted_spaces());
+        warnings.extend(subscription.lifecycle.failed_payment(now).map(|failed| {
+            let date = failed.at.long_date();
+            format!("A payment of ${} failed on {date}.", failed.amount)
+        }));
+
+        let pay_url = |id: &SubscriptionId, is_payable: bool| {
+            if !is_payable || !service.takes_payments() {
+                return Ok(None);
+            }
+            let query = holder.payment_query(id, &service.secret);
+            let query = query.map_err(|_| ApiError::unavailable())?;
+            Ok::<_, ApiError>(Some(format!("{PAY_PATH}?{query}")))
+        };
+
+        let usage = service.notices().usage_of(subscription).await?;
+        let mut spaces = Vec::new();
+        for passed in &usage.passed {
+            let is_deleted = standing.deleted_spaces.contains(&passed.space);
+            let is_over_limit = standing.notices.iter().any(|stated| {
+                stated.notice.cause == Cause::SharedSpaceLimit
+                    && stated.spaces.contains(&passed.space)
+            });
+            spaces.push(Space {
+                id: passed.space,
+                state: describe_space(passed, &standing, now),
+                bytes: if is_deleted { 0 } else { passed.bytes },
+                pay_url: pay_url(&SubscriptionId::Space(passed.space), is_over_limit)?,
+            });
+        }
+
+        let mut lines = statement::lines(service.store.ledger_entries(id).await?, now);
+        let has_older_lines = lines.len() > MAX_LINES;
+        lines.truncate(MAX_LINES);
+        Ok(SubscriptionPage {
+            host_name: &self.settings.name,
+            contact: &self.settings.contact,
+            token,
+            subscription,
+            name: name_subscription(id),
+            warnings,
+            outlook,
+            balance: (policy.pricing).map(|_| subscription.ledger.balance().amount(now)),
+            price: PriceList::for_subscription(&policy, id).map(|prices| prices.summary()),
+            includes_tax: service.includes_tax(),
+            pay_url: pay_url(id, standing.is_payable)?,
+            instructions: (self.cashier.manual_payment_instructions(id))
+                .filter(|_| standing.is_payable),
+            manage_url: service.provider().and_then(|each| each.manage_url()),
+            spaces,
+            carry_space_bytes: usage.carry_space_bytes,
+            lines,
+            has_older_lines,
+            standing,
+        })
+    }
+}
+
+impl SubscriptionPage<'_> {
+    fn is_account(&self) -> bool {
+        matches!(self.subscription.id, SubscriptionId::Account(_))
+    }
+
+    fn describe_renewal(&self, renewal: &Renewal) -> String {
+        let text = if self.subscription.must_cancel(renewal) {
+            "The host is cancelling it. Until the payment provider has confirmed that, it may still \
+             be collected."
+        } else if renewal.is_paused {
+            "It is paused, and nothing is collected."
+        } else if renewal.is_failing {
+            "Its last payment has failed."
+        } else if renewal.is_unpaid {
+            "Its last payment is on its way."
+        } else {
+            return format!("The next one is due on {}.", renewal.next_at.long_date());
+        };
+        text.to_owned()
+    }
+}
+
+/// Says what this subscription does for a space. Another subscriber may host it too.
+fn describe_space(passed: &RequestedSpace, standing: &Standing, now: u64) -> &'static str {
+    match passed.state {
+        _ if standing.deleted_spaces.contains(&passed.space) => "Deleted",
+        _ if passed.is_suspended => "Suspended by the host",
+        _ if passed.self_funded_until > now => "Pays for itself",
+        PassState::Hosted if standing.is_in_service() && !passed.is_stopped => "Hosted",
+        PassState::Waiting => "Waiting to be hosted",
+        _ => "Not hosted",
+    }
+}
